@@ -85,6 +85,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("security.cert_file", Text),
     ("security.key_file", Text),
     ("security.first_token_hash", Text),
+    ("security.trusted_proxies", List),
     ("history.keep", Text),
     ("history.max_bytes", Number),
 ];

@@ -1,8 +1,10 @@
 //! `[security]`: encryption and access control.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use brama_tls::{CertificateFiles, NodeTls, TlsError};
+use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::error::ConfigError;
@@ -18,6 +20,8 @@ pub struct SecurityConfig {
     pub files: CertificateFiles,
     /// The hash of the token with which the cluster is created. `None`: it begins without tokens.
     pub first_token: Option<[u8; 32]>,
+    /// The addresses of the proxies whose header `X-Forwarded-For` names the client.
+    pub trusted_proxies: Vec<IpNet>,
 }
 
 /// `security.mode`.
@@ -60,9 +64,24 @@ pub(super) struct RawSecurity {
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
     first_token_hash: Option<String>,
+    trusted_proxies: Vec<String>,
 }
 
 impl Validator<'_> {
+    fn trusted_proxies(&self, texts: &[String]) -> Result<Vec<IpNet>, ConfigError> {
+        let range = |text: &String| {
+            let single = text
+                .parse::<IpAddr>()
+                .map(|address| IpNet::from(address.to_canonical()));
+            single.or_else(|_| text.parse::<IpNet>()).map_err(|_| {
+                let problem =
+                    format!("has {text:?}, not an address or a range, such as 10.0.0.7 or 10.0.0.0/24");
+                self.invalid("security.trusted_proxies", problem)
+            })
+        };
+        texts.iter().map(range).collect()
+    }
+
     /// Also reads the files: a node with `[security]` must never start without it.
     pub(super) fn security(
         &self,
@@ -109,6 +128,7 @@ impl Validator<'_> {
             mode,
             files,
             first_token: first_token.transpose()?,
+            trusted_proxies: self.trusted_proxies(&raw.trusted_proxies)?,
         };
         match security.load(&cluster.name, node.id) {
             Ok(_) => Ok(Some(security)),

@@ -175,6 +175,10 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "security.first_token_hash" => security
             .as_ref()
             .and_then(|security| security.first_token.map(hex::encode)),
+        "security.trusted_proxies" => security.as_ref().map(|security| {
+            let ranges = security.trusted_proxies.iter().map(ToString::to_string);
+            ranges.collect::<Vec<_>>().join(",")
+        }),
         "history.keep" => Some(history.keep.map_or_else(|| OFF.to_owned(), text)),
         "history.max_bytes" => Some(history.max_bytes.to_string()),
         _ => None,

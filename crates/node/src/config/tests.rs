@@ -7,6 +7,7 @@ use std::time::Duration;
 use brama_core::circuit::StateName;
 use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Window};
 use brama_harness::certificates::Certificates;
+use brama_harness::spec::set;
 
 use super::keys::{KEYS, variable};
 use super::*;
@@ -92,6 +93,12 @@ fn complete() -> (String, tempfile::TempDir) {
     let certificates = Certificates::of_cluster("prod.eu", folder.path().to_owned());
     let mut file: toml::Table = toml::from_str(COMPLETE).expect("TOML");
     certificates.secure(&mut file, 2, "migrate");
+    set(
+        &mut file,
+        "security",
+        "trusted_proxies",
+        vec!["10.0.0.7", "fd00::/8"],
+    );
     (file.to_string(), folder)
 }
 
