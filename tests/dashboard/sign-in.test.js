@@ -11,10 +11,12 @@ import { promisify } from "node:util";
 
 import { keepPicture, startBrowser } from "./browser.js";
 import { binary } from "./cluster.js";
+import { startNginx, USER } from "./nginx.js";
 
 const run = promisify(execFile);
 /** Three ports for clients, and ten above them three for nodes. */
 const PORT = 20_000 + (process.pid % 2000) * 20;
+const PORTS = [PORT, PORT + 1, PORT + 2];
 const URL_OF_NODE = `https://127.0.0.1:${PORT}`;
 
 /** @type {string} */
@@ -40,15 +42,25 @@ after(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
+/**
+ * Waits until a URL responds with a status.
+ * @param {import("playwright-core").BrowserContext} context
+ * @param {string} url
+ * @param {number} status
+ */
+async function responds(context, url, status) {
+  for (let attempt = 0; (await context.request.get(url).catch(() => undefined))?.status() !== status; attempt++) {
+    assert.ok(attempt < 300, `${url} responds`);
+    await sleep(100);
+  }
+}
+
 test("people sign in with a token, which scripts cannot read", async () => {
   // The browser does not know the CA.
   const context = await browser.newContext({ ignoreHTTPSErrors: true });
   context.setDefaultTimeout(20_000);
   const page = await context.newPage();
-  for (let attempt = 0; (await context.request.get(`${URL_OF_NODE}/readyz`).catch(() => undefined))?.ok() !== true; attempt++) {
-    assert.ok(attempt < 300, "the node is ready");
-    await sleep(100);
-  }
+  for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
   await page.goto(URL_OF_NODE);
   await page.getByRole("heading", { name: "Sign in" }).waitFor();
   await keepPicture(page, "sign-in");
@@ -62,18 +74,60 @@ test("people sign in with a token, which scripts cannot read", async () => {
   await signIn(token);
   await page.getByRole("heading", { name: "No circuit is registered yet" }).waitFor();
 
-  const cookies = await context.cookies();
-  const secret = cookies.find((cookie) => cookie.value.includes(token));
+  const [secret, ...others] = await context.cookies();
+  assert.deepEqual(others, []);
+  assert.ok(!secret.value.includes(token));
   assert.ok(secret?.httpOnly && secret.secure && secret.sameSite === "Strict", JSON.stringify(secret));
-  assert.ok(!(await page.evaluate(() => document.cookie)).includes(token));
+  assert.equal(await page.evaluate(() => document.cookie), "");
   assert.ok(!page.url().includes(token));
 
-  await page.goto(`${URL_OF_NODE}/cluster`);
+  // Another node accepts the session, too.
+  await page.goto(`https://127.0.0.1:${PORTS[1]}/cluster`);
   await page.getByRole("heading", { name: "Access and members" }).waitFor();
   await page.getByText("created: admin").waitFor();
   await keepPicture(page, "audit");
   await page.getByRole("button", { name: "Sign out" }).click();
   await page.getByRole("heading", { name: "Sign in" }).waitFor();
   assert.deepEqual(await context.cookies(), []);
+  await context.close();
+});
+
+test("the dashboard works under a sub-path and behind Basic authentication", { skip: !process.env.NGINX }, async (t) => {
+  const files = join(folder, "cluster");
+  const proxy = await startNginx(files, PORT + 5, PORTS);
+  t.after(() => proxy.kill("SIGKILL"));
+  const root = `https://127.0.0.1:${PORT + 5}/brama/`;
+  const context = await browser.newContext({ ignoreHTTPSErrors: true });
+  context.setDefaultTimeout(20_000);
+  await responds(context, root, 401);
+  for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
+  const admin = ["--endpoints", `127.0.0.1:${PORT}`, "--ca", join(files, "ca.crt"), "--token-file", join(files, "admin.token")];
+  const brama = async (/** @type {string} */ line) => (await run(binary(), [...line.split(" "), ...admin])).stdout;
+  const token = await brama("token create alice --role operate");
+  await brama("register payments");
+
+  // The password is given once, as people do. The browser must remember it from then on.
+  const page = await context.newPage();
+  await page.goto(`${root}livez`.replace("//", `//${USER.username}:${USER.password}@`));
+  await page.goto(root);
+  await page.getByLabel("Token").fill("brama_wrong_00");
+  await page.getByRole("button", { name: "Sign in" }).click();
+  await page.getByRole("alert").filter({ hasText: "token" }).waitFor();
+  await page.getByLabel("Token").fill(token.trim());
+  await page.getByRole("button", { name: "Sign in" }).click();
+  await page.getByRole("link", { name: "payments" }).click();
+  assert.equal(page.url(), `${root}circuit?identifier=payments`);
+  assert.deepEqual((await context.cookies()).map((cookie) => cookie.path), ["/brama/"]);
+  await page.reload();
+  await page.getByRole("button", { name: /^Open/ }).click();
+  await page.getByRole("dialog").getByLabel("Reason").fill("through the proxy");
+  await page.getByRole("dialog").getByRole("button", { name: /^Open/ }).click();
+  await page.getByText("through the proxy").first().waitFor();
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await page.getByText(`127.0.0.1:${PORTS[2]}`).first().waitFor();
+  assert.equal(page.url(), `${root}cluster`);
+
+  await brama("token revoke alice");
+  await page.getByRole("heading", { name: "Sign in" }).waitFor();
   await context.close();
 });

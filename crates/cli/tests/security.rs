@@ -108,6 +108,20 @@ fn a_cluster_of_init_needs_a_token_from_the_beginning() {
         denied.code == 10 && denied.err.contains("needs the role operate"),
         "{denied:?}"
     );
+    for out in [path("missing/lost.token"), path("")] {
+        let lost = run(
+            &admin,
+            &["token", "create", "lost", "--role", "report", "--out", &out],
+        );
+        assert!(lost.code == 2 && lost.err.contains(&out), "{lost:?}");
+    }
+    for (flags, code) in [(&[][..], 0), (&["--must-exist"], 3)] {
+        let revoked = run(&admin, &[&["token", "revoke", "lost"], flags].concat());
+        assert!(
+            revoked.code == code && revoked.err.contains("no token \"lost\""),
+            "{revoked:?}"
+        );
+    }
     let tokens = output(&admin, &["token", "list"]);
     assert!(
         tokens.contains("checkout") && tokens.contains("first"),
@@ -211,6 +225,12 @@ fn a_running_cluster_gets_certificates_and_tokens_node_after_node() {
         warned.code == 0 && warned.err.contains("security.mode is \"migrate\""),
         "{warned:?}"
     );
+    let is_caller = |line: &str| {
+        line.split_whitespace()
+            .take(4)
+            .eq(["127.0.0.1", "1", "no", "(none)"])
+    };
+    assert!(warned.out.lines().any(is_caller), "{warned:?}");
     let config = cluster.node(1).config_path().display().to_string();
     let token = path("admin.token");
     output(

@@ -1,7 +1,7 @@
 //! Access rights: tokens, and what their owners may do.
 //!
 //! Every node checks the calls of its clients against this part of the replicated state. The state
-//! machine itself checks no rights: a command in the log was allowed when a node accepted it.
+//! machine itself checks no rights: a command in the log was allowed when the leader ordered it.
 
 use serde::{Deserialize, Serialize};
 

@@ -46,11 +46,13 @@ pub enum Mutant {
     WatchInTwoMoments,
     /// A request that is not idempotent is retried although its result is unknown.
     RetryOfUnknown,
+    /// Only the node that receives a request checks its token, and the leader does not.
+    NoLeaderTokenCheck,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::AckBeforeFlush,
         Self::NoFdatasync,
         Self::VoteNotSynced,
@@ -67,6 +69,7 @@ impl Mutant {
         Self::ProgressAhead,
         Self::WatchInTwoMoments,
         Self::RetryOfUnknown,
+        Self::NoLeaderTokenCheck,
     ];
 
     /// The name on the command line and in the variable `MUTANT`.
@@ -88,6 +91,7 @@ impl Mutant {
             Self::ProgressAhead => "progress-ahead",
             Self::WatchInTwoMoments => "watch-in-two-moments",
             Self::RetryOfUnknown => "retry-of-unknown",
+            Self::NoLeaderTokenCheck => "no-leader-token-check",
         }
     }
 

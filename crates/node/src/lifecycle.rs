@@ -36,7 +36,7 @@ use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName};
-use crate::config::{Config, DefaultsConfig, OriginConfig, SecurityMode};
+use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::health::Health;
@@ -185,23 +185,24 @@ impl Node {
         });
         let subscribers = SubscriberLimit::new(config.limits.max_subscribers);
         let connections = Arc::new(ConnectionLimit::new(config.limits.max_connections));
-        let sources = Sources {
-            replica: replica.clone(),
-            health: checks.clone(),
-            requests: stats.clone(),
-            subscribers: subscribers.clone(),
-            connections: connections.clone(),
-            security: security.clone(),
-            history: history.clone(),
-        };
-        let operations = Operations::new(checks.clone(), Arc::new(Metrics::new(&config, sources)));
-        let access = match access_control(&config, &replica).await {
+        let access = match access_control(&config, &replica, &stats).await {
             Ok(access) => access,
             Err(error) => {
                 replica.stop(Instant::now()).await;
                 return Err(error);
             }
         };
+        let sources = Sources {
+            replica: replica.clone(),
+            health: checks.clone(),
+            requests: stats.clone(),
+            subscribers: subscribers.clone(),
+            connections: connections.clone(),
+            access: access.clone(),
+            security: security.clone(),
+            history: history.clone(),
+        };
+        let operations = Operations::new(checks.clone(), Arc::new(Metrics::new(&config, sources)));
         let api = Api::new(
             replica.clone(),
             normalize,
@@ -434,10 +435,11 @@ async fn warn_of_ignored_settings(replica: Replica, config: Config) {
 async fn access_control(
     config: &Config,
     replica: &Replica,
+    stats: &Arc<RequestStats>,
 ) -> Result<Option<Arc<AccessControl>>, StartError> {
-    let Some(security) = &config.security else {
+    if config.security.is_none() {
         return Ok(None);
-    };
+    }
     let data_dir = config.node.data_dir.clone();
     let owner_token = tokio::task::spawn_blocking(move || access::write_owner_token(&data_dir)).await;
     let owner_token = owner_token.map_err(|panic| StartError::Security(panic.into()))?;
@@ -445,15 +447,7 @@ async fn access_control(
         let text = format!("cannot write the token for the owner of node.data_dir: {error}");
         StartError::Security(text.into())
     })?;
-    let allows_anonymous = security.mode == SecurityMode::Migrate;
-    let cluster = &config.cluster.name;
-    let access = AccessControl::new(
-        replica.clone(),
-        cluster,
-        &DESCRIPTORS,
-        allows_anonymous,
-        &owner_token,
-    )?;
+    let access = AccessControl::new(replica.clone(), config, stats.clone(), &owner_token)?;
     Ok(Some(access))
 }
 

@@ -38,6 +38,9 @@ pub enum ProposeError {
     /// The node is stopping. Nothing was changed.
     #[error("this node is stopping; nothing was changed, try another node")]
     Stopping,
+    /// The caller's token was revoked, or has expired. Nothing was changed.
+    #[error("the token was revoked, or has expired; nothing was changed")]
+    TokenEnded,
 }
 
 impl ProposeError {
@@ -84,6 +87,9 @@ pub enum AdminError {
     /// The change was started, but its result is not known.
     #[error("the outcome is unknown: {0}; look at the cluster's status before trying again")]
     Unknown(String),
+    /// The caller's token was revoked, or has expired. Nothing was changed.
+    #[error("the token was revoked, or has expired; nothing was changed")]
+    TokenEnded,
 }
 
 /// Why a replica did not start. Each text says what to do.

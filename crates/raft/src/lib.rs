@@ -35,6 +35,7 @@ mod supervision;
 mod time;
 pub mod types;
 
+pub use consensus::token_check::TokenId;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
 pub use network::history_service::{HistoryHandler, HistoryStream};
 pub use options::{Options, Origin, TimeSource, Timing};

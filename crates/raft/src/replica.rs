@@ -26,6 +26,7 @@ use crate::consensus::leader::LeaderWatch;
 use crate::consensus::liveness::LastResponse;
 use crate::consensus::proposer::Proposer;
 use crate::consensus::quorum::Quorum;
+use crate::consensus::token_check::TokenId;
 use crate::consistency::checker::ConsistencyChecker;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError, ReadError, StartError};
@@ -50,6 +51,8 @@ const CHANGE_VISIBLE_WITHIN: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Replica {
     parts: Arc<Parts>,
+    /// See [`Replica::with_token`].
+    token: Option<TokenId>,
 }
 
 struct Parts {
@@ -170,6 +173,16 @@ impl Replica {
         self.parts.supervisor.abort(name);
     }
 
+    /// This replica for a caller with a token. The leader accepts its commands and its changes of
+    /// the cluster only while the token is valid.
+    #[must_use]
+    pub fn with_token(&self, token: Option<TokenId>) -> Self {
+        Self {
+            parts: self.parts.clone(),
+            token,
+        }
+    }
+
     /// Proposes a command through the leader, which may be another node. Returns its reply and the
     /// state that contains it. Waits for a leader until `deadline`. If the outcome is unknown,
     /// commands that may be repeated (a report with a session, an acquire, a bulk command) are
@@ -194,7 +207,10 @@ impl Replica {
         commands: Vec<Command>,
         deadline: Instant,
     ) -> Vec<Result<(Reply, Applied), ProposeError>> {
-        self.parts.proposer.propose_all(commands, deadline).await
+        self.parts
+            .proposer
+            .propose_all(commands, self.token, deadline)
+            .await
     }
 
     /// Ends the timers in `due`. Only the leader of `term` can do this, and it is never rejected
@@ -486,6 +502,16 @@ impl Replica {
         self.parts.checker.results.summary()
     }
 
+    /// Whether a node is a member, in the local state.
+    pub fn is_member(&self, node_id: u64) -> bool {
+        self.parts.state.is_member(node_id)
+    }
+
+    async fn change(&self, mut change: pb::MembershipChange, deadline: Instant) -> Result<u64, AdminError> {
+        change.token = TokenId::to_wire(self.token);
+        self.parts.admin.change_until(change, deadline).await
+    }
+
     /// Adds a node as a learner, after asking it for its identity. If the node is a member, this
     /// changes its addresses.
     ///
@@ -503,8 +529,9 @@ impl Replica {
             node_id,
             peer_address: peer_address.clone(),
             client_address,
+            ..Default::default()
         };
-        self.parts.admin.change_until(change, deadline).await?;
+        self.change(change, deadline).await?;
         self.check_address(node_id, &peer_address, deadline).await
     }
 
@@ -538,7 +565,15 @@ impl Replica {
             node_id,
             ..Default::default()
         };
-        self.parts.admin.change_until(change, deadline).await.map(|_| ())
+        self.change(change, deadline).await.map(|_| ())
+    }
+
+    /// Checks whether the cluster can do without a member, as this node sees it.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`], as from [`Replica::remove`].
+    pub async fn check_removal(&self, node_id: u64) -> Result<(), AdminError> {
+        self.parts.admin.removal(node_id).await.map(drop)
     }
 
     /// Removes a member for good.
@@ -551,7 +586,7 @@ impl Replica {
             node_id,
             ..Default::default()
         };
-        self.parts.admin.change_until(change, deadline).await.map(|_| ())
+        self.change(change, deadline).await.map(|_| ())
     }
 
     /// Raises the cluster's feature level to the newest one that a member supports, if all members
@@ -568,7 +603,7 @@ impl Replica {
             kind: Kind::RaiseFeatureLevel.into(),
             ..Default::default()
         };
-        let level = self.parts.admin.change_until(change, deadline).await?;
+        let level = self.change(change, deadline).await?;
         Ok(FeatureLevel::from_number(
             u32::try_from(level).unwrap_or(u32::MAX),
         ))
@@ -585,6 +620,6 @@ impl Replica {
             node_id: to.unwrap_or(0),
             ..Default::default()
         };
-        self.parts.admin.change_until(change, deadline).await
+        self.change(change, deadline).await
     }
 }

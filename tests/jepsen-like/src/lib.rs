@@ -48,5 +48,6 @@ pub mod run;
 pub mod scenario;
 pub mod subscriber;
 pub mod time;
+pub mod tokens;
 pub mod votes;
 pub mod workload;

@@ -33,6 +33,7 @@ use crate::recorded;
 use crate::report::{self, FaultBar, Keeps, Report};
 use crate::subscriber::{Subscriber, reread};
 use crate::time::{Clock, Micros, percentile, show_ms};
+use crate::tokens::TokenWorkload;
 use crate::workload::Client;
 use coverage::ChosenFaults;
 use idle_check::IdleCheck;
@@ -211,6 +212,11 @@ impl Run {
         for node in 0..self.cluster.nodes().len() {
             clients.spawn(self.steady_writer(node, &history)?.run(working.clone()));
         }
+        let tokens = Arc::new(TokenWorkload::new(self.cluster.connect()?, *clock));
+        if options.secure {
+            let (tokens, working) = (tokens.clone(), working.clone());
+            clients.spawn(async move { tokens.run(&working).await });
+        }
         tokio::time::sleep(CALM).await;
 
         // Faults begin and end.
@@ -286,6 +292,9 @@ impl Run {
         progress::step("checking the results");
         let (events, delivered) = ledger.take();
         findings.merge(filtered::check(&records, &events));
+        if options.secure {
+            findings.merge(tokens.history().check(events.values().map(|seen| &*seen.event)));
+        }
         let observed = monitor.observed();
         let evidence = Evidence {
             circuits: self.circuits.clone(),

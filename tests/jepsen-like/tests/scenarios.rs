@@ -83,6 +83,14 @@ async fn random_faults(secure: bool) {
     assert_ne!(findings.verdict(), Verdict::Broken, "\n{findings}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn revoked_tokens_write_nothing_during_partitions() {
+    match brama_faults::hosts::are_impossible() {
+        Some(why) => println!("SKIPPED: {why}"),
+        None => holds("revocation --times 1").await,
+    }
+}
+
 fn has_lossy_disks() -> bool {
     if let Some(why) = LossyMount::is_impossible() {
         println!("SKIPPED: {why}");

@@ -344,6 +344,45 @@ fn print_status(out: &mut impl Write, nodes: &[NodeStatus<'_>], with_id: bool) -
         writeln!(out)?;
         print_members(out, &status.members)?;
     }
+    print_unprotected(out, nodes)
+}
+
+/// Prints the clients that `security.mode = "required"` would refuse, if there are any.
+fn print_unprotected(out: &mut impl Write, nodes: &[NodeStatus<'_>]) -> CommandResult {
+    if nodes
+        .iter()
+        .all(|(_, status)| status.unprotected_callers.is_empty())
+    {
+        return Ok(());
+    }
+    let mut table = format::table([
+        "ADDRESS",
+        "NODE",
+        "ENCRYPTED",
+        "TOKEN",
+        "CONNECTIONS",
+        "CALLS",
+        "LAST CALL",
+    ]);
+    for (_, status) in nodes {
+        let node = status.header.as_ref().map_or(0, |header| header.node_id);
+        for caller in &status.unprotected_callers {
+            let none = if caller.probe { "(health check)" } else { "(none)" };
+            table.add_row([
+                unicode::escape_text(&caller.address).into_owned(),
+                node.to_string(),
+                if caller.encrypted { "yes" } else { "no" }.to_owned(),
+                unicode::escape_text(caller.token.as_deref().unwrap_or(none)).into_owned(),
+                caller.open_connections.to_string(),
+                caller.calls.to_string(),
+                format!("{} s ago", caller.idle_ms / 1000),
+            ]);
+        }
+    }
+    writeln!(out, "\ncallers without encryption or without a token:")?;
+    for line in format::table_lines(&table) {
+        writeln!(out, "{line}")?;
+    }
     Ok(())
 }
 

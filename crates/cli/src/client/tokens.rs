@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use brama_node::config::{self, Sources};
@@ -15,7 +15,7 @@ use super::caller::{self, CallerArgs};
 use super::connection::{Connection, Idempotency, client};
 use super::{format, print_json};
 use crate::cert::write_file;
-use crate::exit::{CommandError, CommandResult};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
 
 /// The file in the data directory of a node with a token for its owner.
@@ -28,7 +28,7 @@ pub(crate) enum Token {
     Create(Create),
     /// List all tokens with their rights
     List(Connection),
-    /// Revoke a token: all nodes refuse it within a second, and end its streams
+    /// Revoke a token: no later write with it takes effect, and its streams end
     Revoke(Revoke),
 }
 
@@ -72,6 +72,9 @@ pub(crate) struct Revoke {
     /// Name of the token
     #[arg(value_name = "NAME")]
     name: String,
+    /// Exit with 3 if there is no such token
+    #[arg(long)]
+    must_exist: bool,
     #[command(flatten)]
     caller: CallerArgs,
     #[command(flatten)]
@@ -114,8 +117,12 @@ async fn create(args: Create) -> CommandResult {
     if args.first {
         use_owner_token(&mut connection, args.config)?;
     }
+    if let Some(path) = &args.out {
+        check_writable(path)?;
+    }
+    let name = args.name.unwrap_or_else(|| "admin".to_owned());
     let request = v1::CreateTokenRequest {
-        name: args.name.unwrap_or_else(|| "admin".to_owned()),
+        name: name.clone(),
         role: v1::AccessRole::from(args.role.unwrap_or(Role::Admin)).into(),
         scopes: args.scopes,
         max_calls_per_second: args.max_calls_per_second,
@@ -133,7 +140,9 @@ async fn create(args: Create) -> CommandResult {
     };
     let response = connection.call(Idempotency::NotIdempotent, request, send).await?;
     if let Some(path) = &args.out {
-        return write_file(path, &format!("{}\n", response.secret), true, true);
+        let hint = format!("the token exists, but its secret is lost: `brama token revoke {name}`");
+        return write_file(path, &format!("{}\n", response.secret), true, true)
+            .map_err(|error| error.with_hint(hint));
     }
     if connection.json {
         return print_json("CreateTokenResponse", &response);
@@ -142,6 +151,23 @@ async fn create(args: Create) -> CommandResult {
         writeln!(std::io::stdout(), "{}", response.secret)?;
     }
     Ok(())
+}
+
+/// Checks that a file can be written, before the only copy of a secret depends on it. An existing
+/// file stays as it is.
+fn check_writable(path: &Path) -> CommandResult {
+    let try_beside = || {
+        if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            return Err(std::io::ErrorKind::IsADirectory.into());
+        }
+        let trial = path.with_extension(format!("{}.new", std::process::id()));
+        let written = std::fs::File::create_new(&trial)?.write_all(b"\n");
+        std::fs::remove_file(&trial).and(written)
+    };
+    try_beside().map_err(|error| {
+        CommandError::usage(format!("cannot write {}: {error}", path.display()))
+            .with_hint("no token was created")
+    })
 }
 
 /// Connects to the node with this configuration, as the owner of its data directory.
@@ -223,7 +249,7 @@ async fn list(connection: &Connection) -> CommandResult {
 
 async fn revoke(args: Revoke) -> CommandResult {
     let request = v1::RevokeTokenRequest {
-        name: args.name,
+        name: args.name.clone(),
         actor: args.caller.actor(),
         origin: caller::origin(),
     };
@@ -236,6 +262,14 @@ async fn revoke(args: Revoke) -> CommandResult {
         .connection
         .call(Idempotency::Idempotent, request, send)
         .await?;
+    if !response.existed {
+        let text = format!("there is no token {:?}", args.name);
+        let hint = "`brama token list` shows the tokens that are still valid";
+        if args.must_exist {
+            return Err(CommandError::new(ExitCode::NotFound, text).with_hint(hint));
+        }
+        eprint_line(&format!("warning: {text}; {hint}"));
+    }
     if args.connection.json {
         return print_json("RevokeTokenResponse", &response);
     }

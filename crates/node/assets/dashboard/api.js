@@ -1,5 +1,7 @@
 // Requests to the node that served this page, and the URLs of circuits.
 
+import { browserPath } from "./urls.js";
+
 /** @typedef {import("./types.js").CircuitName} CircuitName */
 /** @typedef {import("./types.js").Circuit} Circuit */
 
@@ -18,6 +20,19 @@ export class RequestError extends Error {
 }
 
 /**
+ * Sends a request to the node. All requests of the dashboard use this.
+ * @param {string} path As the node knows it.
+ * @param {RequestInit & { headers?: Record<string, string> }} [options]
+ */
+export function send(path, options = {}) {
+  // With this header, the node never responds with 401. The browser would then forget the password
+  // for a proxy.
+  const headers = { ...options.headers, "brama-dashboard": "1" };
+  // A relative URL would inherit a password from the address of the page, which `fetch` refuses.
+  return fetch(location.origin + browserPath(path), { ...options, headers });
+}
+
+/**
  * Sends a request, and returns the JSON of the response.
  * @param {string} method
  * @param {string} path
@@ -29,7 +44,7 @@ export async function request(method, path, body) {
   const json = { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
   let response;
   try {
-    response = await fetch(path, body ? { ...options, ...json } : options);
+    response = await send(path, body ? { ...options, ...json } : options);
   } catch {
     const text = "This node does not answer.";
     const change = " The change may have been made: check it before you repeat it.";
@@ -86,5 +101,5 @@ export async function readCircuit(name) {
  * @param {CircuitName} name
  */
 export function circuitPage(name) {
-  return `/circuit?${new URLSearchParams({ ...name })}`;
+  return browserPath(`/circuit?${new URLSearchParams({ ...name })}`);
 }

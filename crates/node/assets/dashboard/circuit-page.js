@@ -7,6 +7,7 @@ import { keyOf } from "./model.js";
 import { effectiveValues } from "./policy.js";
 import { STATES, classFigures, failures, happened, meaning, windowFigures } from "./state.js";
 import { html, useEffect, useState } from "./ui.js";
+import { ROOT } from "./urls.js";
 
 /** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -127,7 +128,7 @@ function Report({ circuit }) {
   const summary = { failures, leading_failures: failures, longest_failures: failures, trailing_failures: failures };
   const outcomes = failures <= 5 ? { outcomes: Array(failures).fill("failure") } : { summary };
   const body = JSON.stringify({ items: [{ name: circuit.name, ...outcomes, reason: "connection refused" }] });
-  const command = `curl --json '${body.replaceAll("'", "'\\''")}' ${location.origin}/v1/reports`;
+  const command = `curl --json '${body.replaceAll("'", "'\\''")}' ${location.origin}${ROOT}v1/reports`;
   const copy = async () => {
     await navigator.clipboard.writeText(command);
     setCopied(true);

@@ -9,6 +9,7 @@ import { ago, clock, number, visible } from "./format.js";
 import { keyOf } from "./model.js";
 import { failures, next } from "./state.js";
 import { html, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
+import { ROOT } from "./urls.js";
 
 /** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./model.js").Query} Query */
@@ -90,7 +91,7 @@ function urlOf({ search, scope, states }) {
   const url = new URLSearchParams(states.map((state) => ["state", state]));
   if (search) url.set("search", search);
   if (scope !== null) url.set("scope", scope);
-  return url.size > 0 ? `/?${url}` : "/";
+  return url.size > 0 ? `${ROOT}?${url}` : ROOT;
 }
 
 /** @param {{ query: Query, list: NonNullable<Update["list"]>, change: (changes: Partial<Query>) => void }} props */

@@ -9,6 +9,7 @@ import { TryPolicy } from "./history.js";
 import { EXPIRY, changesIn, valuesOf } from "./policy.js";
 import { MODES, STATES } from "./state.js";
 import { html } from "./ui.js";
+import { ROOT } from "./urls.js";
 
 /** @typedef {import("./dialog.js").Done} Done */
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -168,7 +169,7 @@ function Remove({ circuit, close }) {
   const submit = async (/** @type {FormData} */ form) => {
     const path = circuitPath(circuit.name);
     await request("DELETE", `${path}${path.includes("?") ? "&" : "?"}${new URLSearchParams(why(form))}`);
-    return { text: `${nameText(circuit.name)} is removed.`, page: "/" };
+    return { text: `${nameText(circuit.name)} is removed.`, page: ROOT };
   };
   return html`
     <${Dialog} title=${html`Remove <${Name} name=${circuit.name} />`} button="Remove the circuit" submit=${submit} close=${close}>

@@ -6,8 +6,9 @@ import { ClusterPage } from "./cluster-page.js";
 import { ActionDialog } from "./dialogs.js";
 import { clock } from "./format.js";
 import { Live } from "./live.js";
-import { SignIn, signOut } from "./sign-in.js";
+import { SignIn, SignOut } from "./sign-in.js";
 import { html, render, useEffect, useState } from "./ui.js";
+import { nodePath, ROOT } from "./urls.js";
 
 /** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./dialogs.js").Done} Done */
@@ -42,7 +43,8 @@ function App() {
     const timer = setTimeout(() => setNotice(""), NOTICE_MS);
     return () => clearTimeout(timer);
   }, [notice]);
-  const { pathname, searchParams } = new URL(url);
+  const { searchParams } = new URL(url);
+  const pathname = nodePath(new URL(url).pathname);
   useEffect(() => {
     document.title = pathname === "/circuit" ? `${searchParams.get("identifier")} - Brama` : "Brama";
   }, [url]);
@@ -64,17 +66,17 @@ function App() {
   const name = { identifier: searchParams.get("identifier") ?? "", ...(scope !== null && { scope }) };
   const isLost = update !== null && lost(update.connection, time);
   if (update?.connection.needsToken) {
-    return html`<header><a class="brand" href="/">Brama</a></header><${SignIn} />`;
+    return html`<header><a class="brand" href=${ROOT}>Brama</a></header><${SignIn} />`;
   }
   return html`
     <header>
-      <a class="brand" href="/">Brama</a>
+      <a class="brand" href=${ROOT}>Brama</a>
       <span class="cluster">${update?.connection.cluster?.name}</span>
       <nav>
-        <a href="/" aria-current=${pathname === "/" && "page"}>Circuits</a>
-        <a href="/cluster" aria-current=${pathname === "/cluster" && "page"}>Cluster</a>
+        <a href=${ROOT} aria-current=${pathname === "/" && "page"}>Circuits</a>
+        <a href="${ROOT}cluster" aria-current=${pathname === "/cluster" && "page"}>Cluster</a>
       </nav>
-      ${document.cookie.includes("brama_signed_in") && html`<button class="link" onClick=${signOut}>Sign out</button>`}
+      <${SignOut} />
       <button class="pause" aria-pressed=${pausedAt !== 0} onClick=${pause}>Pause updates</button>
     </header>
     <div role="status">
@@ -110,7 +112,7 @@ function Problem({ connection, isLost }) {
       <p class="banner problem">
         Connection lost. ${updatedAt && `Last update at ${clock(updatedAt)}.`} ${problem}
         ${others.length > 0 && " Other nodes: "}
-        ${others.map((address) => html`<a href=${`${location.protocol}//${address}${location.pathname}${location.search}`}>${address}</a> `)}
+        ${others.map((address) => html`<a href=${`${location.protocol}//${address}${nodePath(location.pathname)}${location.search}`}>${address}</a> `)}
       </p>
     `;
   }
@@ -147,7 +149,7 @@ function navigate(path) {
 function followLink(event) {
   const link = event.target instanceof Element && event.target.closest("a");
   const isPlain = event.button === 0 && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey;
-  if (!link || !isPlain || link.origin !== location.origin || !PAGES.includes(link.pathname)) return;
+  if (!link || !isPlain || link.origin !== location.origin || !PAGES.includes(nodePath(link.pathname))) return;
   event.preventDefault();
   navigate(link.href);
 }

@@ -1,9 +1,10 @@
 // The form to sign in. The node exchanges the token for a cookie that scripts cannot read.
 
-import { problemOf } from "./api.js";
-import { html, useState } from "./ui.js";
+import { problemOf, request, send } from "./api.js";
+import { html, useEffect, useState } from "./ui.js";
+import { ROOT } from "./urls.js";
 
-const PATH = "/ui/session";
+const PATH = `/ui/session?${new URLSearchParams({ path: ROOT })}`;
 
 export function SignIn() {
   const [refusal, setRefusal] = useState("");
@@ -13,7 +14,7 @@ export function SignIn() {
     const body = JSON.stringify({ token: String(form.get("token")).trim() });
     const headers = { "content-type": "application/json" };
     try {
-      const response = await fetch(PATH, { method: "POST", headers, body });
+      const response = await send(PATH, { method: "POST", headers, body });
       if (response.ok) location.reload();
       else setRefusal((await problemOf(response)).message);
     } catch {
@@ -34,8 +35,16 @@ export function SignIn() {
   `;
 }
 
-/** Forgets the token of this browser. */
-export async function signOut() {
-  await fetch(PATH, { method: "DELETE" });
-  location.reload();
+/** The button that removes the cookie, if this browser has one. */
+export function SignOut() {
+  const [isSignedIn, setSignedIn] = useState(false);
+  useEffect(() => {
+    // Without an answer there may be a cookie.
+    request("GET", PATH).then((session) => setSignedIn(session.signed_in), () => setSignedIn(true));
+  }, []);
+  const signOut = async () => {
+    await send(PATH, { method: "DELETE" });
+    location.reload();
+  };
+  return isSignedIn ? html`<button class="link" onClick=${signOut}>Sign out</button>` : null;
 }

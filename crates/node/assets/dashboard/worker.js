@@ -6,7 +6,7 @@
 //
 // tab -> worker: `Request`      worker -> tab: `Update`
 
-import { problemOf, readCircuit, request, RequestError } from "./api.js";
+import { problemOf, readCircuit, request, RequestError, send } from "./api.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
 
@@ -205,7 +205,7 @@ class Details {
   async #read(end) {
     const query = new URLSearchParams({ from: "oldest", names: JSON.stringify([this.name]) });
     for (const type of HISTORY) query.append("events", type);
-    const response = await fetch(`/v1/events?${query}`, { signal: end.signal });
+    const response = await send(`/v1/events?${query}`, { signal: end.signal });
     if (!response.ok || !response.body) throw await problemOf(response);
     let pause = setTimeout(() => end.abort(), HISTORY_PAUSE_MS);
     await readEvents(response.body, (events) => {
@@ -310,7 +310,7 @@ async function watch(onSynced) {
   let silence = setTimeout(reload, SILENCE_MS);
   const idle = setInterval(() => isWatched() || end.abort(), IDLE_MS);
   try {
-    const response = await fetch("/v1/watch", { signal: end.signal, cache: "no-store" });
+    const response = await send("/v1/watch", { signal: end.signal, cache: "no-store" });
     if (!response.ok || !response.body) throw await problemOf(response);
     /** The circuits, until all have arrived. @type {Model | null} */
     let snapshot = new Model();

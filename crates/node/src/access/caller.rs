@@ -12,16 +12,18 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
-use brama_core::Command;
-use brama_core::access::{Rights, Role};
+use brama_core::access::{Rights, Role, Token};
 use brama_core::command::Caller as StatedCaller;
 use brama_core::event::{Event, EventSubkind};
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::{CircuitName, cut};
 use brama_core::selector::Pattern;
+use brama_core::{ClusterTime, Command};
 use brama_proto::reason::ErrorReason;
+use brama_raft::TokenId;
 
 use super::rate_limit::RateLimit;
+use super::rules::Rule;
 use crate::api::errors;
 
 tokio::task_local! {
@@ -34,13 +36,31 @@ pub(crate) struct Caller {
     pub(super) grant: Arc<Grant>,
     /// The address of the client.
     pub(super) from: IpAddr,
+    pub(super) means: Means,
+    /// Whether the connection to this node is encrypted.
+    pub(crate) is_encrypted: bool,
+}
+
+/// How a caller has proved who it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Means {
+    Nothing,
+    /// With the secret text or the client certificate of a token.
+    Token,
+    /// With the cookie of the dashboard.
+    Session {
+        ends_at: ClusterTime,
+    },
+    NodeCertificate,
 }
 
 /// The name of a caller, and its rights.
 #[derive(Debug)]
 pub(crate) struct Grant {
     /// One word, for events. `None`: the request names nobody.
-    name: Option<String>,
+    pub(super) name: Option<String>,
+    /// `None`: the rights do not come from a token of the cluster.
+    token: Option<TokenId>,
     /// `None`: only what is public.
     pub(super) rights: Option<Rights>,
     limit: Option<RateLimit>,
@@ -52,9 +72,17 @@ impl Grant {
     pub(super) fn new(name: impl Into<String>, rights: Rights) -> Self {
         Self {
             name: Some(name.into()),
+            token: None,
             limit: RateLimit::new(rights.max_calls_per_second),
             rights: Some(rights),
             revoked: CancellationToken::new(),
+        }
+    }
+
+    pub(super) fn of_token(token: &Token) -> Self {
+        Self {
+            token: Some(TokenId::of(token)),
+            ..Self::new(token.name.as_str(), token.rights.clone())
         }
     }
 
@@ -62,6 +90,7 @@ impl Grant {
     pub(super) fn anonymous(rights: Option<Rights>) -> Self {
         Self {
             name: None,
+            token: None,
             rights,
             limit: None,
             revoked: CancellationToken::new(),
@@ -80,6 +109,13 @@ impl fmt::Display for Grant {
             Some(name) => write!(f, "{name:?}"),
             None => f.write_str("a caller without a token"),
         }
+    }
+}
+
+/// For the log: `"deploy" at 192.0.2.1`.
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {}", self.grant, self.from)
     }
 }
 
@@ -102,7 +138,44 @@ impl Caller {
         })
     }
 
-    fn rights(&self) -> Option<&Rights> {
+    /// Checks whether the caller may send a request with this rule.
+    pub(super) fn check_rule(&self, rule: Rule) -> Result<(), Status> {
+        let Some(role) = rule.role else { return Ok(()) };
+        let Some(rights) = self.rights() else {
+            let text =
+                "this request has no token (`Authorization: Bearer TOKEN`): `brama token create` creates one";
+            return Err(errors::unauthenticated(text));
+        };
+        match self.means {
+            Means::NodeCertificate if !rule.allows_nodes => {
+                Err(self.denied("this call: the certificate of a node only reads the status of nodes"))
+            }
+            _ if rights.role < role => Err(self.denied(format!(
+                "this call, which needs the role {}, and not only {}",
+                role.name(),
+                rights.role.name()
+            ))),
+            _ if !rule.allows_scopes && !rights.scopes.is_empty() => {
+                Err(self.denied("this call, which is about circuits of all scopes"))
+            }
+            Means::Session { .. } if !rule.allows_sessions => {
+                Err(self.denied("this call with the cookie of the dashboard: send the token"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The token that the leader checks again.
+    pub(crate) fn token(&self) -> Option<TokenId> {
+        self.grant.token
+    }
+
+    /// Whether the rights have ended since the request began.
+    pub(crate) fn has_lost_rights(&self) -> bool {
+        !self.grant.is_valid()
+    }
+
+    pub(crate) fn rights(&self) -> Option<&Rights> {
         self.grant.rights.as_ref()
     }
 
@@ -188,7 +261,7 @@ impl Caller {
 
     /// Writes who sends a command into it. What the client states about itself follows in
     /// parentheses.
-    fn sign(&self, stated: &mut StatedCaller) {
+    pub(crate) fn sign(&self, stated: &mut StatedCaller) {
         let Some(name) = &self.grant.name else { return };
         let with = |verified: &str, stated: &Option<Arc<str>>| {
             let text = match stated {
@@ -231,6 +304,18 @@ pub(super) fn run<F: Future>(caller: Caller, request: F) -> impl Future<Output =
 /// The caller of the running request. `None`: this node has no access control.
 pub(crate) fn current() -> Option<Caller> {
     CALLER.try_with(Clone::clone).ok()
+}
+
+/// The token of the running request, which the leader checks again.
+pub(crate) fn token() -> Option<TokenId> {
+    CALLER.try_with(Caller::token).ok().flatten()
+}
+
+/// Whether the caller has at least the role `operate`. Without access control, everybody has.
+#[allow(dead_code)]
+pub(crate) fn may_operate() -> bool {
+    let has_role = |caller: &Caller| caller.rights().is_some_and(|rights| rights.role >= Role::Operate);
+    CALLER.try_with(has_role).unwrap_or(true)
 }
 
 /// The caller, if it may see only some circuits.

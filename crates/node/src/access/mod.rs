@@ -1,22 +1,36 @@
 //! Access control on the port for clients of a node with `[security]`.
 //!
 //! ```text
-//! request  ->  who sends it   token, certificate, or nobody     [control]
+//! request  ->  who sends it   token, session or certificate     [claim], [grants]
 //!          ->  is it allowed? role and scopes, by method        [rules]
 //!          ->  service        with the caller beside it         [caller]
 //!          ->  response       a stream ends with these rights   [stream_guard]
 //! ```
 //!
-//! Tokens are part of the replicated state, so every node knows them. Without `[security]`, none of
-//! this runs: a request costs a look at one value.
+//! [`control`] runs these steps. Tokens are part of the replicated state, and the leader checks
+//! those of changes again. Without `[security]`, none of this runs: a request costs a look at one
+//! value.
 
 mod caller;
+mod claim;
 mod control;
+mod grants;
+mod owner;
+mod peer;
+mod profiles;
 mod rate_limit;
 mod rules;
+mod session;
 mod stream_guard;
+mod unprotected;
 
+#[allow(unused_imports)]
+pub(crate) use self::caller::may_operate;
 pub(crate) use self::caller::{
-    Caller, authorize, check_circuit, current, includes, is_public, limited, limited_rights,
+    Caller, authorize, check_circuit, current, includes, is_public, limited, limited_rights, token,
 };
-pub(crate) use self::control::{AccessControl, COOKIE, Peer, write_owner_token};
+pub(crate) use self::claim::{TOKEN_COOKIE, token_cookie};
+pub(crate) use self::control::AccessControl;
+pub(crate) use self::owner::write_owner_token;
+pub(crate) use self::peer::Peer;
+pub(crate) use self::profiles::{hides_profile, sees_profile, without_details};

@@ -18,7 +18,12 @@ pub(super) struct Rule {
     /// Whether callers with limited scopes may send it. The service then checks the circuits that
     /// the request names, and leaves others out of the response.
     pub(super) allows_scopes: bool,
-    /// Whether the response is a stream, which must end with the rights of the caller.
+    /// Whether the certificate of a member is enough.
+    pub(super) allows_nodes: bool,
+    /// Whether the cookie of the dashboard is enough. It changes neither tokens nor members, so it
+    /// gives no access that outlasts it.
+    pub(super) allows_sessions: bool,
+    /// Whether the response may be a stream, which must end with the rights of the caller.
     pub(super) is_stream: bool,
 }
 
@@ -34,6 +39,8 @@ impl Rule {
         Self {
             role: Some(role),
             allows_scopes,
+            allows_nodes: false,
+            allows_sessions: !matches!(role, Role::Admin),
             is_stream: false,
         }
     }
@@ -90,6 +97,11 @@ const METHODS: &[(&str, Role, bool)] = &[
     ),
 ];
 
+/// Nodes ask each other for their status.
+const NODE_STATUS: &str = "brama.v1.Cluster.Status";
+/// The methods for administrators that change nothing.
+const ADMIN_READS: &[&str] = &["brama.v1.Access.ListTokens"];
+
 /// HTTP paths, except those of the methods below `/v1/`. Metrics have no names of circuits.
 const PATHS: &[(&str, Rule)] = &[
     ("/metrics", Rule::new(Role::Observe, true)),
@@ -122,7 +134,10 @@ impl Rules {
             let path = method
                 .rsplit_once('.')
                 .map(|(service, name)| format!("/{service}/{name}"));
-            (path.unwrap_or_default(), Rule::new(*role, *allows_scopes))
+            let mut rule = Rule::new(*role, *allows_scopes);
+            rule.allows_nodes = *method == NODE_STATUS;
+            rule.allows_sessions |= ADMIN_READS.contains(method);
+            (path.unwrap_or_default(), rule)
         });
         let paths = PATHS.iter().map(|(path, rule)| ((*path).to_owned(), *rule));
         let mut by_path: HashMap<_, _> = rules.chain(paths).collect();
@@ -151,6 +166,7 @@ impl Rules {
         } else if path.starts_with(JSON_FOLDER) {
             Rule {
                 is_stream: true,
+                allows_nodes: true,
                 ..Rule::new(Role::Observe, true)
             }
         } else {

@@ -2,31 +2,67 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
-use http::HeaderMap;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, Response};
 use http_body::{Frame, SizeHint};
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 
-/// A response that ends with the rights of its caller.
-pub(super) struct GuardedBody {
+use crate::api::errors;
+use crate::api::http::problem::Problem;
+
+/// Ends a stream with an error when `revoked` is cancelled, or after `time_left`. Other responses
+/// are sent completely, such as that to the revocation itself.
+pub(super) fn guard(
+    response: Response<Body>,
+    revoked: CancellationToken,
+    time_left: Option<Duration>,
+) -> Response<Body> {
+    let is_grpc = is_grpc(response.headers());
+    if !is_grpc && !has_type(response.headers(), "text/event-stream") {
+        return response;
+    }
+    let revoked = revoked.cancelled_owned();
+    let end = Some(match time_left {
+        Some(time_left) => tokio::time::timeout(time_left, revoked).map(drop).boxed(),
+        None => revoked.boxed(),
+    });
+    response.map(|body| Body::new(GuardedBody { body, end, is_grpc }))
+}
+
+pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
+    has_type(headers, "application/grpc")
+}
+
+fn has_type(headers: &HeaderMap, prefix: &str) -> bool {
+    let content_type = headers.get(CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(prefix.as_bytes()))
+}
+
+struct GuardedBody {
     body: Body,
-    revoked: Pin<Box<WaitForCancellationFutureOwned>>,
-    /// What a gRPC client gets. Others only see the end of the stream.
-    status: Option<Status>,
-    has_ended: bool,
+    /// Completes when the rights end. `None`: they have ended.
+    end: Option<BoxFuture<'static, ()>>,
+    /// Otherwise each frame is a server-sent event.
+    is_grpc: bool,
 }
 
 impl GuardedBody {
-    pub(super) fn new(body: Body, revoked: CancellationToken, status: Option<Status>) -> Self {
-        Self {
-            body,
-            revoked: Box::pin(revoked.cancelled_owned()),
-            status,
-            has_ended: false,
+    fn last_frame(&self) -> Result<Frame<Bytes>, Status> {
+        let status = errors::rights_ended();
+        if !self.is_grpc {
+            let event = format!("event: problem\ndata: {}\n\n", Problem::from(status).json());
+            return Ok(Frame::data(event.into()));
         }
+        let mut trailers = HeaderMap::new();
+        status.add_header(&mut trailers)?;
+        Ok(Frame::trailers(trailers))
     }
 }
 
@@ -38,27 +74,43 @@ impl http_body::Body for GuardedBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if self.has_ended {
+        let Some(end) = &mut self.end else {
             return Poll::Ready(None);
-        }
-        if self.revoked.as_mut().poll(cx).is_ready() {
-            self.has_ended = true;
-            let trailers = self.status.take().map(|status| {
-                let mut trailers = HeaderMap::new();
-                status
-                    .add_header(&mut trailers)
-                    .map(|()| Frame::trailers(trailers))
-            });
-            return Poll::Ready(trailers);
+        };
+        if end.as_mut().poll(cx).is_ready() {
+            self.end = None;
+            return Poll::Ready(Some(self.last_frame()));
         }
         Pin::new(&mut self.body).poll_frame(cx)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.has_ended || self.body.is_end_stream()
+        self.end.is_none() || self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{BodyExt as _, StreamBody};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_ends_with_its_session() {
+        let endless = StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Status>>());
+        let response = Response::builder()
+            .header(CONTENT_TYPE, "text/event-stream")
+            .body(Body::new(endless));
+        let guarded = guard(
+            response.unwrap(),
+            CancellationToken::new(),
+            Some(Duration::from_millis(1)),
+        );
+        let sent = guarded.into_body().collect().await.unwrap().to_bytes();
+        assert!(sent.starts_with(b"event: problem\n"), "{sent:?}");
     }
 }

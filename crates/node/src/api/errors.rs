@@ -183,6 +183,7 @@ pub(crate) fn propose(error: ProposeError) -> Status {
         ProposeError::NoRoom => retryable(Code::Unavailable, ErrorReason::NoRoom, message),
         ProposeError::Overloaded => retryable(Code::ResourceExhausted, ErrorReason::Overloaded, message),
         ProposeError::Refused(refused) => refusal(refused),
+        ProposeError::TokenEnded => unauthenticated(message),
         ProposeError::Stopping => retryable(Code::Unavailable, ErrorReason::Stopping, message),
         _ => plain(Code::DeadlineExceeded, ErrorReason::OutcomeUnknown, message),
     }
@@ -195,9 +196,19 @@ pub(crate) fn overloaded(message: impl Into<String>, retry_after: Duration) -> S
     Status::with_error_details(Code::ResourceExhausted, truncated(message), details)
 }
 
-/// This node has just started, and does not know all tokens yet.
-pub(crate) fn not_recovered() -> Status {
-    let text = "this node is recovering its state and does not know all tokens yet; try another node";
+/// The cluster does not know the caller.
+pub(crate) fn unauthenticated(message: impl Into<String>) -> Status {
+    plain(Code::Unauthenticated, ErrorReason::Unauthenticated, message)
+}
+
+/// The token or the session of a running call has ended.
+pub(crate) fn rights_ended() -> Status {
+    unauthenticated("the rights of this caller have ended")
+}
+
+/// This node does not know a caller, but others may.
+pub(crate) fn tokens_not_known() -> Status {
+    let text = "this node is starting or behind the cluster, and may not know all tokens; try another node";
     retryable(Code::Unavailable, ErrorReason::NotCaughtUp, text)
 }
 
@@ -223,6 +234,7 @@ pub(crate) fn admin(error: AdminError) -> Status {
     let message = error.to_string();
     match error {
         AdminError::NoLeader => retryable(Code::Unavailable, ErrorReason::NoLeader, message),
+        AdminError::TokenEnded => unauthenticated(message),
         AdminError::Refused(_) => plain(Code::FailedPrecondition, ErrorReason::Refused, message),
         _ => plain(Code::DeadlineExceeded, ErrorReason::OutcomeUnknown, message),
     }

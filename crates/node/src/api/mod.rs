@@ -1,5 +1,6 @@
 //! The node's API. [`Api`] holds what all services share; [`grpc`] and [`http`] expose it.
 
+mod cluster_change;
 pub(crate) mod errors;
 pub(crate) mod grpc;
 pub(crate) mod http;
@@ -163,6 +164,7 @@ impl Api {
         let is_change = !matches!(command, Command::Report(_) | Command::Acquire { .. });
         let (reply, applied) = self
             .replica
+            .with_token(access::token())
             .propose(command, deadline)
             .await
             .map_err(errors::propose)?;
@@ -181,12 +183,27 @@ impl Api {
         default: v1::consistency::Level,
         deadline: Instant,
     ) -> Result<(), Status> {
-        use v1::consistency::Level;
         self.check_joined()?;
-        match consistency
-            .and_then(|consistency| consistency.level)
-            .unwrap_or(default)
-        {
+        let level = consistency.and_then(|consistency| consistency.level);
+        self.wait_for_level(level.unwrap_or(default), deadline).await?;
+        self.check_rights_again()
+    }
+
+    /// Fails if the state that this node has meanwhile applied ends the rights of the caller.
+    fn check_rights_again(&self) -> Result<(), Status> {
+        let Some(control) = &self.access else {
+            return Ok(());
+        };
+        control.refresh();
+        match access::current() {
+            Some(caller) if caller.has_lost_rights() => Err(errors::rights_ended()),
+            _ => Ok(()),
+        }
+    }
+
+    async fn wait_for_level(&self, level: v1::consistency::Level, deadline: Instant) -> Result<(), Status> {
+        use v1::consistency::Level;
+        match level {
             Level::Linearizable(true) => self.replica.linearize(deadline).await.map_err(errors::read),
             Level::Local(true) => self.replica.recovered(deadline).await.map_err(errors::read),
             Level::AtLeast(revision) => {

@@ -12,10 +12,12 @@
 //! | [`requests`] | the client port: [`RequestStats`] |
 //! | [`clients`] | [`SubscriberLimit`], [`ConnectionLimit`] |
 //! | [`security`] | [`Security`] |
+//! | [`access`] | [`AccessControl`] |
 //! | [`history`] | [`NodeHistory`] |
 //! | [`process`] | `/proc`, the runtime |
 //! | [`health`] | [`crate::health`] |
 
+mod access;
 mod circuits;
 mod clients;
 mod encoder;
@@ -39,6 +41,7 @@ use brama_raft::Replica;
 
 use self::encoder::{Encoder, MetricGroup};
 use self::process::Process;
+use crate::access::AccessControl;
 use crate::config::Config;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::health::Health;
@@ -82,6 +85,7 @@ pub(crate) struct Sources {
     pub(crate) subscribers: SubscriberLimit,
     pub(crate) connections: Arc<ConnectionLimit>,
     pub(crate) security: Security,
+    pub(crate) access: Option<Arc<AccessControl>>,
     pub(crate) history: NodeHistory,
 }
 
@@ -95,6 +99,7 @@ impl Metrics {
             subscribers,
             connections,
             security,
+            access,
             history,
         } = sources;
         let scrape_micros = Arc::new(AtomicU64::new(0));
@@ -110,6 +115,7 @@ impl Metrics {
         add.group("raft", move |encoder| raft::write(encoder, &source));
         let source = replica.clone();
         add.group("storage", move |encoder| storage::write(encoder, &source));
+        add.group("access", move |encoder| access::write(encoder, access.as_deref()));
         add.group("history", move |encoder| history::write(encoder, &history));
         add.group("clients", move |encoder| {
             clients::write(encoder, &replica, &subscribers, &connections)

@@ -79,10 +79,8 @@ async fn encrypt(
 ) -> Option<Connection> {
     match timeout(HANDSHAKE_TIMEOUT, tls.accept_client(stream)).await {
         Ok(Ok(Accepted { stream, identity })) => {
-            let peer = Peer {
-                from: from.ip().to_canonical(),
-                identity,
-            };
+            let is_encrypted = matches!(stream, Transport::Tls(_));
+            let peer = Peer::new(from.ip().to_canonical(), identity, is_encrypted);
             Some(Connection::new(stream, slot, &cut, Some(peer.into())))
         }
         Ok(Err(error)) => {

@@ -117,7 +117,7 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
             None => self.services.respond(request),
             Some(access) => {
                 let services = self.services.clone();
-                let peer = self.peer.as_deref().unwrap_or(&Peer::UNKNOWN);
+                let peer = self.peer.as_ref();
                 access.respond(peer, request, move |request| services.respond(request))
             }
         };

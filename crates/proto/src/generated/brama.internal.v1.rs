@@ -239,6 +239,10 @@ pub struct Commands {
     /// not known.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
+    /// For each command, the id of its caller's token, or 0 for none. The leader refuses commands whose
+    /// tokens have ended. Empty: no command has a token.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub token: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembershipChange {
@@ -251,6 +255,9 @@ pub struct MembershipChange {
     pub peer_address: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub client_address: ::prost::alloc::string::String,
+    /// See Commands.
+    #[prost(fixed64, tag = "5")]
+    pub token: u64,
 }
 /// Nested message and enum types in `MembershipChange`.
 pub mod membership_change {

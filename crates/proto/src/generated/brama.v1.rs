@@ -3684,6 +3684,33 @@ pub struct ClusterStatusResponse {
     /// What is not protected on this node, or needs attention soon, for people.
     #[prost(string, repeated, tag = "30")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// While security.mode is "migrate": clients of this node that "required" would refuse, if they are
+    /// connected or have called in the last 10 minutes. At most 256. Empty for callers with limited
+    /// scopes.
+    #[prost(message, repeated, tag = "31")]
+    pub unprotected_callers: ::prost::alloc::vec::Vec<UnprotectedCaller>,
+}
+/// Clients at one address that call without encryption, or without a token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnprotectedCaller {
+    /// The IP address.
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub encrypted: bool,
+    /// The name of their token. Absent: they send none.
+    #[prost(string, optional, tag = "3")]
+    pub token: ::core::option::Option<::prost::alloc::string::String>,
+    /// They ask for what needs no token, such as /readyz.
+    #[prost(bool, tag = "4")]
+    pub probe: bool,
+    #[prost(uint64, tag = "5")]
+    pub open_connections: u64,
+    #[prost(uint64, tag = "6")]
+    pub calls: u64,
+    /// The time since the last call began, in milliseconds.
+    #[prost(uint64, tag = "7")]
+    pub idle_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddLearnerRequest {
@@ -5927,8 +5954,9 @@ pub mod access_client {
                 .insert(GrpcMethod::new("brama.v1.Access", "ListTokens"));
             self.inner.unary(req, path, codec).await
         }
-        /// Revokes a token. All nodes refuse it within a second, and end its streams. Succeeds also if the
-        /// token does not exist.
+        /// Revokes a token. After the response, no write with it takes effect. Nodes in contact with a
+        /// majority refuse it within a second, and end its streams. Succeeds also if the token does not
+        /// exist.
         pub async fn revoke_token(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeTokenRequest>,
@@ -5985,8 +6013,9 @@ pub mod access_server {
             tonic::Response<super::ListTokensResponse>,
             tonic::Status,
         >;
-        /// Revokes a token. All nodes refuse it within a second, and end its streams. Succeeds also if the
-        /// token does not exist.
+        /// Revokes a token. After the response, no write with it takes effect. Nodes in contact with a
+        /// majority refuse it within a second, and end its streams. Succeeds also if the token does not
+        /// exist.
         async fn revoke_token(
             &self,
             request: tonic::Request<super::RevokeTokenRequest>,

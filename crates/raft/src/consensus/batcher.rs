@@ -18,9 +18,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use brama_core::codec::{self, BatchBuilder};
-use brama_core::reply::Answer;
+use brama_core::reply::{Answer, Refusal};
+use brama_core::{ClusterTime, Command, Machine};
 
 use super::commit_delay::{CommitDelay, QueuedCommands};
+use super::token_check::{TokenCheck, TokenId};
 use crate::errors::ProposeError;
 use crate::status::{Applied, Leadership};
 use crate::storage::log_store::LogHandle;
@@ -34,6 +36,10 @@ const MAX_WAITING: usize = 16 * 1024;
 /// three nodes is higher than that of an idle disk. (With 64 clients, a second entry raises the
 /// processor time per command by a sixth, and p99 by half.)
 const MAX_IN_FLIGHT: usize = 1;
+const _: () = assert!(
+    MAX_IN_FLIGHT == 1,
+    "`TokenCheck` needs all earlier entries applied"
+);
 /// Commands in one entry.
 const MAX_COMMANDS: u64 = 4096;
 /// An entry with more bytes of commands is proposed.
@@ -45,12 +51,30 @@ const CLOCK_ENTRY_EVERY: Duration = Duration::from_secs(1);
 /// The state machine's answer to a command and the state after it, or why there is none.
 pub(crate) type ProposeResult = Result<(Answer, Applied), ProposeError>;
 
+/// A command on its way to the log.
+#[derive(Clone, Default)]
+pub(crate) struct EncodedCommand {
+    pub(crate) bytes: Bytes,
+    /// The token of the caller, which must still be valid.
+    pub(crate) token: Option<TokenId>,
+    /// Whether the leader decodes it. It must know each revocation. And a command of a newer node
+    /// that it cannot read must not enter the log.
+    pub(crate) needs_decoding: bool,
+}
+
+impl EncodedCommand {
+    /// A command of the leader itself.
+    pub(crate) fn of_leader(bytes: Bytes) -> Self {
+        Self {
+            bytes,
+            ..Self::default()
+        }
+    }
+}
+
 /// Encoded commands that share one entry. Their results are returned together, in the same order.
 struct ProposeRequest {
-    commands: Vec<Bytes>,
-    /// Another node encoded them. If it is newer, this node may not be able to read them, and they
-    /// must not enter the log.
-    is_forwarded: bool,
+    commands: Vec<EncodedCommand>,
     /// When the callers of forwarded commands give up.
     deadline: Option<Instant>,
     reply: oneshot::Sender<Vec<ProposeResult>>,
@@ -126,9 +150,9 @@ impl Batcher {
     /// [`ProposeError::Overloaded`] when too many requests wait.
     pub(crate) fn submit(
         &self,
-        commands: Vec<Bytes>,
+        commands: Vec<EncodedCommand>,
     ) -> Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError> {
-        self.queue(commands, false, None)
+        self.queue(commands, None)
     }
 
     /// [`Batcher::submit`] for commands that another node encoded. Unreadable ones are rejected,
@@ -138,22 +162,20 @@ impl Batcher {
     /// As [`Batcher::submit`].
     pub(crate) fn submit_forwarded(
         &self,
-        commands: Vec<Bytes>,
+        commands: Vec<EncodedCommand>,
         deadline: Option<Instant>,
     ) -> Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError> {
-        self.queue(commands, true, deadline)
+        self.queue(commands, deadline)
     }
 
     fn queue(
         &self,
-        commands: Vec<Bytes>,
-        is_forwarded: bool,
+        commands: Vec<EncodedCommand>,
         deadline: Option<Instant>,
     ) -> Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError> {
         let (reply, results) = oneshot::channel();
         let request = ProposeRequest {
             commands,
-            is_forwarded,
             deadline,
             reply,
         };
@@ -180,8 +202,7 @@ impl Batcher {
     ) -> Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError> {
         let (reply, results) = oneshot::channel();
         let request = ProposeRequest {
-            commands: vec![command],
-            is_forwarded: false,
+            commands: vec![EncodedCommand::of_leader(command)],
             deadline: None,
             reply,
         };
@@ -228,13 +249,14 @@ impl BatcherTask {
         let mut delay = CommitDelay::new(self.queues.queued.clone());
         let mut last_entry = Instant::now();
         let mut leading = None;
+        let mut tokens = TokenCheck::default();
         loop {
             let term = self.leadership.borrow_and_update().term;
             if term != leading {
                 leading = term;
                 // The first entry of a new leader sends its time to all followers.
-                if term.is_some() {
-                    if let Some(entry) = self.propose(self.new_batch(), Vec::new()).await {
+                if let Some(term) = term {
+                    if let Some(entry) = self.propose(term, self.new_batch(), Vec::new()).await {
                         in_flight.push(entry);
                     }
                     last_entry = Instant::now();
@@ -268,12 +290,12 @@ impl BatcherTask {
                 () = self.log.wait_for_capacity(), if !has_capacity => continue,
                 () = tokio::time::sleep_until(next_clock_entry), if term.is_some() && can_propose => None,
             };
-            if term.is_none() {
+            let Some(term) = term else {
                 if let Some(request) = first {
                     request.reject(&ProposeError::NoLeader);
                 }
                 continue;
-            }
+            };
             if is_full {
                 if let Some(request) = first {
                     request.reject(&ProposeError::NoRoom);
@@ -287,8 +309,8 @@ impl BatcherTask {
             }
             // Lets tasks that are just receiving commands add them to this entry.
             tokio::task::yield_now().await;
-            let (builder, replies) = self.gather(first);
-            if let Some(entry) = self.propose(builder, replies).await {
+            let (builder, replies) = self.gather(first, &mut tokens);
+            if let Some(entry) = self.propose(term, builder, replies).await {
                 in_flight.push(entry);
             }
         }
@@ -305,17 +327,23 @@ impl BatcherTask {
         BatchBuilder::new(self.state.feature_level())
     }
 
-    fn gather(&mut self, first: Option<ProposeRequest>) -> (BatchBuilder, Vec<PendingReply>) {
+    fn gather(
+        &mut self,
+        first: Option<ProposeRequest>,
+        tokens: &mut TokenCheck,
+    ) -> (BatchBuilder, Vec<PendingReply>) {
+        // No entry is in flight, and a leader has applied those of earlier terms.
+        tokens.begin_entry(self.state.read(Machine::tokens));
+        let now = self.clock.now();
         let mut builder = self.new_batch();
         let mut replies = Vec::new();
         let mut next = first;
         while let Some(request) = next {
             if !request.is_abandoned() {
-                let is_forwarded = request.is_forwarded;
                 let rejected = request
                     .commands
                     .iter()
-                    .map(|command| push(&mut builder, command, is_forwarded));
+                    .map(|command| push(&mut builder, command, tokens, now).err());
                 replies.push(PendingReply {
                     rejected: rejected.collect(),
                     reply: request.reply,
@@ -333,13 +361,16 @@ impl BatcherTask {
     /// of commands in the entry.
     async fn propose(
         &self,
+        term: u64,
         builder: BatchBuilder,
         replies: Vec<PendingReply>,
     ) -> Option<impl Future<Output = usize> + use<>> {
         let commands = usize::try_from(builder.len()).unwrap_or(usize::MAX);
         let payload = Payload(Bytes::from(builder.finish(self.clock.stamp(), rand::random())));
         let (responder, outcome) = ProgressResponder::complete_only();
-        if self.raft.client_write_ff(payload, Some(responder)).await.is_err() {
+        // In a later term, the log may have revocations that the tokens were not checked against.
+        let write = self.raft.write(payload).with_leader(term).responder(responder);
+        if write.await.is_err() {
             for reply in replies {
                 reply.fail(&ProposeError::Stopping);
             }
@@ -378,20 +409,28 @@ impl BatcherTask {
     }
 }
 
-/// Adds a command to an entry. Returns why, if that is not possible.
-fn push(builder: &mut BatchBuilder, command: &[u8], is_forwarded: bool) -> Option<ProposeError> {
-    let readable = if is_forwarded {
-        codec::decode_command(command).map(drop)
-    } else {
-        Ok(())
-    };
-    let error = readable.and_then(|()| builder.push(command)).err()?;
-    Some(brama_core::reply::Refusal::invalid("command", error.to_string()).into())
+/// Adds a command to an entry, if it is readable and its token is valid.
+fn push(
+    builder: &mut BatchBuilder,
+    command: &EncodedCommand,
+    tokens: &mut TokenCheck,
+    now: ClusterTime,
+) -> Result<(), ProposeError> {
+    if let Some(token) = command.token {
+        tokens.check(token, now)?;
+    }
+    let unreadable = |error: codec::CodecError| Refusal::invalid("command", error.to_string());
+    if command.needs_decoding
+        && let Command::RevokeToken(revoke) = codec::decode_command(&command.bytes).map_err(unreadable)?
+    {
+        tokens.revoke(&revoke.name);
+    }
+    Ok(builder.push(&command.bytes).map_err(unreadable)?)
 }
 
 #[cfg(test)]
 mod tests {
-    use brama_core::{CircuitName, Command, FeatureLevel};
+    use brama_core::{CircuitName, FeatureLevel};
 
     use super::*;
 
@@ -407,12 +446,25 @@ mod tests {
         unknown_variant[1] = 200;
         let longer = [command.as_slice(), &[1]].concat();
         let mut builder = BatchBuilder::new(FeatureLevel::NEWEST);
+        let mut forward = |bytes: &[u8]| {
+            let command = EncodedCommand {
+                bytes: Bytes::copy_from_slice(bytes),
+                token: None,
+                needs_decoding: true,
+            };
+            push(
+                &mut builder,
+                &command,
+                &mut TokenCheck::default(),
+                ClusterTime::ZERO,
+            )
+        };
         for unreadable in [&unknown_variant, &longer, &vec![1], &vec![]] {
-            let error = push(&mut builder, unreadable, true).expect("an error");
+            let error = forward(unreadable).unwrap_err();
             assert!(matches!(error, ProposeError::Refused(_)), "{error}");
         }
-        assert_eq!(push(&mut builder, &command, true).map(|e| e.to_string()), None);
-        let entry = builder.finish(brama_core::ClusterTime::ZERO, 0);
+        forward(&command).unwrap();
+        let entry = builder.finish(ClusterTime::ZERO, 0);
         assert_eq!(codec::decode_batch(&entry).unwrap().commands.len(), 1);
     }
 }

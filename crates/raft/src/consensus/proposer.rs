@@ -11,9 +11,10 @@ use brama_core::mutants::{self, Mutant};
 use brama_core::reply::Reply;
 use brama_core::{Command, FeatureLevel, codec};
 
-use super::batcher::{Batcher, ProposeResult};
+use super::batcher::{Batcher, EncodedCommand, ProposeResult};
 use super::leader::LeaderWatch;
 use super::read_index::{ReadIndex, ReadIndexQueue};
+use super::token_check::TokenId;
 use crate::context::NodeContext;
 use crate::errors::ProposeError;
 use crate::network::forwarder::{ForwardError, Forwarder};
@@ -36,6 +37,7 @@ impl Proposer {
     pub(crate) async fn propose_all(
         &self,
         commands: Vec<Command>,
+        token: Option<TokenId>,
         deadline: Instant,
     ) -> Vec<Result<(Reply, Applied), ProposeError>> {
         let mut proposals = match self.check(&commands, deadline).await {
@@ -44,7 +46,12 @@ impl Proposer {
         };
         loop {
             let pending = || proposals.iter().filter(|proposal| proposal.result.is_none());
-            let encoded: Vec<_> = pending().map(|proposal| proposal.encoded.clone()).collect();
+            let encoded: Vec<_> = pending()
+                .map(|proposal| EncodedCommand {
+                    token,
+                    ..proposal.encoded.clone()
+                })
+                .collect();
             if encoded.is_empty() {
                 break;
             }
@@ -147,7 +154,7 @@ impl Proposer {
     }
 
     /// One attempt through the current leader. Returns one result per command, in the same order.
-    async fn propose_once(&self, commands: Vec<Bytes>, deadline: Instant) -> Vec<ProposeResult> {
+    async fn propose_once(&self, commands: Vec<EncodedCommand>, deadline: Instant) -> Vec<ProposeResult> {
         let number = commands.len();
         if self.leader.is_self() {
             return match self.batcher.submit(commands) {
@@ -174,7 +181,7 @@ impl Proposer {
 
 /// A command until its result is final.
 struct Proposal {
-    encoded: Bytes,
+    encoded: EncodedCommand,
     /// Whether the command may be applied twice without harm.
     repeatable: bool,
     /// The error of an earlier attempt that may still take effect.
@@ -193,12 +200,16 @@ impl Proposal {
             _ => mutants::active(Mutant::RetryOfUnknown),
         };
         // A refused command may have fields that the level does not have, and so no encoding.
-        let encoded = match refused {
+        let bytes = match refused {
             None => codec::encode_command(level, command).into(),
             Some(_) => Bytes::new(),
         };
         Self {
-            encoded,
+            encoded: EncodedCommand {
+                bytes,
+                token: None,
+                needs_decoding: matches!(command, Command::RevokeToken(_)),
+            },
             repeatable,
             unknown: None,
             no_room: false,
@@ -272,7 +283,7 @@ mod tests {
     #[test]
     fn an_unknown_outcome_stays_unknown_after_later_errors() {
         let mut proposal = Proposal {
-            encoded: Bytes::new(),
+            encoded: EncodedCommand::default(),
             repeatable: true,
             unknown: None,
             no_room: false,

@@ -231,6 +231,7 @@ impl Bootstrap {
             node_id: self.node.id(),
             peer_address: self.node.options.peer_address.clone(),
             client_address: self.node.options.client_address.clone(),
+            token: 0,
         };
         let request = pb::forward_request::Request::Membership(change);
         let (sender, receiver) = tokio::sync::mpsc::channel(1);

@@ -9,21 +9,24 @@ use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::Instant;
 
-use brama_core::{Command, FeatureLevel, codec};
+use brama_core::{Command, FeatureLevel, Machine, codec};
 use brama_proto::internal as pb;
 use pb::membership_change::Kind;
 
 use super::feature_level::FeatureLevels;
 use super::handshake::handshake;
-use crate::consensus::batcher::Batcher;
+use crate::consensus::batcher::{Batcher, EncodedCommand};
 use crate::consensus::leader::{KnownLeader, LeaderWatch};
 use crate::consensus::leadership_transfer::LeadershipTransfer;
 use crate::consensus::replication_lag::{MAX_LAG, entries_behind};
+use crate::consensus::token_check::{TokenCheck, TokenId};
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError};
 use crate::network::forwarder::{ForwardError, Forwarder};
 use crate::network::peers::Peers;
+use crate::network::rejection::RejectionReason;
 use crate::storage::state_store::{MembershipStatus, SharedState};
+use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Member, RaftHandle, TypeConfig};
 
 /// How long a promotion waits for the learner to catch up.
@@ -35,6 +38,7 @@ pub(crate) struct ClusterAdmin {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) raft: RaftHandle,
     pub(crate) state: SharedState,
+    pub(crate) clock: ClusterClock,
     pub(crate) peers: Peers,
     pub(crate) leader: LeaderWatch,
     pub(crate) batcher: Batcher,
@@ -58,16 +62,33 @@ impl ClusterAdmin {
         let kind =
             Kind::try_from(change.kind).map_err(|_| AdminError::Refused("an unknown change".into()))?;
         let _one_at_a_time = self.lock.lock().await;
+        let token = TokenId::from_wire(change.token);
+        self.check_token(token).await?;
         match kind {
-            Kind::AddLearner => self.add_learner(change).await,
-            Kind::Promote => self.promote(change.node_id).await,
-            Kind::Remove => self.remove(change.node_id).await,
-            Kind::RaiseFeatureLevel => self.raise_feature_level().await,
+            Kind::AddLearner => self.add_learner(change, token).await,
+            Kind::Promote => self.promote(change.node_id, token).await,
+            Kind::Remove => self.remove(change.node_id, token).await,
+            Kind::RaiseFeatureLevel => self.raise_feature_level(token).await,
             Kind::TransferLeader => {
                 let target = (change.node_id != 0).then_some(change.node_id);
                 self.transfers.transfer(target).await
             }
         }
+    }
+
+    /// Checks the caller's token against all acknowledged revocations. A change repeats this after
+    /// it has waited for another node.
+    async fn check_token(&self, token: Option<TokenId>) -> Result<(), AdminError> {
+        let Some(token) = token else { return Ok(()) };
+        let confirm = self.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
+        let Ok(Ok(_)) = tokio::time::timeout(self.node.options.timing.election_max, confirm).await else {
+            return Err(AdminError::NoLeader);
+        };
+        let mut tokens = TokenCheck::default();
+        tokens.begin_entry(self.state.read(Machine::tokens));
+        tokens
+            .check(token, self.clock.now())
+            .map_err(|_| AdminError::TokenEnded)
     }
 
     /// [`ClusterAdmin::change`], repeated until `deadline` while there is no leader or the outcome
@@ -80,6 +101,8 @@ impl ClusterAdmin {
         change: pb::MembershipChange,
         deadline: Instant,
     ) -> Result<u64, AdminError> {
+        // The error of an earlier attempt that may still take effect.
+        let mut unknown = None;
         loop {
             let old_leader = self.leader.id();
             match tokio::time::timeout_at(deadline, self.change(change.clone())).await {
@@ -96,12 +119,14 @@ impl ClusterAdmin {
                 }
                 Ok(Err(AdminError::Unknown(cause))) => {
                     tracing::debug!(cause, "repeating a membership change with an unknown outcome");
+                    unknown = Some(AdminError::Unknown(cause));
                 }
+                Ok(Err(error @ AdminError::TokenEnded)) => return Err(unknown.unwrap_or(error)),
                 Ok(done) => return done,
                 Err(_) => return Err(AdminError::Unknown("no response before the deadline".into())),
             }
             if !self.leader.wait_to_retry(&self.node, deadline).await {
-                return Err(AdminError::NoLeader);
+                return Err(unknown.unwrap_or(AdminError::NoLeader));
             }
         }
     }
@@ -120,11 +145,18 @@ impl ClusterAdmin {
             .map_err(|error| match error {
                 ForwardError::NotLeader => AdminError::NoLeader,
                 ForwardError::Unknown(cause) => AdminError::Unknown(cause),
+                ForwardError::Rejected(rejection) if rejection.reason == RejectionReason::Token => {
+                    AdminError::TokenEnded
+                }
                 ForwardError::Rejected(rejection) => AdminError::Refused(rejection.message),
             })
     }
 
-    async fn add_learner(&self, change: pb::MembershipChange) -> Result<u64, AdminError> {
+    async fn add_learner(
+        &self,
+        change: pb::MembershipChange,
+        token: Option<TokenId>,
+    ) -> Result<u64, AdminError> {
         let id = change.node_id;
         if id == 0 {
             return Err(AdminError::Refused("node_id must not be 0".into()));
@@ -132,6 +164,7 @@ impl ClusterAdmin {
         let peer = handshake(&self.peers, &change.peer_address)
             .await
             .map_err(AdminError::Refused)?;
+        self.check_token(token).await?;
         if peer.node_id != id {
             let text = format!("{} is node {}, not node {id}", change.peer_address, peer.node_id);
             return Err(AdminError::Refused(text));
@@ -212,7 +245,7 @@ impl ClusterAdmin {
         Ok(id)
     }
 
-    async fn promote(&self, id: u64) -> Result<u64, AdminError> {
+    async fn promote(&self, id: u64, token: Option<TokenId>) -> Result<u64, AdminError> {
         let membership = self.state.membership();
         let membership = membership.membership();
         if membership.get_node(&id).is_none() {
@@ -224,6 +257,7 @@ impl ClusterAdmin {
             return Ok(id);
         }
         self.wait_until_caught_up(id).await?;
+        self.check_token(token).await?;
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
         self.raft
             .change_membership(change, true)
@@ -254,7 +288,7 @@ impl ClusterAdmin {
         }
     }
 
-    async fn remove(&self, id: u64) -> Result<u64, AdminError> {
+    async fn remove(&self, id: u64, token: Option<TokenId>) -> Result<u64, AdminError> {
         match self.state.membership_status(id) {
             MembershipStatus::Member(_) => {}
             MembershipStatus::Removed => return Ok(id),
@@ -262,24 +296,28 @@ impl ClusterAdmin {
                 return Err(AdminError::Refused(format!("node {id} is no member")));
             }
         }
-        let membership = self.state.membership();
-        let voters: BTreeSet<u64> = membership.membership().voter_ids().collect();
-        let change = if voters.contains(&id) {
-            if voters.len() == 1 {
-                return Err(AdminError::Refused(format!(
-                    "node {id} is the last voter: add another first"
-                )));
-            }
-            self.check_remaining(&voters, id).await?;
-            ChangeMembers::RemoveVoters(BTreeSet::from([id]))
-        } else {
-            ChangeMembers::RemoveNodes(BTreeSet::from([id]))
-        };
+        let change = self.removal(id).await?;
+        self.check_token(token).await?;
         self.raft
             .change_membership(change, false)
             .await
             .map_err(admin_error)?;
         Ok(id)
+    }
+
+    /// The change that removes a member, if the cluster can do without it.
+    pub(crate) async fn removal(&self, id: u64) -> Result<ChangeMembers<u64, Member>, AdminError> {
+        let voters: BTreeSet<u64> = self.state.membership().membership().voter_ids().collect();
+        if !voters.contains(&id) {
+            return Ok(ChangeMembers::RemoveNodes(BTreeSet::from([id])));
+        }
+        if voters.len() == 1 {
+            return Err(AdminError::Refused(format!(
+                "node {id} is the last voter: add another first"
+            )));
+        }
+        self.check_remaining(&voters, id).await?;
+        Ok(ChangeMembers::RemoveVoters(BTreeSet::from([id])))
     }
 
     /// Fails unless a majority of the remaining voters responds. Without one the cluster would lose
@@ -303,18 +341,26 @@ impl ClusterAdmin {
     }
 
     /// Raises the cluster's feature level to the newest one, which all members have to support.
-    async fn raise_feature_level(&self) -> Result<u64, AdminError> {
+    async fn raise_feature_level(&self, token: Option<TokenId>) -> Result<u64, AdminError> {
         let level = self.feature_levels.supported_by_all().await?;
         if level > self.state.feature_level() {
-            self.propose_feature_level(level).await?;
+            self.propose_feature_level(level, token).await?;
         }
         Ok(level.number().into())
     }
 
-    async fn propose_feature_level(&self, level: FeatureLevel) -> Result<(), AdminError> {
+    async fn propose_feature_level(
+        &self,
+        level: FeatureLevel,
+        token: Option<TokenId>,
+    ) -> Result<(), AdminError> {
         let command = codec::encode_command(level, &Command::RaiseFeatureLevel { level });
+        let command = EncodedCommand {
+            token,
+            ..EncodedCommand::of_leader(command.into())
+        };
         let unknown = |cause: String| AdminError::Unknown(cause);
-        let results = match self.batcher.submit(vec![command.into()]) {
+        let results = match self.batcher.submit(vec![command]) {
             Ok(results) => results
                 .await
                 .map_err(|_| unknown("this node is stopping".into()))?,
@@ -328,6 +374,7 @@ impl ClusterAdmin {
             }
             Ok((Err(refusal), _)) => Err(AdminError::Refused(refusal.to_string())),
             Err(ProposeError::Unknown { cause }) => Err(unknown(cause)),
+            Err(ProposeError::TokenEnded) => Err(AdminError::TokenEnded),
             // Nothing was appended, so the caller may repeat the change.
             Err(_) => Err(AdminError::NoLeader),
         }

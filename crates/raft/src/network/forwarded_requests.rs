@@ -11,10 +11,12 @@ use brama_proto::internal as pb;
 use pb::answered::Answered;
 use pb::forward_request::Request;
 use pb::forward_response::Response;
+use pb::membership_change::Kind;
 
 use super::rejection::{Rejection, RejectionReason};
-use crate::consensus::batcher::{Batcher, ProposeResult};
+use crate::consensus::batcher::{Batcher, EncodedCommand, ProposeResult};
 use crate::consensus::read_index::ReadIndexQueue;
+use crate::consensus::token_check::TokenId;
 use crate::errors::{AdminError, ProposeError};
 use crate::failpoints::{self, Point};
 use crate::membership::changes::ClusterAdmin;
@@ -33,23 +35,35 @@ enum Work {
     Commands(usize, Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError>),
     ReadIndex,
     Membership(pb::MembershipChange),
+    OfNoMember,
     Unknown,
 }
 
 impl ForwardedRequests {
     /// Queues the commands at once, so that those of one follower keep their order. The future
-    /// returns the response when they are applied.
+    /// returns the response when they are applied. `from`: the id of the sending node.
     pub(super) fn execute(
         self,
+        from: u64,
         request: pb::ForwardRequest,
     ) -> impl Future<Output = pb::ForwardResponse> + Send {
         let work = match request.request {
+            Some(request) if !self.is_allowed(from, &request) => Work::OfNoMember,
             Some(Request::Commands(commands)) => {
                 failpoints::pass(Point::ForwardedBefore);
                 let number = commands.command.len();
                 let timeout = Duration::from_millis(commands.timeout_ms.into());
                 let deadline = (!timeout.is_zero()).then(|| Instant::now() + timeout);
-                Work::Commands(number, self.batcher.submit_forwarded(commands.command, deadline))
+                let mut tokens = commands.token.into_iter();
+                let commands = commands.command.into_iter().map(|bytes| EncodedCommand {
+                    bytes,
+                    token: tokens.next().and_then(TokenId::from_wire),
+                    needs_decoding: true,
+                });
+                Work::Commands(
+                    number,
+                    self.batcher.submit_forwarded(commands.collect(), deadline),
+                )
             }
             Some(Request::ReadIndex(_)) => Work::ReadIndex,
             Some(Request::Membership(change)) => Work::Membership(change),
@@ -61,6 +75,18 @@ impl ForwardedRequests {
                 response: Some(self.response(work).await),
             }
         }
+    }
+
+    /// A node that is no member changes nothing but its own membership.
+    fn is_allowed(&self, from: u64, request: &Request) -> bool {
+        self.state.is_member(from)
+            || match request {
+                Request::Commands(_) => false,
+                Request::ReadIndex(_) => true,
+                Request::Membership(change) => {
+                    change.node_id == from && matches!(change.kind(), Kind::AddLearner | Kind::Remove)
+                }
+            }
     }
 
     async fn response(&self, work: Work) -> Response {
@@ -80,10 +106,15 @@ impl ForwardedRequests {
                 Ok(id) => Response::MembershipDone(id),
                 Err(AdminError::NoLeader) => Response::NotLeader(pb::NotLeader::default()),
                 Err(AdminError::Unknown(cause)) => Response::Unknown(cause),
+                Err(error @ AdminError::TokenEnded) => {
+                    Response::Refused(Rejection::new(RejectionReason::Token, error.to_string()).into())
+                }
                 Err(AdminError::Refused(message)) => {
                     Response::Refused(Rejection::new(RejectionReason::Membership, message).into())
                 }
             },
+            // The sender may be just joining, so it can try again.
+            Work::OfNoMember => Response::NotLeader(pb::NotLeader::default()),
             Work::Unknown => {
                 let message = "the leader does not know this request: upgrade it";
                 Response::Refused(Rejection::new(RejectionReason::Request, message).into())
@@ -118,6 +149,7 @@ fn answer_to(error: ProposeError) -> Answered {
         ProposeError::Unknown { cause } => return Answered::Unknown(cause),
         ProposeError::Overloaded => RejectionReason::Overloaded,
         ProposeError::NoRoom => RejectionReason::NoRoom,
+        ProposeError::TokenEnded => RejectionReason::Token,
         ProposeError::Refused(_) => RejectionReason::Command,
     };
     Answered::Refused(Rejection::new(reason, error.to_string()).into())

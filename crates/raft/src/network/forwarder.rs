@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::StreamExt;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -19,7 +18,9 @@ use pb::forward_response::Response as PbResponse;
 
 use super::peers::{ChannelKind, Peers};
 use super::rejection::Rejection;
+use crate::consensus::batcher::EncodedCommand;
 use crate::consensus::leader::KnownLeader;
+use crate::consensus::token_check::TokenId;
 use crate::failpoints::{self, Point};
 use crate::status::Applied;
 use crate::types::Member;
@@ -62,7 +63,7 @@ type ForwardResult = Result<(Answer, Applied), ForwardError>;
 
 pub(crate) enum Request {
     /// Gets one result per command, in the same order. The caller gives up at the deadline.
-    Commands(Vec<Bytes>, Instant, oneshot::Sender<Vec<ForwardResult>>),
+    Commands(Vec<EncodedCommand>, Instant, oneshot::Sender<Vec<ForwardResult>>),
     ReadIndex(Reply<u64>),
     Membership(pb::MembershipChange, Reply<u64>),
 }
@@ -96,7 +97,11 @@ impl Forwarder {
     }
 
     /// Returns one result per command, in the same order.
-    pub(crate) async fn commands(&self, commands: Vec<Bytes>, deadline: Instant) -> Vec<ForwardResult> {
+    pub(crate) async fn commands(
+        &self,
+        commands: Vec<EncodedCommand>,
+        deadline: Instant,
+    ) -> Vec<ForwardResult> {
         let number = commands.len();
         let (reply, results) = oneshot::channel();
         // If the queue is full, nothing was sent, and the caller may try again.
@@ -270,9 +275,15 @@ fn messages(waiting: impl Iterator<Item = Request>) -> Vec<(PbRequest, PendingRe
                 let timeout = deadline.saturating_duration_since(now).as_millis();
                 let timeout = u32::try_from(timeout).unwrap_or(u32::MAX).max(1);
                 commands.timeout_ms = commands.timeout_ms.max(timeout);
-                bytes += group.iter().map(Bytes::len).sum::<usize>();
+                bytes += group.iter().map(|command| command.bytes.len()).sum::<usize>();
                 callers.push((group.len(), reply));
-                commands.command.extend(group);
+                for command in group {
+                    if command.token.is_some() || !commands.token.is_empty() {
+                        commands.token.resize(commands.command.len(), 0);
+                        commands.token.push(TokenId::to_wire(command.token));
+                    }
+                    commands.command.push(command.bytes);
+                }
                 if bytes >= MAX_GROUP_BYTES {
                     let full = PbRequest::Commands(std::mem::take(&mut commands));
                     messages.push((full, PendingReplies::Commands(std::mem::take(&mut callers))));
@@ -362,5 +373,31 @@ fn read_answer(answered: Option<Answered>) -> ForwardResult {
         Some(Answered::Unknown(cause)) => Err(ForwardError::Unknown(cause)),
         Some(Answered::Refused(refused)) => Err(ForwardError::Rejected(refused.into())),
         None => Err(ForwardError::Unknown("the leader's answer is empty".into())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_that_share_a_message_keep_their_tokens() {
+        for (tokens, expected) in [([0, 7, 0, 9], &[0, 7, 0, 9][..]), ([0; 4], &[])] {
+            let mut callers = Vec::new();
+            let requests = tokens.map(|token| {
+                let (reply, caller) = oneshot::channel();
+                callers.push(caller);
+                let command = EncodedCommand {
+                    token: TokenId::from_wire(token),
+                    ..EncodedCommand::default()
+                };
+                Request::Commands(vec![command], Instant::now(), reply)
+            });
+            let sent = messages(requests.into_iter());
+            let [(PbRequest::Commands(commands), _)] = sent.as_slice() else {
+                panic!("expected one message")
+            };
+            assert_eq!((commands.command.len(), &commands.token[..]), (4, expected));
+        }
     }
 }

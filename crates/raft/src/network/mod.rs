@@ -15,5 +15,5 @@ pub(crate) mod peer_service;
 pub(crate) mod peer_verification;
 pub(crate) mod peers;
 pub(crate) mod raft_network;
-mod rejection;
+pub(crate) mod rejection;
 mod response_order;

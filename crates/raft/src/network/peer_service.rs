@@ -259,7 +259,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<pb::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStream>, Status> {
-        self.verifier.verify_peer(&request).await?;
+        let from = self.verifier.verify_peer(&request).await?.from;
         let (sender, receiver) = mpsc::channel(1024);
         let forwarded = self.forwarded.clone();
         let stop = self.node.stop.clone();
@@ -276,7 +276,7 @@ impl Peer for PeerService {
                         }
                     }
                     request = requests.message(), if pending.len() < MAX_FORWARDED => match request {
-                        Ok(Some(request)) => pending.push(forwarded.clone().execute(request)),
+                        Ok(Some(request)) => pending.push(forwarded.clone().execute(from, request)),
                         Ok(None) | Err(_) => break,
                     }
                 }

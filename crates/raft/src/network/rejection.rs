@@ -23,16 +23,19 @@ pub(crate) enum RejectionReason {
     Command,
     /// The membership change is not possible.
     Membership,
+    /// The caller's token has ended.
+    Token,
     /// The leader does not know the request, or this node does not know the reason.
     Request,
 }
 
 /// The names on the wire. They never change.
-const NAMES: [(RejectionReason, &str); 5] = [
+const NAMES: [(RejectionReason, &str); 6] = [
     (RejectionReason::Overloaded, "overloaded"),
     (RejectionReason::NoRoom, "no room"),
     (RejectionReason::Command, "command"),
     (RejectionReason::Membership, "membership"),
+    (RejectionReason::Token, "token"),
     (RejectionReason::Request, "request"),
 ];
 
@@ -49,6 +52,7 @@ impl Rejection {
         match self.reason {
             RejectionReason::Overloaded => ProposeError::Overloaded,
             RejectionReason::NoRoom => ProposeError::NoRoom,
+            RejectionReason::Token => ProposeError::TokenEnded,
             RejectionReason::Command | RejectionReason::Membership | RejectionReason::Request => {
                 Refusal::invalid("command", self.message).into()
             }

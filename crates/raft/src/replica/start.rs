@@ -111,6 +111,7 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
         leader: leader.clone(),
     };
     let admin = Arc::new(ClusterAdmin {
+        clock: clock.clone(),
         node: node.clone(),
         raft: raft.clone(),
         state: state.clone(),
@@ -153,6 +154,7 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
     };
     let history = Arc::new(OnceLock::new());
     let history_service = HistoryService {
+        state: state.clone(),
         verifier: verifier.clone(),
         handler: history.clone(),
     };
@@ -286,6 +288,7 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
     };
     Ok(Replica {
         parts: Arc::new(parts),
+        token: None,
     })
 }
 

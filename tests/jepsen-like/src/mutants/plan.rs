@@ -30,6 +30,7 @@ const FAKETIME: Trial = trial(&["faketime"]);
 const TAKEOVER: Trial = trial(&["takeover", "--times", "2"]);
 const STALE_READS: Trial = trial(&["stale-reads", "--times", "3"]);
 const RECOVERY: Trial = trial(&["recovery", "--times", "2"]);
+const REVOCATION: Trial = trial(&["revocation", "--times", "1"]);
 const LOST_ANSWERS: Trial = trial(&[
     "failpoints",
     "--point",
@@ -67,6 +68,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant("progress-ahead", PROMISES, &["G7"]),
     mutant("watch-in-two-moments", PROMISES, &["G7"]),
     mutant("retry-of-unknown", LOST_ANSWERS, &["G3", "G8", "G9"]),
+    mutant("no-leader-token-check", REVOCATION, &["G15"]),
 ];
 
 /// The mutants with these names, or all if `names` is empty.

@@ -6,7 +6,7 @@
 //! `scripts/faults --all` then know it.
 //!
 //! The help of `brama-faults` lists all scenarios. The documentation of each module names the
-//! guarantees that it tests (G1 to G14, see `docs/correctness.md`).
+//! guarantees that it tests (G1 to G15, see `docs/correctness.md`).
 
 // Shared by the scenarios.
 mod manual_calls;
@@ -50,6 +50,7 @@ mod power;
 mod promises;
 mod rates;
 mod recovery;
+mod revocation;
 mod rolling;
 mod sigterm;
 mod slow_disk;
@@ -136,6 +137,7 @@ scenarios! {
     SnapshotTwice(snapshot_twice) needs Nothing,
     Rolling(rolling) needs Nothing,
     Upgrade(upgrade) needs OldRelease,
+    Revocation(revocation) needs Root,
     FullDisk(full_disk) needs Root,
     Power(power) needs Root,
     Starved(starved) needs Root,
@@ -154,7 +156,7 @@ scenarios! {
 pub enum Requirement {
     /// Nothing else.
     Nothing,
-    /// Root, for mounts or control groups.
+    /// Root, for mounts, network namespaces or control groups.
     Root,
     /// The library libfaketime.
     Libfaketime,

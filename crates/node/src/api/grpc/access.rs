@@ -1,13 +1,9 @@
-//! The service `brama.v1.Access`, and records of what administrators do.
+//! The service `brama.v1.Access`.
 
-use std::sync::Arc;
-
-use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use brama_core::command::{Caller, RecordAction};
+use brama_core::Machine;
 use brama_core::reply::Reply;
-use brama_core::{Command, FeatureLevel, Machine};
 use brama_proto::v1::access_server::Access;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;
@@ -62,33 +58,23 @@ impl Access for Api {
     ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
         let (message, deadline) = open(request)?;
         if let Some(limited) = access::limited() {
+            // The name may belong to another token by now.
+            self.ensure_consistency(None, Level::Linearizable(true), deadline)
+                .await?;
             let tokens = self.replica.read(Machine::tokens);
             let token = tokens.get(&message.name);
             limited.check_token(token.map(|token| &token.rights))?;
         }
-        match self.apply(Ok(convert::revoke_token(message)), deadline).await? {
+        let applied = self.apply(Ok(convert::revoke_token(message)), deadline).await?;
+        if let Some(control) = &self.access {
+            control.refresh();
+        }
+        match applied {
             (Reply::TokenRevoked { existed }, revision) => Ok(Response::new(v1::RevokeTokenResponse {
                 header: self.header(revision),
                 existed,
             })),
             (reply, _) => Err(unexpected(&reply)),
         }
-    }
-}
-
-impl Api {
-    /// Records that the caller changes members or leadership, before it happens. `action`: for
-    /// people. A node without access control does not know who the caller is.
-    pub(super) async fn record_action(&self, action: String, deadline: Instant) -> Result<(), Status> {
-        let level = self.replica.read(Machine::feature_level);
-        if access::current().is_none() || level < FeatureLevel::FIFTH {
-            return Ok(());
-        }
-        let record = RecordAction {
-            action: Arc::from(action),
-            caller: Caller::default(),
-        };
-        let record = Command::RecordAction(Box::new(record));
-        self.apply(Ok(record), deadline).await.map(drop)
     }
 }

@@ -1,17 +1,18 @@
 //! The service `brama.v1.Cluster`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tonic::{Request, Response, Status};
 
 use brama_core::FeatureLevel;
 use brama_proto::v1;
 use brama_proto::v1::cluster_server::Cluster;
-use brama_raft::{ClusterStatus, DiskState, MemberStatus, Role};
+use brama_raft::{ClusterStatus, DiskState, MemberStatus, Replica, Role};
 
 use brama_proto::convert::timestamp;
 
 use super::open;
+use crate::access;
 use crate::api::{Api, MAX_CATCH_UP, errors};
 
 /// How often this node looks whether it knows a change of the members.
@@ -38,16 +39,12 @@ impl Cluster for Api {
             return Err(errors::invalid("peer_address", "must not be empty"));
         }
         let action = format!("add node {} at {}", message.node_id, message.peer_address);
-        self.record_action(action, deadline).await?;
-        self.replica
-            .add_learner(
-                message.node_id,
-                message.peer_address,
-                message.client_address,
-                deadline,
-            )
-            .await
-            .map_err(errors::admin)?;
+        let add = move |replica: Replica| async move {
+            replica
+                .add_learner(id, message.peer_address, message.client_address, deadline)
+                .await
+        };
+        self.change_cluster(action, deadline, add).await?;
         let is_member = |members: &[MemberStatus]| members.iter().any(|member| member.node_id == id);
         Ok(Response::new(self.membership(is_member).await))
     }
@@ -58,12 +55,9 @@ impl Cluster for Api {
     ) -> Result<Response<v1::MembershipResponse>, Status> {
         let (message, deadline) = open(request)?;
         check_id(message.node_id)?;
-        self.record_action(format!("make node {} a voter", message.node_id), deadline)
-            .await?;
-        self.replica
-            .promote(message.node_id, deadline)
-            .await
-            .map_err(errors::admin)?;
+        let action = format!("make node {} a voter", message.node_id);
+        let promote = move |replica: Replica| async move { replica.promote(message.node_id, deadline).await };
+        self.change_cluster(action, deadline, promote).await?;
         let is_voter = |member: &MemberStatus| member.node_id == message.node_id && member.voter;
         let is_known = |members: &[MemberStatus]| members.iter().any(is_voter);
         Ok(Response::new(self.membership(is_known).await))
@@ -75,12 +69,7 @@ impl Cluster for Api {
     ) -> Result<Response<v1::MembershipResponse>, Status> {
         let (message, deadline) = open(request)?;
         check_id(message.node_id)?;
-        self.record_action(format!("remove node {}", message.node_id), deadline)
-            .await?;
-        self.replica
-            .remove(message.node_id, deadline)
-            .await
-            .map_err(errors::admin)?;
+        self.remove_member(message.node_id, deadline).await?;
         let is_gone =
             |members: &[MemberStatus]| members.iter().all(|member| member.node_id != message.node_id);
         Ok(Response::new(self.membership(is_gone).await))
@@ -97,13 +86,10 @@ impl Cluster for Api {
         let to = message
             .node_id
             .map_or("another node".to_owned(), |id| format!("node {id}"));
-        self.record_action(format!("transfer leadership to {to}"), deadline)
-            .await?;
-        let leader_id = self
-            .replica
-            .transfer_leader(message.node_id, deadline)
-            .await
-            .map_err(errors::admin)?;
+        let action = format!("transfer leadership to {to}");
+        let transfer =
+            move |replica: Replica| async move { replica.transfer_leader(message.node_id, deadline).await };
+        let leader_id = self.change_cluster(action, deadline, transfer).await?;
         let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::TransferLeaderResponse {
             header: self.header(revision),
@@ -116,9 +102,9 @@ impl Cluster for Api {
         request: Request<v1::UpgradeRequest>,
     ) -> Result<Response<v1::UpgradeResponse>, Status> {
         let (_, deadline) = open(request)?;
-        self.record_action("raise the feature level".to_owned(), deadline)
-            .await?;
-        let level = self.replica.upgrade(deadline).await.map_err(errors::admin)?;
+        let action = "raise the feature level".to_owned();
+        let upgrade = move |replica: Replica| async move { replica.upgrade(deadline).await };
+        let level = self.change_cluster(action, deadline, upgrade).await?;
         let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::UpgradeResponse {
             header: self.header(revision),
@@ -171,6 +157,10 @@ impl Api {
             disk: disk.into(),
             disk_free_bytes,
             warnings: self.security.warnings(),
+            unprotected_callers: match (&self.access, access::limited()) {
+                (Some(control), None) => control.unprotected().callers(Instant::now()),
+                _ => Vec::new(),
+            },
         }
     }
 

@@ -125,10 +125,9 @@ impl Control for Api {
             .await?;
         let limited = access::limited_rights();
         let is_visible = |profile: &Profile| {
-            let mut scopes = profile.bindings.iter().map(|binding| binding.scope.as_ref());
-            limited.as_ref().is_none_or(|rights| {
-                scopes.all(|scope| scope.is_some_and(|scope| rights.include_scopes(scope)))
-            })
+            limited
+                .as_ref()
+                .is_none_or(|rights| access::sees_profile(rights, profile))
         };
         let (profiles, revision) = self
             .replica

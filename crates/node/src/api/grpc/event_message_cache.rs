@@ -78,7 +78,7 @@ impl EventMessageCache {
     }
 }
 
-fn encode(cluster: ClusterId, revision: u64, event: v1::Event) -> Encoded {
+pub(super) fn encode(cluster: ClusterId, revision: u64, event: v1::Event) -> Encoded {
     Encoded::new(&v1::SubscribeResponse {
         cursor: cursor::encode(cluster, revision),
         message: Some(Message::Event(event)),

@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 use brama_core::access::Rights;
 use brama_core::command::ClusterId;
 use brama_core::cursor;
-use brama_core::event::EventName;
+use brama_core::event::{Event, EventName};
 use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_core::mutants::{self, Mutant};
 use brama_core::name::CircuitName;
@@ -25,7 +25,7 @@ use brama_proto::reason::ErrorReason;
 use brama_proto::v1;
 use brama_raft::Replica;
 
-use super::event_message_cache::EventMessageCache;
+use super::event_message_cache::{self, EventMessageCache};
 use super::{open, read_frozen, selector};
 use crate::access;
 use crate::api::{Api, errors};
@@ -58,9 +58,13 @@ impl Events for Api {
         self.check_joined()?;
         // Before its recovery, a node may be behind the events that it has already sent.
         self.replica.recovered(deadline).await.map_err(errors::read)?;
+        self.check_rights_again()?;
         let cluster = self.cluster_id()?;
         let position = self.position(cluster, message.from)?;
-        let encoder = self.message_encoder(cluster, message.vocabulary);
+        let encoder = MessageEncoder {
+            has_filter: !message.filter.is_empty(),
+            ..self.message_encoder(cluster, message.vocabulary)
+        };
         let deliveries = self.subscription(selection, position, slot.position()).stream();
         let messages = deliveries.flat_map(move |delivery| {
             let _held = &slot;
@@ -80,6 +84,7 @@ impl Events for Api {
         let slot = self.subscriber_slot()?;
         self.check_joined()?;
         self.replica.recovered(deadline).await.map_err(errors::read)?;
+        self.check_rights_again()?;
         let cluster = self.cluster_id()?;
         // Circuits and revision come from the same state, so the events after the revision continue
         // the snapshot.
@@ -160,6 +165,10 @@ struct MessageEncoder {
     vocabulary: u32,
     replica: Replica,
     event_messages: EventMessageCache,
+    /// The rights of a subscriber with limited scopes.
+    limited: Option<Box<Rights>>,
+    /// Whether an expression selects the events.
+    has_filter: bool,
 }
 
 impl MessageEncoder {
@@ -177,10 +186,27 @@ impl MessageEncoder {
         };
         let (cluster, vocabulary) = (self.cluster, self.vocabulary);
         let event_messages = self.event_messages.clone();
-        let events = events
-            .into_iter()
-            .map(move |event| Ok(event_messages.message(cluster, &event, vocabulary)));
-        events.chain(other)
+        let hidden = self
+            .limited
+            .iter()
+            .flat_map(|rights| events.iter().filter(|event| self.is_hidden(rights, event)));
+        let hidden: Vec<u64> = hidden.map(|event| event.revision).collect();
+        let has_filter = self.has_filter;
+        let events = events.into_iter().filter_map(move |event| {
+            if !hidden.contains(&event.revision) {
+                return Some(event_messages.message(cluster, &event, vocabulary));
+            }
+            // That an expression has matched would reveal the details.
+            (!has_filter).then(|| message_without_details(cluster, &event, vocabulary))
+        });
+        events.map(Ok).chain(other)
+    }
+
+    /// Whether an event is the change of a profile that these rights hide.
+    fn is_hidden(&self, rights: &Rights, event: &Event) -> bool {
+        let details = event.details.as_ref().filter(|_| event.name.is_none());
+        let profile = details.and_then(|details| details.profile.as_ref());
+        profile.is_some_and(|name| access::hides_profile(&self.replica, rights, name))
     }
 
     fn progress(&self, revision: u64, has_quorum: bool) -> Encoded {
@@ -193,6 +219,14 @@ impl MessageEncoder {
             })),
         })
     }
+}
+
+fn message_without_details(cluster: ClusterId, event: &Event, vocabulary: u32) -> Encoded {
+    let whole = match vocabulary < convert::vocabulary_of(event) {
+        true => convert::event_of_first_types(event),
+        false => event.into(),
+    };
+    event_message_cache::encode(cluster, event.revision, access::without_details(&whole))
 }
 
 impl Api {
@@ -224,6 +258,8 @@ impl Api {
             vocabulary,
             replica: self.replica.clone(),
             event_messages: self.event_messages.clone(),
+            limited: access::limited_rights().map(Box::new),
+            has_filter: false,
         }
     }
 

@@ -12,6 +12,7 @@ use brama_proto::v1::nodes_server::Nodes;
 use brama_raft::MemberStatus;
 
 use super::open;
+use crate::access;
 use crate::api::Api;
 
 /// How long another node may take to answer.
@@ -66,7 +67,13 @@ impl Api {
             .status(v1::ClusterStatusRequest {})
             .await;
         match answer {
-            Ok(status) => Ok(status.into_inner()),
+            Ok(status) => {
+                let mut status = status.into_inner();
+                if access::limited().is_some() {
+                    status.unprotected_callers.clear();
+                }
+                Ok(status)
+            }
             Err(status) => Err(status.message().to_owned()),
         }
     }

@@ -158,7 +158,8 @@ async fn process(
         })
         .collect();
     let deadline = Instant::now() + DEFAULT_TIMEOUT;
-    let mut outcomes = api.replica.propose_all(commands, deadline).await.into_iter();
+    let replica = api.replica.with_token(caller.as_ref().and_then(Caller::token));
+    let mut outcomes = replica.propose_all(commands, deadline).await.into_iter();
     let responses = waiting.into_iter().map(|(sequence, read)| {
         let answer = read.and_then(|()| match outcomes.next() {
             Some(Ok((Reply::Reported(reply), applied))) => Ok(api.report_response(&reply, applied.revision)),

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock};
 use axum::Router;
 use axum::extract::Path;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
-use axum::http::{HeaderName, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -61,6 +61,7 @@ const FILES: &[(&str, &str)] = files!(
     "style.css"
     "types.js"
     "ui.js"
+    "urls.js"
     "vendor/hooks.mjs"
     "vendor/htm.mjs"
     "vendor/preact.mjs"
@@ -79,17 +80,20 @@ static FOLDER: LazyLock<String> = LazyLock::new(|| {
 
 /// `access`: `None` if nobody has to sign in.
 pub(crate) fn router(guard: Guard, access: Option<Arc<AccessControl>>) -> Router {
-    let page = async || {
+    let page = async |request: HeaderMap| {
         let headers = [
             (CONTENT_TYPE, "text/html; charset=utf-8"),
             (CACHE_CONTROL, "no-store"),
         ];
-        (headers, PAGE.replace(HASH, &FOLDER))
+        (
+            headers,
+            session::remove_token_cookie(&request),
+            PAGE.replace(HASH, &FOLDER),
+        )
     };
-    let mut router = Router::new().route("/ui/{folder}/{*name}", get(file));
-    if let Some(access) = access {
-        router = router.merge(session::router(guard.clone(), access));
-    }
+    let mut router = Router::new()
+        .route("/ui/{folder}/{*name}", get(file))
+        .merge(session::router(guard.clone(), access));
     for path in PAGES {
         router = router.route(path, get(page));
     }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -107,8 +107,28 @@ impl IntoResponse for Problem {
                 .headers_mut()
                 .insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
+        if self.status == StatusCode::UNAUTHORIZED {
+            let challenge = HeaderValue::from_static("Bearer realm=\"brama\"");
+            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+        }
         response
     }
+}
+
+/// Whether the scripts of the dashboard have sent a request.
+pub(crate) fn is_of_dashboard(headers: &HeaderMap) -> bool {
+    const HEADER: HeaderName = HeaderName::from_static("brama-dashboard");
+    headers.contains_key(HEADER)
+}
+
+/// Replaces the status 401 with 403, for the dashboard, which reads the reason in the body. After a
+/// 401, a browser forgets the password for a proxy with Basic authentication.
+pub(crate) fn without_challenge<B>(mut response: Response<B>) -> Response<B> {
+    if response.status() == StatusCode::UNAUTHORIZED {
+        *response.status_mut() = StatusCode::FORBIDDEN;
+        response.headers_mut().remove(WWW_AUTHENTICATE);
+    }
+    response
 }
 
 fn http_status(code: Code, reason: Option<&str>) -> StatusCode {

@@ -1,30 +1,38 @@
-//! Signing in to the dashboard: a token is exchanged for a cookie.
+//! Signing in to the dashboard: a token is exchanged for a cookie that scripts cannot read.
 //!
-//! Scripts cannot read the cookie, and a browser sends it only with requests of the node's own
-//! pages. A second cookie without a secret tells these pages that somebody has signed in.
+//! | `/ui/session` | effect |
+//! | --- | --- |
+//! | `GET` | says whether the browser has the cookie |
+//! | `POST` | sets it |
+//! | `DELETE` | removes it |
+//!
+//! The parameter `path` is the folder of the dashboard as the browser sees it. Other programs
+//! behind the same proxy then do not get the cookie.
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
-use axum::http::header::SET_COOKIE;
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::extract::{DefaultBodyLimit, FromRequest as _, Request, State};
+use axum::http::header::{CACHE_CONTROL, ORIGIN, SET_COOKIE};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Response};
-use axum::routing::post;
+use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
+use serde_json::json;
 
 use super::guard::Guard;
 use super::problem::Problem;
-use crate::access::{AccessControl, COOKIE};
+use crate::access::{self, AccessControl, TOKEN_COOKIE};
+use crate::api::errors;
+use crate::server::request_body::BODY_TIMEOUT;
 
-/// Browsers keep the cookie for at most this time, in seconds.
-const MAX_AGE: u32 = 400 * 24 * 3600;
-const MARK: &str = "brama_signed_in";
+/// Anybody may send the body, which has only a token.
+const MAX_BODY_BYTES: usize = 4096;
 
 #[derive(Clone)]
-struct Session {
+struct Sessions {
     guard: Guard,
-    access: Arc<AccessControl>,
+    access: Option<Arc<AccessControl>>,
 }
 
 #[derive(Deserialize)]
@@ -32,40 +40,86 @@ struct SignIn {
     token: String,
 }
 
-pub(super) fn router(guard: Guard, access: Arc<AccessControl>) -> Router {
+/// `access`: `None` if nobody has to sign in.
+pub(super) fn router(guard: Guard, access: Option<Arc<AccessControl>>) -> Router {
+    let other = async || {
+        Problem::new(
+            StatusCode::METHOD_NOT_ALLOWED,
+            "this path has other methods: see the header Allow",
+        )
+    };
     Router::new()
-        .route("/ui/session", post(sign_in).delete(sign_out))
-        .with_state(Session { guard, access })
+        .route(
+            "/ui/session",
+            get(show).post(sign_in).delete(sign_out).fallback(other),
+        )
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .with_state(Sessions { guard, access })
 }
 
-async fn sign_in(
-    State(session): State<Session>,
-    uri: Uri,
-    headers: HeaderMap,
-    Json(SignIn { token }): Json<SignIn>,
-) -> Result<Response, Problem> {
-    session.guard.check_origin(&uri, &headers)?;
-    session.access.check_token(&token).await?;
-    Ok(session.cookies(&token, MAX_AGE))
+async fn show(State(sessions): State<Sessions>, headers: HeaderMap) -> Response {
+    let signed_in = sessions.access.is_some_and(|access| access.has_session(&headers));
+    (
+        [(CACHE_CONTROL, "no-store")],
+        Json(json!({ "signed_in": signed_in })),
+    )
+        .into_response()
 }
 
-async fn sign_out(State(session): State<Session>, request: Request) -> Result<Response, Problem> {
-    session.guard.check_origin(request.uri(), request.headers())?;
-    Ok(session.cookies("", 0))
+async fn sign_in(State(sessions): State<Sessions>, request: Request) -> Result<Response, Problem> {
+    let access = sessions.access_for(&request)?;
+    let attributes = attributes(&request)?;
+    let removal = remove_token_cookie(request.headers());
+    let body = tokio::time::timeout(BODY_TIMEOUT, Json::from_request(request, &())).await;
+    let body =
+        body.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time"))?;
+    let Json(SignIn { token }) = body.map_err(|error| Problem::new(error.status(), error.body_text()))?;
+    let (value, lifetime) = access.sign_in(&token).await?;
+    let (name, seconds) = (access.cookie_name()?, lifetime.as_secs());
+    let cookie = format!("{name}={value}; Max-Age={seconds}; {attributes}");
+    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)], removal).into_response())
 }
 
-impl Session {
-    fn cookies(&self, token: &str, max_age: u32) -> Response {
-        let secure = if self.access.needs_encryption() {
-            "; Secure"
-        } else {
-            ""
-        };
-        let common = format!("Path=/; SameSite=Strict; Max-Age={max_age}{secure}");
-        let cookies = AppendHeaders([
-            (SET_COOKIE, format!("{COOKIE}={token}; HttpOnly; {common}")),
-            (SET_COOKIE, format!("{MARK}=1; {common}")),
-        ]);
-        (StatusCode::NO_CONTENT, cookies).into_response()
+async fn sign_out(State(sessions): State<Sessions>, request: Request) -> Result<Response, Problem> {
+    let name = sessions.access_for(&request)?.cookie_name()?;
+    let cookie = format!("{name}=; Max-Age=0; {}", attributes(&request)?);
+    Ok((
+        StatusCode::NO_CONTENT,
+        [(SET_COOKIE, cookie)],
+        remove_token_cookie(request.headers()),
+    )
+        .into_response())
+}
+
+impl Sessions {
+    /// The access control, for a change that comes from the dashboard's own page.
+    fn access_for(&self, request: &Request) -> Result<&AccessControl, Problem> {
+        self.guard.check_origin(request.uri(), request.headers())?;
+        let text = "this node has no [security], so nobody signs in";
+        self.access
+            .as_deref()
+            .ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, text))
     }
+}
+
+/// The attributes of the cookie, without its lifetime.
+fn attributes(request: &Request) -> Result<String, Problem> {
+    let mut query = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
+    let path = query
+        .find(|(name, _)| name == "path")
+        .map_or("/".into(), |(_, path)| path);
+    if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b';') {
+        return Err(errors::invalid("path", "must be the path of a URL, without a semicolon").into());
+    }
+    let origin = request.headers().get(ORIGIN);
+    let is_encrypted = access::current().is_some_and(|caller| caller.is_encrypted)
+        || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
+    let secure = if is_encrypted { "; Secure" } else { "" };
+    Ok(format!("Path={path}; HttpOnly; SameSite=Strict{secure}"))
+}
+
+/// Removes the cookie in which earlier versions stored the token itself, if the browser has it.
+pub(super) fn remove_token_cookie(headers: &HeaderMap) -> AppendHeaders<Option<(HeaderName, String)>> {
+    let removal = |_| (SET_COOKIE, format!("{TOKEN_COOKIE}=; Max-Age=0; Path=/"));
+    AppendHeaders(access::token_cookie(headers).map(removal))
 }

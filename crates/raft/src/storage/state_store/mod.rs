@@ -167,6 +167,11 @@ impl SharedState {
         }
     }
 
+    /// Whether a node is in the newest applied membership.
+    pub(crate) fn is_member(&self, id: u64) -> bool {
+        self.state.read().membership.membership().get_node(&id).is_some()
+    }
+
     /// The newest applied membership.
     pub(crate) fn membership(&self) -> StoredMembership {
         self.state.read().membership.clone()

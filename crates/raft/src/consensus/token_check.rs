@@ -1,0 +1,87 @@
+//! The leader's check that the token of a caller is still valid.
+//!
+//! The node that receives a request checks its rights, but that node may not know a revocation yet.
+//! So it names the token to the leader, which checks it where it orders commands. The log does not
+//! contain the token, and the check works at every feature level.
+
+use std::collections::HashMap;
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::Xxh3;
+
+use brama_core::ClusterTime;
+use brama_core::access::{Credential, Token, Tokens};
+use brama_core::mutants::{self, Mutant};
+
+use crate::errors::ProposeError;
+
+/// Identifies a token on all nodes. A later token with the same name has another id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct TokenId(NonZeroU64);
+
+impl TokenId {
+    /// The id of a token. Nodes of all versions must compute the same one.
+    pub fn of(token: &Token) -> Self {
+        let mut hash = Xxh3::new();
+        hash.update(&token.created_at.as_micros().to_le_bytes());
+        hash.update(token.name.as_bytes());
+        if let Credential::Secret(secret) = &token.credential {
+            hash.update(secret);
+        }
+        Self(NonZeroU64::new(hash.digest()).unwrap_or(NonZeroU64::MIN))
+    }
+
+    pub(crate) fn to_wire(id: Option<Self>) -> u64 {
+        id.map_or(0, |id| id.0.get())
+    }
+
+    pub(crate) fn from_wire(number: u64) -> Option<Self> {
+        NonZeroU64::new(number).map(Self)
+    }
+}
+
+/// The tokens that are valid at the end of the leader's log.
+#[derive(Default)]
+pub(crate) struct TokenCheck {
+    applied: Arc<Tokens>,
+    /// When each token of `applied` expires.
+    expiries: HashMap<TokenId, Option<ClusterTime>>,
+    /// The tokens that earlier commands of the current entry revoke.
+    being_revoked: Vec<TokenId>,
+}
+
+impl TokenCheck {
+    /// Begins an entry. `applied`: the tokens after all earlier entries.
+    pub(crate) fn begin_entry(&mut self, applied: Arc<Tokens>) {
+        self.being_revoked.clear();
+        if !Arc::ptr_eq(&applied, &self.applied) {
+            let expiry = |token| (TokenId::of(token), token.rights.expires_at);
+            self.expiries = applied.iter().map(expiry).collect();
+            self.applied = applied;
+        }
+    }
+
+    /// Notes that the entry revokes the token with this name.
+    pub(crate) fn revoke(&mut self, name: &str) {
+        self.being_revoked.extend(self.applied.get(name).map(TokenId::of));
+    }
+
+    /// Checks whether a command with this token may be added to the entry.
+    ///
+    /// # Errors
+    /// [`ProposeError::TokenEnded`]. [`ProposeError::NoLeader`] if this entry revokes the token:
+    /// the entry may still be lost, so the command is proposed again.
+    pub(crate) fn check(&self, token: TokenId, now: ClusterTime) -> Result<(), ProposeError> {
+        if mutants::active(Mutant::NoLeaderTokenCheck) {
+            return Ok(());
+        }
+        if self.being_revoked.contains(&token) {
+            return Err(ProposeError::NoLeader);
+        }
+        match self.expiries.get(&token) {
+            Some(expiry) if expiry.is_none_or(|end| now < end) => Ok(()),
+            _ => Err(ProposeError::TokenEnded),
+        }
+    }
+}
