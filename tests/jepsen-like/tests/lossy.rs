@@ -126,7 +126,8 @@ fn only_synced_data_survives_a_power_cut() {
     ] {
         assert_eq!(os_error(&error), Some(nix::errno::Errno::EIO), "the power is off");
     }
-    assert!(mount.disk().counts().unpowered >= 3);
+    // Each operation is at least one request. Some kernels add lookups.
+    assert!(mount.disk().counts().unpowered >= 4);
     mount.disk().power_up();
     assert_eq!(fs::read(at.join("kept")).unwrap(), b"synced");
     assert!(!at.join("lost").exists());

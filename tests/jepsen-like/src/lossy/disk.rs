@@ -387,7 +387,8 @@ impl State {
     }
 
     /// The file of a handle. Handles from before a power cut are invalid.
-    pub(super) fn opened(&self, handle: u64) -> Result<u64, Errno> {
+    pub(super) fn opened(&mut self, handle: u64) -> Result<u64, Errno> {
+        self.check()?;
         Ok(self.open.get(&handle).ok_or(Errno::EIO)?.number)
     }
 
