@@ -8,6 +8,8 @@
 //! the nodes start at the time of the last event. Without it, the test skips the comparisons that
 //! depend on time, and prints a note.
 
+#[path = "released_data/format_6.rs"]
+mod format_6;
 mod support;
 
 use std::collections::BTreeMap;
@@ -26,7 +28,7 @@ use serde_json::{Value, json};
 use support::compare::differences;
 use support::{brama, run_with_timeout};
 
-/// Node 2 was removed from its cluster.
+/// The nodes in the data of 0.1.0. Node 2 was removed from its cluster.
 const NODES: [u64; 3] = [1, 3, 4];
 /// How long to wait while another run of this test uses the ports.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(180);
@@ -59,6 +61,9 @@ fn a_cluster_continues_with_the_data_of_earlier_releases() {
 fn check_archive(archive: &Path) {
     let mut cluster = Cluster::unpack(archive);
     cluster.start();
+    if cluster.expected["feature_level"] == 6 {
+        return cluster.check_format_6();
+    }
     cluster.check_old_state();
     cluster.check_repeated_batches();
 
@@ -135,13 +140,13 @@ impl Cluster {
     }
 
     fn start(&mut self) {
-        for node in NODES {
+        for node in self.nodes() {
             let process = self.node(node);
             process.start().expect("brama starts");
             self.running.insert(node, process);
         }
         let end = Instant::now() + READY_TIMEOUT;
-        for node in NODES {
+        for node in self.nodes() {
             while let Err(error) = self.try_run(node, &["policy", "--timeout", "2s"]) {
                 let ended = self.running[&node].exit_status().expect("a child");
                 assert!(
@@ -152,6 +157,14 @@ impl Cluster {
                 );
                 std::thread::sleep(Duration::from_millis(50));
             }
+        }
+    }
+
+    fn nodes(&self) -> [u64; 3] {
+        if self.expected["feature_level"] == 6 {
+            [1, 2, 3]
+        } else {
+            NODES
         }
     }
 
@@ -188,6 +201,7 @@ impl Cluster {
             ("LD_PRELOAD", library.as_str()),
             ("FAKETIME", &now),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+            ("NO_FAKE_STAT", "1"),
             ("TZ", "UTC"),
         ];
         node.with_env(variables.map(|(key, value)| (key.into(), value.into())).into())
@@ -366,6 +380,9 @@ impl Cluster {
     }
 
     fn last_event(&self) -> SystemTime {
+        if let Some(time) = self.expected["killed_at"].as_str() {
+            return humantime::parse_rfc3339_weak(time).expect("a time");
+        }
         let events = self.expected["events"].as_array().expect("events");
         let times = events.iter().filter_map(|event| event["event"]["time"].as_str());
         humantime::parse_rfc3339(times.max().expect("an event")).expect("a time")
@@ -404,8 +421,8 @@ fn reserve_ports(name: &str, expected: &Value) -> TcpListener {
         }
     };
     for base in [clients, peers] {
-        for node in NODES {
-            let port = base + node as u16;
+        for node in 1..=4 {
+            let port = base + node;
             if let Err(error) = listen(port) {
                 panic!("{name}: port {port} is taken; the data requires it for node {node}: {error}");
             }

@@ -5,7 +5,7 @@
 //! requests with the responses of the release, and its `*.toml` files are valid configurations. New
 //! fields, flags, keys and metrics are allowed; missing or changed ones are errors.
 //!
-//! Each run writes the responses of this build to `target/tmp/transcript.txt`, which becomes the
+//! Each run writes the responses of this build to `target/tmp/COMMIT.txt`. The newest becomes the
 //! transcript of the next release.
 //!
 //! The transcript covers the exit codes 0 to 5. Tests in `commands.rs` cover the others: 6 in
@@ -17,14 +17,12 @@ mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use support::compare::differences;
-use support::{CommandOutput, DevCluster, brama, run_with_timeout};
+use support::{CommandOutput, DevCluster, brama, http, run_with_timeout};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
@@ -53,7 +51,9 @@ fn commands_and_http_requests_respond_as_in_earlier_releases() {
             let missing = missing(&expected, &response).into_iter();
             errors.extend(missing.map(|line| format!("$ {command}\n    {line}")));
         }
-        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("transcript.txt");
+        let path = Path::new(env!("CARGO_TARGET_TMPDIR"))
+            .join(release.file_name().expect("a name"))
+            .with_extension("txt");
         fs::write(path, new_transcript).expect("written");
         assert!(errors.is_empty(), "{}:\n{}", release.display(), errors.join("\n"));
         session.check_health();
@@ -139,9 +139,10 @@ impl Session {
     fn respond(&mut self, command: &str, expected: &[&str]) -> Vec<String> {
         let end = Instant::now() + NODE_TIMEOUT;
         loop {
-            let response = match command.strip_prefix("GET ") {
-                Some(path) => self.page(path),
-                None => self.run(command),
+            let response = match command.split_once(' ') {
+                Some(("GET", path)) => self.page(path),
+                Some(("HTTP", request)) => self.call(request),
+                _ => self.run(command),
             };
             let shows_nodes = command.starts_with("GET ") || command.starts_with("brama cluster status");
             if !shows_nodes || missing(expected, &response).is_empty() || Instant::now() > end {
@@ -173,12 +174,28 @@ impl Session {
         if command.ends_with("--help") {
             lines.push(flags(&output.out));
         } else if command.contains("--json") {
-            for line in output.json_lines() {
+            for mut line in output.json_lines() {
+                remove_callers(&mut line);
                 self.remember(&line);
                 lines.push(line.to_string());
             }
         }
         lines
+    }
+
+    /// Sends `METHOD PATH [BODY]` to the first node. Returns the status and the body.
+    fn call(&self, request: &str) -> Vec<String> {
+        let mut words = request.splitn(3, ' ');
+        let [method, path, body] = [(); 3].map(|()| words.next().unwrap_or_default());
+        let (status, body) = http::request(&self.cluster.endpoints[0], method, path, body);
+        let mut body: Value = serde_json::from_str(&body).expect("JSON");
+        if status >= 400 {
+            // Texts for people can change.
+            body.as_object_mut()
+                .expect("a problem")
+                .retain(|key, _| ["status", "type", "reason"].contains(&key.as_str()));
+        }
+        vec![format!("status {status}"), body.to_string()]
     }
 
     fn remember(&mut self, response: &Value) {
@@ -194,8 +211,13 @@ impl Session {
 
     /// The lines of an HTTP response of the first node. `/metrics` combines those of all nodes.
     fn page(&self, path: &str) -> Vec<String> {
-        let pages = self.cluster.endpoints.iter().map(|endpoint| get(endpoint, path));
+        let pages = self
+            .cluster
+            .endpoints
+            .iter()
+            .map(|endpoint| http::request(endpoint, "GET", path, "").1);
         match path {
+            "/openapi.json" => routes(&pages.take(1).collect::<String>()),
             "/metrics" => metrics(&pages.collect::<String>()),
             _ => pages
                 .take(1)
@@ -322,19 +344,36 @@ fn metrics(pages: &str) -> Vec<String> {
         .collect()
 }
 
-/// The body of an HTTP response.
-fn get(endpoint: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(endpoint).expect("connected");
-    stream.set_read_timeout(Some(NODE_TIMEOUT)).expect("a timeout");
-    write!(
-        stream,
-        "GET {path} HTTP/1.1\r\nHost: {endpoint}\r\nConnection: close\r\n\r\n"
-    )
-    .expect("sent");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("UTF-8");
-    let (_, body) = response.split_once("\r\n\r\n").expect("headers, then a body");
-    body.to_owned()
+/// One line for each route of an OpenAPI document: its method, path and parameters.
+fn routes(document: &str) -> Vec<String> {
+    let document: Value = serde_json::from_str(document).expect("JSON");
+    let mut lines = Vec::new();
+    for (path, methods) in document["paths"].as_object().expect("paths") {
+        for (method, route) in methods.as_object().expect("methods") {
+            let parameters = route["parameters"].as_array().into_iter().flatten();
+            let names = parameters.filter_map(|parameter| parameter["name"].as_str());
+            lines.push(names.fold(format!("{method}:{path}"), |line, name| line + " " + name));
+        }
+    }
+    lines
+}
+
+/// Empties the names of the user and the host that run the test.
+fn remove_callers(value: &mut Value) {
+    match value {
+        Value::Array(values) => values.iter_mut().for_each(remove_callers),
+        Value::Object(fields) => {
+            if fields
+                .get("origin")
+                .and_then(Value::as_str)
+                .is_some_and(|origin| origin.starts_with("brama"))
+            {
+                fields.extend(["actor", "origin"].map(|key| (key.to_owned(), "".into())));
+            }
+            fields.values_mut().for_each(remove_callers);
+        }
+        _ => {}
+    }
 }
 
 fn releases() -> Vec<PathBuf> {

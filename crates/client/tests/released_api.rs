@@ -11,6 +11,9 @@
 #![allow(clippy::needless_update, reason = "a later release may have more fields")]
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "released_api/added_by_0_6.rs"]
+mod added_by_0_6;
+
 use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;
 use std::error::Error as StdError;

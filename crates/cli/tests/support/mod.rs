@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "no test binary uses all of it")]
 
 pub(crate) mod compare;
+pub(crate) mod http;
 pub(crate) mod proxy;
 
 use std::fs::File;
