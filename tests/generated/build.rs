@@ -29,6 +29,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".brama.internal.v1")
         .btree_map(".")
+        // Few of these messages have the fields, and they are large.
+        .boxed(".brama.v1.ReportItem.results")
+        .boxed(".brama.v1.Event.results")
+        .boxed(".brama.v1.Event.policy_change")
         .server_mod_attribute("brama.v1", "#[cfg(feature = \"server\")]")
         .type_attribute("brama.v1.AccessRole", "#[non_exhaustive]")
         .type_attribute("brama.v1.Disk", "#[non_exhaustive]")

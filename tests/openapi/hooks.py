@@ -32,7 +32,11 @@ def before_call(
         if "identifier" in (case.path_parameters or {}):
             body.pop("global", None)
             if "clear" in body:
-                names = ("inactive_threshold", "cleanup_interval")
+                names = (
+                    "inactive_threshold",
+                    "cleanup_interval",
+                    "configured_inactive_threshold",
+                )
                 body["clear"] = [name for name in body["clear"] if name not in names]
         # No other token can have the name.
         if case.path == "/v1/tokens":
@@ -49,7 +53,7 @@ def before_call(
                 message.pop("clear", None)
             # The figures of a report belong together.
             if "summary" in message or "outcomes" in message:
-                for name in ("classes", "permit_id", "sample"):
+                for name in ("classes", "permit_id", "sample", "order", "results"):
                     message.pop(name, None)
             if isinstance(summary := message.get("summary"), dict):
                 message["summary"] = {"ignored": summary.get("ignored", 0)}

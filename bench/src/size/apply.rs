@@ -55,6 +55,7 @@ pub(super) fn measure(circuits: u64) -> anyhow::Result<Findings> {
                 if_exists: IfExists::Refuse,
                 knows_added_options: true,
                 caller: Default::default(),
+                is_restricted: false,
             })))
         });
         let (_, all) = apply(&mut machine, commands.collect::<anyhow::Result<_>>()?);

@@ -99,6 +99,7 @@ impl Churn {
                 if_exists: IfExists::Refuse,
                 knows_added_options: true,
                 caller: Default::default(),
+                is_restricted: false,
             })));
             self.next += 1;
         }

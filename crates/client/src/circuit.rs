@@ -188,6 +188,7 @@ impl Circuit {
                 circuit: *circuit,
                 created: true,
                 look_alikes: Vec::new(),
+                kept: None,
             },
             Err(error) => {
                 pending.refuse();

@@ -365,7 +365,7 @@ impl Client {
         Ok(Config {
             own: from_proto::policy(response.own)?,
             policy: from_proto::effective(response.policy)?,
-            global: from_proto::global(response.global.unwrap_or_default()),
+            global: brama_proto::convert::global_options(response.global.unwrap_or_default()),
         })
     }
 

@@ -104,15 +104,15 @@ pub use brama_core::event::{
 };
 /// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
 pub use brama_core::mode::Mode as CircuitMode;
-pub use brama_core::mode::{ModeStatus, UnderlyingState};
+pub use brama_core::mode::{ModeStatus, ReplacedMode, UnderlyingState};
 pub use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
-    InheritedOptions, Origin, Policy, PolicyOption, Window,
+    InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,
 };
 pub use brama_core::profile::{Profile, ProfileStatus};
 pub use brama_core::query::{Availability, CircuitStatus, Totals, WindowFigures};
-pub use brama_core::reply::{Admission, BatchReply, ItemReply};
-pub use brama_core::report::{Outcome, ReportDetails, Sample};
+pub use brama_core::reply::{Admission, BatchReply, ItemReply, Kept};
+pub use brama_core::report::{CallResults, Order, Outcome, ReportDetails, Sample};
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};
 

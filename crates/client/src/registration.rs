@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_core::command::IfExists;
-use brama_proto::convert::{circuit_name, escaped, metadata_message};
+use brama_core::reply::Kept;
+use brama_proto::convert::{circuit_name, escaped, metadata_message, option_names, policy};
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::{VOCABULARY, v1};
 use tokio::time::Instant;
@@ -68,11 +69,27 @@ pub(crate) async fn send_register(
         );
     }
     let circuit = required(response.circuit)?;
-    policy_differences::warn(name, &register.policy, &circuit.policy);
+    let kept = response.kept.map(|kept| Kept {
+        options: policy(kept.options).unwrap_or_default(),
+        opening: kept.opening,
+    });
+    match &kept {
+        Some(kept) => tracing::warn!(
+            circuit = escaped(name),
+            options = option_names(&kept.options.options(), &kept.options.added_options()).join(", "),
+            manual_opening = kept.opening,
+            "the cluster has kept what an operator has set; changing it needs the role operate"
+        ),
+        None => policy_differences::warn(name, &register.policy, &circuit.policy),
+    }
+    for warning in circuit.policy.warnings() {
+        tracing::warn!(circuit = escaped(name), "{warning}");
+    }
     Ok(Registered {
         circuit,
         created: response.created,
         look_alikes,
+        kept,
     })
 }
 

@@ -8,8 +8,8 @@ use brama_core::limits::{
     MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_REASON_BYTES,
 };
 use brama_core::name::{check_reason, cut};
-use brama_core::report::{Outcome, Summary};
-use brama_core::{CircuitName, Metadata, Refusal};
+use brama_core::report::{Order, Outcome, Summary};
+use brama_core::{CircuitName, Metadata, Name, Refusal};
 use brama_proto::convert::class_name;
 
 use crate::report_details;
@@ -111,11 +111,16 @@ impl Item {
             .iter()
             .map(|(key, value)| key.len() + value.len() + 16)
             .sum();
-        let classes: usize = item.details.as_ref().map_or(0, |details| {
-            let classes = details.classes.iter();
-            64 + classes.map(|(class, _)| class.len() + 16).sum::<usize>()
+        let details = item.details.as_ref().map_or(0, |details| {
+            let bytes = |classes: &[(Name, u64)], order: &Order| {
+                64 + classes.iter().map(|(class, _)| class.len() + 16).sum::<usize>()
+                    + 5 * order.encoded().len()
+            };
+            let results = details.results.as_ref();
+            bytes(&details.classes, &details.order)
+                + results.map_or(0, |results| 64 + bytes(&results.classes, &results.order))
         });
-        200 + name + metadata + classes + item.reason.as_ref().map_or(0, |reason| reason.len())
+        200 + name + metadata + details + item.reason.as_ref().map_or(0, |reason| reason.len())
     }
 }
 

@@ -2,7 +2,8 @@
 
 use brama_core::Name;
 use brama_core::command::ReportItem;
-use brama_core::report::{ReportDetails, Sample};
+use brama_core::limits::MAX_LISTED_OUTCOMES;
+use brama_core::report::{Order, ReportDetails, Sample, Summary};
 
 /// The class of the failures of an item.
 #[derive(PartialEq)]
@@ -15,16 +16,28 @@ enum Failures<'a> {
 }
 
 /// The details of both items, for one item with the outcomes of both. `None`: the cluster would
-/// decide in another way, because the failures can have different rules.
+/// decide in another way, because the failures can have different rules, or the order of the calls
+/// would be lost.
 pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<Box<ReportDetails>>> {
-    if earlier.details.is_none() && later.details.is_none() {
-        return Some(None);
-    }
-    let asks_to_wait = |item: &ReportItem| {
+    let stays_apart = |item: &ReportItem| {
         let details = item.details.as_ref();
-        details.is_some_and(|details| details.retry_after_ms.is_some())
+        details.is_some_and(|details| {
+            details.retry_after_ms.is_some() || details.results.is_some() || details.sample.is_some()
+        })
     };
-    if asks_to_wait(earlier) || asks_to_wait(later) {
+    if stays_apart(earlier) || stays_apart(later) {
+        return None;
+    }
+    let orders = [earlier, later].map(|item| {
+        item.details
+            .as_ref()
+            .map(|details| details.order.clone())
+            .unwrap_or_default()
+    });
+    let had_order = orders.iter().any(|order| !order.is_empty());
+    let [first, second] = orders;
+    let order = joined_order((first, &earlier.summary), (second, &later.summary));
+    if had_order && order.is_empty() {
         return None;
     }
     let class = match (failures(earlier), failures(later)) {
@@ -35,18 +48,12 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
         _ => return None,
     };
     let failures = earlier.summary.failures.saturating_add(later.summary.failures);
-    let sample = if sample(earlier).is_none() && sample(later).is_none() {
-        None
-    } else {
-        let calls = |item| sample(item).unwrap_or_else(|| item.summary.sample());
-        Some(calls(earlier).plus(&calls(later))).filter(|sample| sample.validate().is_ok())
-    };
     let details = ReportDetails {
-        sample,
+        order,
         classes: class.map(|class| (class.clone(), failures)).into_iter().collect(),
-        retry_after_ms: None,
+        ..ReportDetails::default()
     };
-    Some((details != ReportDetails::default()).then(|| Box::new(details)))
+    Some(details.boxed())
 }
 
 fn failures(item: &ReportItem) -> Failures<'_> {
@@ -59,8 +66,32 @@ fn failures(item: &ReportItem) -> Failures<'_> {
     }
 }
 
-fn sample(item: &ReportItem) -> Option<Sample> {
-    item.details.as_ref().and_then(|details| details.sample)
+/// The order of two consecutive summaries, each with its own. Empty: the joined summary determines
+/// it, it is not known, or it has too many runs.
+pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary)) -> Order {
+    if earlier.1.then(later.1).sample().is_run() {
+        return Order::default();
+    }
+    let (Some(mut order), Some(next)) = (known_order(earlier.0, earlier.1), known_order(later.0, later.1))
+    else {
+        return Order::default();
+    };
+    next.runs().for_each(|run| order.push(&run));
+    if order.follows_from_summary() || order.encoded().len() > MAX_LISTED_OUTCOMES {
+        return Order::default();
+    }
+    order
+}
+
+/// The order of the calls of a summary: the stated one, or the one that the summary determines.
+pub(crate) fn known_order(stated: Order, summary: &Summary) -> Option<Order> {
+    if !stated.is_empty() {
+        return Some(stated);
+    }
+    summary
+        .parts()
+        .map(|part| Some(part).filter(Sample::is_run))
+        .collect()
 }
 
 #[cfg(test)]
@@ -99,19 +130,22 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_added() {
-        let early = |outcome| {
-            let mut item = item(outcome);
-            item.0.details.get_or_insert_default().sample = Some(Sample::default());
-            item
-        };
-        let calls = |earlier: &Item, later: &Item| {
-            let details = joined(&earlier.0, &later.0)??;
-            details.sample.map(|sample| sample.calls)
-        };
-        let success = item(Outcome::Success);
-        assert_eq!(calls(&early(Outcome::Failure), &early(Outcome::Success)), Some(0));
-        assert_eq!(calls(&early(Outcome::Success), &success), Some(1));
-        assert_eq!(calls(&success, &success), None);
+    fn merged_items_keep_the_order_of_their_calls() {
+        use Outcome::{Failure, Success};
+        let outcomes = [Failure, Success, Success, Failure, Success, Failure, Failure];
+        let (merged, _) = crate::report::merge(outcomes.map(item).into());
+        assert_eq!(merged.len(), 1);
+        assert_eq!(
+            merged[0].details.as_ref().unwrap().order.encoded(),
+            [5, 8, 5, 4, 9]
+        );
+
+        let mut early = item(Failure);
+        early.0.details.get_or_insert_default().sample = Some(Sample::default());
+        assert_eq!(
+            joined(&early.0, &item(Success).0),
+            None,
+            "a sample has an order of its own"
+        );
     }
 }

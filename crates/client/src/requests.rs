@@ -4,6 +4,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::IfExists;
 use brama_core::policy::{EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use brama_core::query::CircuitStatus;
+use brama_core::reply::Kept;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Metadata};
 use brama_proto::v1;
@@ -52,6 +53,9 @@ pub struct Registered {
     /// invisible characters or kinds of blanks. Each counts its own calls, so most likely one name
     /// is a mistake.
     pub look_alikes: Vec<CircuitName>,
+    /// What an update has not changed: an operator has set it, and the token of this client lacks the
+    /// role `operate`.
+    pub kept: Option<Kept>,
 }
 
 /// Changes to a policy. Options in neither field stay as they are.

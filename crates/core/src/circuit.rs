@@ -22,8 +22,11 @@
 //! [`counting`] counts outcomes, and [`rules`] applies the rules beyond `max_attempts`.
 
 mod counting;
+mod policy_changes;
+mod rule_input;
 mod rules;
 mod shown;
+mod window_rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,6 +68,8 @@ pub(crate) enum State {
         /// The random part of the open period: see [`Draw::fraction`].
         #[serde(with = "crate::feature_level::since_3")]
         jitter: u32,
+        #[serde(with = "crate::feature_level::since_7")]
+        opened_by: OpenedBy,
     },
     HalfOpen {
         /// When the circuit opened.
@@ -74,6 +79,23 @@ pub(crate) enum State {
         /// Boxed, because it would add 64 bytes to every circuit, and few circuits are half-open.
         probes: Box<Probes>,
     },
+}
+
+/// What began an open period. It decides what may change the end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum OpenedBy {
+    /// The circuit opened below feature level 7. It may have been an operator.
+    #[default]
+    Unknown,
+    /// A rule, a probe or a deadline.
+    Policy,
+    /// A failure that said when to try again.
+    RetryAfter,
+    /// A manual command.
+    Operator,
+    /// The same, and a service has registered a shorter expiry since. The period follows the policy
+    /// again when an operator changes the expiry of the circuit.
+    OperatorBeforeUpdate,
 }
 
 /// The probes of a half-open circuit, apart from the successful ones.
@@ -173,14 +195,15 @@ impl Circuit {
     /// policy.
     pub(crate) fn may_have_failures(&self, now: ClusterTime) -> bool {
         let state = self.rule_state.as_ref();
-        let window = state.and_then(|state| state.window.as_ref());
-        self.longest_run() > 0 || window.is_some_and(|window| window.figures_at(now).has_failures())
+        let figures = state.and_then(|state| state.figures_at(now));
+        self.longest_run() > 0 || figures.is_some_and(|figures| figures.has_failures())
     }
 
     fn window_figures(&self, policy: &EffectivePolicy, now: ClusterTime) -> WindowFigures {
         let state = self.rule_state.as_ref();
-        let window = state.and_then(|state| state.window_of(policy));
-        window.map_or_else(WindowFigures::default, |window| window.figures_at(now))
+        state
+            .and_then(|state| state.figures_of(policy, now))
+            .unwrap_or_default()
     }
 
     /// Reads a part of each piece of memory that a report will read or write, so that the processor
@@ -244,6 +267,12 @@ impl Circuit {
                 reason,
                 follows_policy: expiry.is_none() && level >= FeatureLevel::SECOND,
                 jitter,
+                opened_by: match cause {
+                    _ if level < FeatureLevel::SEVENTH => OpenedBy::Unknown,
+                    Cause::Manual => OpenedBy::Operator,
+                    _ if expiry.is_some() => OpenedBy::RetryAfter,
+                    _ => OpenedBy::Policy,
+                },
             },
             now,
         );
@@ -264,48 +293,6 @@ impl Circuit {
             State::Open { expires_at, .. } => expires_at,
             _ => None,
         }
-    }
-
-    /// Whether the expiry of the current open period changes with the policy.
-    pub(crate) fn follows_policy(&self) -> bool {
-        let State::Open { follows_policy, .. } = self.state else {
-            return false;
-        };
-        follows_policy
-    }
-
-    /// When an open circuit half-opens by this policy, if that differs from its current expiry.
-    /// `Some(None)`: only a manual command ends the open period.
-    pub(crate) fn changed_expiry(&self, policy: &EffectivePolicy) -> Option<Option<ClusterTime>> {
-        let State::Open {
-            opened_at,
-            expires_at,
-            jitter,
-            ..
-        } = self.state
-        else {
-            return None;
-        };
-        let duration_ms = self.period_ms(policy, jitter);
-        let changed = duration_ms.map(|ms| opened_at.plus_ms(ms));
-        (changed != expires_at).then_some(changed)
-    }
-
-    /// Changes when an open circuit half-opens.
-    pub(crate) fn set_expiry(&mut self, changed: Option<ClusterTime>) {
-        if let State::Open { expires_at, .. } = &mut self.state {
-            *expires_at = changed;
-        }
-    }
-
-    /// When a half-open circuit ends this state by its policy, if that differs from the time that
-    /// is set. `Some(None)`: never.
-    pub(crate) fn changed_half_open_end(&self, policy: &EffectivePolicy) -> Option<Option<ClusterTime>> {
-        let State::HalfOpen { probes, .. } = &self.state else {
-            return None;
-        };
-        let end_at = half_open_end(policy, self.changed_at);
-        (end_at != probes.end_at).then_some(end_at)
     }
 
     /// When `half_open_timeout` ends the half-open state.
@@ -409,8 +396,7 @@ impl Circuit {
 
     /// Whether a manual close has no effect.
     pub(crate) fn is_closed_without_ramp(&self, now: ClusterTime) -> bool {
-        let ramp = self.rule_state.as_ref().and_then(|state| state.ramp_at(now));
-        self.state == State::Closed && ramp.is_none()
+        self.state == State::Closed && !self.has_ramp(now)
     }
 
     /// Whether a reset has no effect.

@@ -119,6 +119,8 @@ impl ClusterState {
         GlobalOptions {
             inactive_threshold_ms: Some(options.inactive_threshold()),
             cleanup_interval_ms: Some(options.cleanup_interval()),
+            configured_inactive_threshold_ms: (self.feature_level >= FeatureLevel::SEVENTH)
+                .then(|| options.configured_inactive_threshold()),
         }
     }
 }

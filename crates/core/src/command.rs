@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::ids::{CircuitId, ClusterId, PermitId};
 
 use crate::access::{Credential, Rights};
-use crate::bulk::Bulk;
+use crate::bulk::{Bulk, BulkAction};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, Name};
 use crate::limits::Limits;
@@ -126,16 +126,14 @@ pub enum Command {
 impl Command {
     /// The lowest feature level at which the command can be written to the log.
     pub fn needs(&self) -> FeatureLevel {
-        match self {
-            Self::Bootstrap(first) if first.first_token.is_some() => {
-                FeatureLevel::FIFTH.max(first.feature_level)
-            }
-            Self::Bootstrap(first) => first.feature_level.max(first.defaults.needs()),
+        let own = match self {
+            Self::Bootstrap(first) => first.feature_level.max(first.needs()),
             Self::CreateToken(_) | Self::RevokeToken(_) | Self::RecordAction(_) => FeatureLevel::FIFTH,
             Self::RaiseFeatureLevel { level } => *level,
-            Self::Register(register) => register.policy.needs(),
-            Self::Configure(configure) if configure.if_revision.is_some() => FeatureLevel::FOURTH,
-            Self::Configure(configure) => configure.set.needs(),
+            Self::Configure(configure) if configure.if_revision.is_some() => {
+                FeatureLevel::FOURTH.max(configure.global.needs())
+            }
+            Self::Configure(configure) => configure.global.needs(),
             Self::SetMode(_) | Self::Bulk(_) | Self::PutProfile(_) | Self::RemoveProfile(_) => {
                 FeatureLevel::FOURTH
             }
@@ -147,6 +145,22 @@ impl Command {
                 levels.max().unwrap_or(FeatureLevel::FIRST)
             }
             _ => FeatureLevel::FIRST,
+        };
+        self.policy().map_or(own, |policy| own.max(policy.needs()))
+    }
+
+    /// The options that the command sets.
+    pub(crate) fn policy(&self) -> Option<&Policy> {
+        match self {
+            Self::Bootstrap(first) => Some(&first.defaults),
+            Self::Register(register) => Some(&register.policy),
+            Self::Configure(configure) => Some(&configure.set),
+            Self::PutProfile(put) => Some(&put.profile.policy),
+            Self::Bulk(bulk) => match &bulk.action {
+                BulkAction::Configure { set, .. } => Some(set),
+                _ => None,
+            },
+            _ => None,
         }
     }
 }
@@ -218,6 +232,18 @@ pub struct Bootstrap {
     pub first_token: Option<[u8; 32]>,
 }
 
+impl Bootstrap {
+    /// The lowest feature level with which a cluster can have this configuration.
+    pub(crate) fn needs(&self) -> FeatureLevel {
+        let for_token = self
+            .first_token
+            .map_or(FeatureLevel::FIRST, |_| FeatureLevel::FIFTH);
+        for_token
+            .max(self.defaults.needs())
+            .max(self.global_defaults.needs())
+    }
+}
+
 /// See [`Command::Register`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Register {
@@ -236,6 +262,10 @@ pub struct Register {
     /// Who sent the request.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub caller: Caller,
+    /// Whether the caller lacks the role `operate`. Then [`IfExists::Update`] keeps the options that
+    /// `Configure` has set, and does not shorten a manual opening.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    pub is_restricted: bool,
 }
 
 /// What `Register` does if the name is registered already.
@@ -270,6 +300,9 @@ pub struct Configure {
     /// this one.
     #[serde(with = "crate::feature_level::since_4")]
     pub if_revision: Option<u64>,
+    /// Inherit [`GlobalOptions::configured_inactive_threshold_ms`] again.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    pub clear_configured_inactive_threshold: bool,
 }
 
 /// See [`Command::SetMode`].
@@ -383,11 +416,12 @@ pub struct ReportItem {
 /// A due timer. It has an effect only if it is still due at the time of the log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
-    /// The open period of a circuit has ended.
+    /// The open period of a circuit has ended. From [`FeatureLevel::SEVENTH`] on, also the wait of a
+    /// closed circuit for reporters.
     Expiry {
         /// The circuit.
         circuit: CircuitId,
-        /// The generation of the open circuit.
+        /// The generation of the circuit.
         generation: u64,
     },
     /// A probe was not reported in time.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::mode::ModeSetting;
+use crate::policy::OptionSet;
 
 /// Most circuits have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -14,4 +15,11 @@ pub(crate) struct Controls {
     /// The revision of the event that last changed the options of the circuit. 0: it has those with
     /// which it was registered.
     pub(crate) policy_revision: u64,
+    /// The options that `Configure` has set. `None`: the circuit has the options that were
+    /// registered, or stored below feature level 7.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub(crate) configured: Option<OptionSet>,
+    /// The modes that return when `mode` ends: the last one first. Each ends before the previous one.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub(crate) replaced_modes: Vec<Arc<ModeSetting>>,
 }

@@ -92,15 +92,15 @@ impl Default for Event {
 pub enum EventSubkind {
     /// The feature level of the cluster was raised to `count`. Kind: `Configured`.
     ClusterUpgraded,
-    /// After a change of its policy, the open circuit half-opens at `expires_at` (`None`: never).
-    /// Kind: `Configured`.
+    /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
+    /// `expires_at` (`None`: never). Kind: `Configured`.
     ExpiryChanged,
     /// A rule would open the circuit, but its failures come from fewer reporters than
     /// `min_reporters`. The clients with these sessions stop calling until `expires_at`, which is
     /// the length of a first open period later. Kind: `Configured`.
     ReporterSuspect,
-    /// A report item had neither successes nor failures, but slow calls, failures of an ignored
-    /// class, or calls for the rates. `count`: 0. Kind: `Success`.
+    /// A report item had neither successes nor failures, but slow, ignored or rejected calls,
+    /// results of slow calls, or calls for the rates. `count`: 0. Kind: `Success`.
     CallsReported,
     /// The mode of the circuit was set or has ended: see [`EventDetails::mode`]. Kind: that of a
     /// transition to `new_state`, also if this was the state before. The generation stays.

@@ -68,8 +68,17 @@ impl FeatureLevel {
     /// The difference to the fifth level: a step of a bulk command changes fewer circuits, so that
     /// reports beside it stay fast.
     pub const SIXTH: Self = Self(6);
+    /// Differences to the sixth level:
+    ///
+    /// - A timer checks the rates when the wait for reporters ends.
+    /// - A window of calls has exactly the last calls, from 2 on. Reports can state their order.
+    /// - The [results](crate::report::CallResults) of slow calls count for the failure rules.
+    /// - A longer `retry_after` extends an opening, and a changed ramp applies at once.
+    /// - Circuits remember which options `Configure` has set, and which modes a timed one replaced.
+    /// - Events have the values of changed options. Rejected and ignored calls have an event.
+    pub const SEVENTH: Self = Self(7);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::SIXTH;
+    pub const NEWEST: Self = Self::SEVENTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -90,6 +99,7 @@ impl FeatureLevel {
             Self::FOURTH => "Brama 0.4.0 or later",
             Self::FIFTH => "Brama 0.5.0 or later",
             Self::SIXTH => "Brama 0.6.0 or later",
+            Self::SEVENTH => "Brama 0.7.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -229,6 +239,7 @@ since!(since_2, since_2_or_left_out, super::FeatureLevel::SECOND);
 since!(since_3, since_3_or_left_out, super::FeatureLevel::THIRD);
 since!(since_4, since_4_or_left_out, super::FeatureLevel::FOURTH);
 since!(since_5, since_5_or_left_out, super::FeatureLevel::FIFTH);
+since!(since_7, since_7_or_left_out, super::FeatureLevel::SEVENTH);
 
 #[cfg(test)]
 mod tests {

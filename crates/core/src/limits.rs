@@ -23,7 +23,7 @@ pub const MAX_REQUEST_BYTES: usize = 1024 * 1024;
 pub const MAX_REPORT_ITEMS: usize = 1000;
 /// Outcomes of each kind in one summary.
 pub const MAX_OUTCOMES: u64 = 1_000_000_000;
-/// Outcomes in one report item that lists them instead of a summary.
+/// Outcomes in one report item that lists them instead of a summary, and runs in an order.
 pub const MAX_LISTED_OUTCOMES: usize = 10_000;
 /// The longest expiry, probe timeout and cleanup interval, in milliseconds: 30 days.
 pub const MAX_EXPIRY_MS: u64 = 30 * 24 * 3600 * 1000;
@@ -38,7 +38,7 @@ pub const MAX_HALF_OPEN_SUCCESSES: u32 = 1_000_000;
 /// The shortest and the longest time window, in milliseconds: 1 second to 1 hour.
 pub const WINDOW_MS: RangeInclusive<u64> = 1000..=3_600_000;
 /// The smallest and the largest window of calls.
-pub const WINDOW_CALLS: RangeInclusive<u32> = 10..=100_000;
+pub const WINDOW_CALLS: RangeInclusive<u32> = 2..=100_000;
 /// The largest `min_reporters`, and the reporters that a circuit remembers.
 pub const MAX_REPORTERS: u32 = 16;
 /// Classes in a policy, and in a report item.
@@ -70,6 +70,8 @@ pub const MAX_ALL_BINDINGS: usize = 128;
 pub const MAX_BASES: usize = 8;
 /// The longest limited mode, in milliseconds: 365 days.
 pub const MAX_MODE_MS: u64 = 365 * 24 * 3600 * 1000;
+/// Modes of a circuit that wait for the end of the timed modes that replaced them.
+pub const MAX_REPLACED_MODES: usize = 8;
 /// Bulk commands that are not done.
 pub const MAX_BULK_COMMANDS: usize = 16;
 /// The idle time after which a session ends, in milliseconds: 10 minutes.

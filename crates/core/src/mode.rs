@@ -1,7 +1,8 @@
 //! Modes: operators decide about the calls through a circuit, apart from its state.
 //!
 //! The circuit underneath goes on: it counts, and changes its state by its policy. The mode only
-//! decides what clients see of it. When the mode ends, they see the underlying state again.
+//! decides what clients see of it. When the mode ends, they see the underlying state again, or
+//! the mode that a timed one has replaced.
 
 use std::sync::Arc;
 
@@ -75,6 +76,20 @@ pub struct ModeStatus {
     pub caller: Caller,
     /// The state that the circuit has by its policy.
     pub underlying: UnderlyingState,
+    /// The modes that this timed one has replaced, in the order in which they return.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub replaced: Vec<ReplacedMode>,
+}
+
+/// A mode that returns when a timed mode ends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedMode {
+    /// Never [`Mode::Normal`].
+    pub mode: Mode,
+    /// When the mode ends. `None`: only a command ends it.
+    pub ends_at: Option<ClusterTime>,
+    /// Why the mode was set.
+    pub reason: Option<Arc<str>>,
 }
 
 /// The state that a circuit with a mode has by its policy. Clients do not obey it.
@@ -99,6 +114,13 @@ pub(crate) struct ModeSetting {
     pub(crate) ends_at: Option<ClusterTime>,
     pub(crate) reason: Option<Arc<str>>,
     pub(crate) caller: Caller,
+}
+
+impl ModeSetting {
+    /// Whether the mode still holds at this time.
+    pub(crate) fn holds_at(&self, time: ClusterTime) -> bool {
+        self.ends_at.is_none_or(|ends_at| ends_at > time)
+    }
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! must read these bytes, and nodes at this level must still write them. New values get new lines.
 //! `PIN=1 cargo test -p brama-core pinned` writes the files again. Review the diff.
 
+mod seventh;
+
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
 use std::sync::Arc;
@@ -49,13 +51,14 @@ use crate::state::StateName;
 use crate::window::{WindowCounts, WindowOptions};
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 6] = [
+const LEVELS: [(FeatureLevel, &str); 7] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
     (FeatureLevel::FOURTH, include_str!("pinned/level_4")),
     (FeatureLevel::FIFTH, include_str!("pinned/level_5")),
     (FeatureLevel::SIXTH, include_str!("pinned/level_6")),
+    (FeatureLevel::SEVENTH, include_str!("pinned/level_7")),
 ];
 
 #[test]
@@ -137,6 +140,23 @@ fn lines(level: FeatureLevel) -> String {
     machine.apply(7, &batch);
     machine.freeze().write_to(&mut snapshot).unwrap();
     add("snapshot", snapshot, &());
+    if level >= FeatureLevel::SEVENTH {
+        let mut machine = Machine::new();
+        let batch = Batch {
+            commands: seventh::commands(level),
+            ..batch
+        };
+        add("batch", encode_batch(level, &batch), &());
+        for answer in machine.apply(7, &batch) {
+            assert!(answer.is_ok(), "{answer:?}");
+            let bytes = encode_answer(level, &answer);
+            assert_eq!(decode_answer(&bytes).unwrap(), answer);
+            add("answer", bytes, &answer);
+        }
+        let mut snapshot = Vec::new();
+        machine.freeze().write_to(&mut snapshot).unwrap();
+        add("snapshot", snapshot, &());
+    }
     lines
 }
 
@@ -307,6 +327,8 @@ fn report_details() -> ReportDetails {
         }),
         classes: vec![("503".into(), 1), ("timeout".into(), 4)],
         retry_after_ms: Some(30_000),
+        order: Default::default(),
+        results: None,
     }
 }
 
@@ -314,6 +336,7 @@ fn global() -> GlobalOptions {
     GlobalOptions {
         inactive_threshold_ms: Some(86_400_000),
         cleanup_interval_ms: Some(10_000),
+        configured_inactive_threshold_ms: None,
     }
 }
 
@@ -354,6 +377,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             if_exists,
             knows_added_options: level >= FeatureLevel::THIRD,
             caller: Default::default(),
+            is_restricted: false,
         }))
     };
     let with_details = ReportItem {
@@ -388,6 +412,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             clear_added: Vec::new(),
             caller: Default::default(),
             if_revision: None,
+            clear_configured_inactive_threshold: false,
         })),
         Command::Configure(Box::new(Configure {
             name: None,
@@ -397,6 +422,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             clear_added: Vec::new(),
             caller: Default::default(),
             if_revision: None,
+            clear_configured_inactive_threshold: false,
         })),
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 1 }),
@@ -513,6 +539,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             clear_added,
             caller: caller(),
             if_revision: None,
+            clear_configured_inactive_threshold: false,
         }))
     };
     vec![
@@ -523,6 +550,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             if_exists: IfExists::Update,
             knows_added_options: false,
             caller: caller(),
+            is_restricted: false,
         })),
         configure(Policy::default(), AddedOption::ALL.to_vec()),
         configure(
@@ -757,6 +785,7 @@ fn status_4() -> CircuitStatus {
                 expires_at: Some(TIME),
                 changed_at: TIME,
             },
+            replaced: Vec::new(),
         })),
         ..status_3()
     }
@@ -801,6 +830,7 @@ fn answers(level: FeatureLevel) -> Vec<Answer> {
         Ok(Reply::Registered {
             created: true,
             circuit: status(),
+            kept: None,
         }),
         Ok(Reply::Unregistered { existed: true }),
         Ok(Reply::Configured {
@@ -870,6 +900,7 @@ fn circuits(level: FeatureLevel) -> Vec<Circuit> {
         reason,
         follows_policy: expires_at.is_some() && level > FeatureLevel::FIRST,
         jitter: 0,
+        opened_by: Default::default(),
     };
     let half_open = State::HalfOpen {
         opened_at: TIME,
@@ -917,6 +948,8 @@ fn circuits_4() -> [Circuit; 2] {
         controls: Some(Box::new(Controls {
             mode,
             policy_revision,
+            configured: None,
+            replaced_modes: Vec::new(),
         })),
         ..circuit::sample(2)
     })
@@ -968,6 +1001,7 @@ fn circuits_3() -> Vec<Circuit> {
         reason: None,
         follows_policy: true,
         jitter: 3_000_000_000,
+        opened_by: Default::default(),
     };
     let half_open = State::HalfOpen {
         opened_at: TIME,

@@ -9,10 +9,14 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub mod built_in;
+mod change;
 mod effective;
 mod options;
 mod origin;
+mod warnings;
 
+pub(crate) use self::change::OptionSet;
+pub use self::change::PolicyChange;
 pub use self::effective::EffectivePolicy;
 pub use self::options::{AddedOption, PolicyOption};
 pub(crate) use self::origin::inherited_options;
@@ -42,12 +46,12 @@ pub enum ExpiryStrategy {
 }
 
 /// The last calls of a circuit, over which rates and [`Policy::failure_count_threshold`] are
-/// computed. It moves in steps of a tenth.
+/// computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Window {
-    /// The calls of the last milliseconds: 1 second to 1 hour.
+    /// The calls of the last milliseconds: 1 second to 1 hour. It moves in steps of a tenth.
     Ms(u64),
-    /// The last calls: 10 to 100,000.
+    /// The last calls: 2 to 100,000. Fewer than 10 need feature level 7.
     Calls(u32),
 }
 
@@ -94,8 +98,8 @@ pub struct Policy {
     /// The calls over which rates and counts are computed.
     #[serde(with = "crate::feature_level::since_3")]
     pub window: Option<Window>,
-    /// With fewer calls in the window, rates do not open the circuit. At least 1. Of a window of n
-    /// calls, nine tenths are enough, because it never has fewer once n calls were made.
+    /// With fewer calls in the window, rates do not open the circuit. At least 1. A full window of
+    /// calls is always enough.
     #[serde(with = "crate::feature_level::since_3")]
     pub minimum_calls: Option<u32>,
     /// The share of failed calls in the window that opens a closed circuit: more than 0, and at
@@ -158,6 +162,10 @@ pub struct GlobalOptions {
     pub inactive_threshold_ms: Option<u64>,
     /// The shortest time between two searches for idle circuits, in milliseconds.
     pub cleanup_interval_ms: Option<u64>,
+    /// The idle time for circuits that were changed with `Configure`, in milliseconds. They stay at
+    /// least for `inactive_threshold_ms`.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub configured_inactive_threshold_ms: Option<u64>,
 }
 
 impl Policy {
@@ -231,7 +239,9 @@ impl Policy {
 
     /// The lowest feature level at which the policy can be stored.
     pub(crate) fn needs(&self) -> FeatureLevel {
-        if AddedOption::ALL.into_iter().any(|option| self.has(option)) {
+        if matches!(self.window, Some(Window::Calls(..10))) {
+            FeatureLevel::SEVENTH
+        } else if AddedOption::ALL.into_iter().any(|option| self.has(option)) {
             FeatureLevel::THIRD
         } else {
             FeatureLevel::FIRST
@@ -335,6 +345,18 @@ impl Policy {
 }
 
 impl GlobalOptions {
+    /// The name of [`GlobalOptions::configured_inactive_threshold_ms`] in `clear` and in
+    /// configuration files. [`PolicyOption`] has the others.
+    pub const CONFIGURED_INACTIVE_THRESHOLD: &str = "configured_inactive_threshold";
+
+    /// The lowest feature level at which the options can be stored.
+    pub(crate) fn needs(&self) -> FeatureLevel {
+        match self.configured_inactive_threshold_ms {
+            Some(_) => FeatureLevel::SEVENTH,
+            None => FeatureLevel::FIRST,
+        }
+    }
+
     /// Whether no option is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -346,6 +368,9 @@ impl GlobalOptions {
         Self {
             inactive_threshold_ms: over.inactive_threshold_ms.or(self.inactive_threshold_ms),
             cleanup_interval_ms: over.cleanup_interval_ms.or(self.cleanup_interval_ms),
+            configured_inactive_threshold_ms: over
+                .configured_inactive_threshold_ms
+                .or(self.configured_inactive_threshold_ms),
         }
     }
 
@@ -380,5 +405,11 @@ impl GlobalOptions {
     /// The value, or the built-in one. In milliseconds.
     pub fn cleanup_interval(&self) -> u64 {
         self.cleanup_interval_ms.unwrap_or(built_in::CLEANUP_INTERVAL_MS)
+    }
+
+    /// The value, or the built-in one. In milliseconds.
+    pub fn configured_inactive_threshold(&self) -> u64 {
+        self.configured_inactive_threshold_ms
+            .unwrap_or(built_in::CONFIGURED_INACTIVE_THRESHOLD_MS)
     }
 }

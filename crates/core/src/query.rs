@@ -81,6 +81,9 @@ pub struct CircuitStatus {
     /// The mode of the circuit, and the state underneath. `None`: [`Mode::Normal`].
     #[serde(with = "crate::feature_level::since_4")]
     pub mode: Option<Box<ModeStatus>>,
+    /// The slow calls that then failed. They are part of `slow_calls`, not of `totals`.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub slow_failures: u64,
 }
 
 impl CircuitStatus {
@@ -103,7 +106,7 @@ pub struct WindowFigures {
     pub calls: u64,
     /// The failed ones among them.
     pub failures: u64,
-    /// The slow ones among them.
+    /// The slow ones among them. A call can be both slow and failed.
     pub slow: u64,
     /// What `failure_count_threshold` counts: all failures that were reported, also those that are
     /// not yet part of the rates.

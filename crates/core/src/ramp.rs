@@ -8,6 +8,12 @@ use crate::time::ClusterTime;
 /// The reason of a rejection during a ramp.
 pub const REASON: &str = "the circuit has just closed, and admits only a part of the calls";
 
+/// After how many milliseconds a rejected call can be tried again. Each call is decided by chance,
+/// so the next one need not wait for the end of the ramp.
+pub fn retry_after_ms(ends_at: ClusterTime, now: ClusterTime) -> u64 {
+    now.ms_until(ends_at).clamp(1, 100)
+}
+
 /// The share of calls that a client admits at `now`: from `min` to 1, in proportion to the time
 /// since `began_at`. 1 after the ramp.
 pub fn share(began_at: ClusterTime, ends_at: ClusterTime, min: f64, now: ClusterTime) -> f64 {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bulk::BulkStatus;
 use crate::ids::PermitId;
-use crate::policy::EffectivePolicy;
+use crate::policy::{EffectivePolicy, Policy};
 use crate::query::CircuitStatus;
 use crate::state::StateName;
 use crate::time::ClusterTime;
@@ -26,6 +26,9 @@ pub enum Reply {
         created: bool,
         /// The current status of the circuit.
         circuit: Box<CircuitStatus>,
+        /// What an update has not changed, because the caller lacks the role `operate`.
+        #[serde(with = "crate::feature_level::since_7")]
+        kept: Option<Box<Kept>>,
     },
     /// To `Unregister`.
     Unregistered {
@@ -67,6 +70,15 @@ pub enum Reply {
         /// False: there was no such token.
         existed: bool,
     },
+}
+
+/// What an operator has set, and a registration has left as it was.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Kept {
+    /// The options that the registration would have changed, with the values that they keep.
+    pub options: Policy,
+    /// The circuit was opened manually, and stays open for longer than its policy now says.
+    pub opening: bool,
 }
 
 /// The reply to a batch of reports. The session stores it for retries.

@@ -9,8 +9,11 @@
 //! They are a monoid, like the segments of a maximum-subsequence tree (Bentley, *Programming
 //! Pearls*, column 8).
 
+mod order;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::order::Order;
 use crate::ids::Name;
 
 /// The outcome of a call.
@@ -45,7 +48,7 @@ pub struct Summary {
     pub rejected: u64,
     /// The number of calls that took longer than `slow_call_duration`. Such a call is counted when
     /// it exceeds the limit, and not again when it ends. It neither continues nor ends a run of
-    /// failures.
+    /// failures, but its [result](CallResults) does.
     #[serde(with = "crate::feature_level::since_3")]
     pub slow: u64,
 }
@@ -61,6 +64,30 @@ pub struct ReportDetails {
     /// The time after which the dependency asked to try again, in milliseconds. See
     /// `honor_retry_after`.
     pub retry_after_ms: Option<u64>,
+    /// The order of the calls in `sample`, or without one of those in the summary. At most 10,000
+    /// runs. Events do not have it.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    pub order: Order,
+    /// What the failure rules count. `None`: the summary and the fields above.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    pub results: Option<Box<CallResults>>,
+}
+
+/// The outcomes that a report item would have without `slow_call_duration`.
+///
+/// The summary of an item has each call once, for the totals and the rate of slow calls: a slow
+/// call when it exceeds the limit. The results have each call when it ends, slow or not. So a limit
+/// hides no failure from the other rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallResults {
+    /// The successes and failures.
+    pub summary: Summary,
+    /// See [`ReportDetails::sample`].
+    pub sample: Option<Sample>,
+    /// See [`ReportDetails::classes`].
+    pub classes: Vec<(Name, u64)>,
+    /// See [`ReportDetails::order`].
+    pub order: Order,
 }
 
 /// The calls of a period, for rates.
@@ -76,6 +103,13 @@ pub struct Sample {
     pub failures: u64,
     /// The slow calls.
     pub slow: u64,
+}
+
+impl ReportDetails {
+    /// `None` if there is nothing to say: most items have no details.
+    pub fn boxed(self) -> Option<Box<Self>> {
+        (self != Self::default()).then(|| Box::new(self))
+    }
 }
 
 impl Summary {

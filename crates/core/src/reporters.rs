@@ -46,6 +46,13 @@ impl WindowReporters {
         self.0.push((reporter, bucket));
     }
 
+    /// The buckets have other numbers from now on.
+    pub(crate) fn renumber(&mut self, convert: impl Fn(u64) -> u64) {
+        for (_, bucket) in &mut self.0 {
+            *bucket = convert(*bucket);
+        }
+    }
+
     /// Those with a report in one of these buckets.
     pub(crate) fn within(&self, contains: impl Fn(u64) -> bool) -> impl Iterator<Item = u128> {
         let inside = self.0.iter().filter(move |(_, bucket)| contains(*bucket));

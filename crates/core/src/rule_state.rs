@@ -5,21 +5,32 @@ use serde::{Deserialize, Serialize};
 use crate::classes::{ClassCounts, ClassRun};
 use crate::ids::Name;
 use crate::policy::EffectivePolicy;
+use crate::query::WindowFigures;
 use crate::reporters::{Reporters, RunReporters, distinct};
 use crate::rule_set::RuleSet;
-use crate::time::ClusterTime;
+use crate::time::{ClusterTime, OptionalTime};
 use crate::window::WindowCounts;
 
 /// Most circuits have none: each part exists only while a rule needs it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RuleState {
-    /// Only of closed circuits, like all parts except the last two.
+    /// Only of closed circuits, like all parts except `classes` and the totals.
     pub(crate) window: Option<Box<WindowCounts>>,
     pub(crate) reporters: Option<Box<Reporters>>,
     pub(crate) ramp: Option<Box<Ramp>>,
     pub(crate) classes: Option<Box<ClassCounts>>,
     /// Slow calls since the circuit was registered.
     pub(crate) slow_calls: u64,
+    /// Those of them that have failed.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub(crate) slow_failures: u64,
+    /// The window of the [results](crate::report::CallResults), for the failure rules. `None`: it
+    /// would equal `window`, because no item had results.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub(crate) results: Option<Box<WindowCounts>>,
+    /// When the wait for reporters ends, if a rate has reached its threshold before.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub(crate) check_at: OptionalTime,
 }
 
 /// The time after a circuit closed in which clients admit only a share of the calls.
@@ -47,6 +58,8 @@ impl RuleState {
     /// Removes everything that ends with a transition.
     pub(crate) fn on_transition(&mut self) {
         self.window = None;
+        self.results = None;
+        self.check_at = OptionalTime::NONE;
         self.reporters = None;
         self.ramp = None;
         self.end_class_runs();
@@ -146,6 +159,26 @@ impl RuleState {
         self.window.as_deref().filter(|window| window.options() == needed)
     }
 
+    /// The calls in the window at `now`. A call can be both slow and failed.
+    pub(crate) fn figures_at(&self, now: ClusterTime) -> Option<WindowFigures> {
+        let figures = self.window.as_ref()?.figures_at(now);
+        let Some(results) = self.results.as_ref().map(|results| results.figures_at(now)) else {
+            return Some(figures);
+        };
+        Some(WindowFigures {
+            calls: figures.calls.max(results.calls),
+            failures: results.failures,
+            slow: figures.slow,
+            reported_failures: figures.reported_failures.max(results.reported_failures),
+        })
+    }
+
+    /// The same, if the calls were counted with the options of this policy.
+    pub(crate) fn figures_of(&self, policy: &EffectivePolicy, now: ClusterTime) -> Option<WindowFigures> {
+        self.window_of(policy)?;
+        self.figures_at(now)
+    }
+
     /// The number of reporters of the failures in the current runs and in the window, if the policy
     /// counts them.
     pub(crate) fn reporter_count(&self, policy: &EffectivePolicy, now: ClusterTime) -> u32 {
@@ -161,7 +194,9 @@ impl RuleState {
         let window = self.window_of(policy);
         let in_window = |bucket| window.is_some_and(|window| window.contains_at(bucket, now));
         let all = reporters.run.all().iter().copied().chain(in_runs);
-        let all = all.chain(reporters.failed.within(in_window));
+        let results = window.and(self.results.as_deref()).or(window);
+        let in_results = |bucket| results.is_some_and(|results| results.contains_at(bucket, now));
+        let all = all.chain(reporters.failed.within(in_results));
         let count = distinct(all.chain(reporters.slow.within(in_window))).len();
         count.min(crate::limits::MAX_REPORTERS as usize) as u32
     }
@@ -171,10 +206,10 @@ impl RuleState {
 mod tests {
     use super::*;
 
-    /// Common sizes of allocations are 48 and 224 bytes.
+    /// Common sizes of allocations are 64 and 224 bytes.
     #[test]
     fn a_window_adds_at_most_300_bytes_to_a_circuit() {
-        assert!(size_of::<RuleState>() <= 40, "{} bytes", size_of::<RuleState>());
+        assert!(size_of::<RuleState>() <= 64, "{} bytes", size_of::<RuleState>());
         assert!(
             size_of::<WindowCounts>() <= 224,
             "{} bytes",

@@ -43,7 +43,8 @@ const MAGIC: &[u8; 8] = b"BRAMASTA";
 /// first release used 1, with another rolling hash.
 const VERSIONS: [u32; 2] = [2, 3];
 /// The longest record. A circuit or an event with the longest allowed texts is shorter.
-const MAX_RECORD_BYTES: u32 = 1024 * 1024;
+/// The largest record is a circuit with two windows of 100,000 calls that alternate: below 3 MiB.
+const MAX_RECORD_BYTES: u32 = 4 * 1024 * 1024;
 
 /// The replicated state at one moment. Its clone is O(1).
 #[derive(Clone, Debug)]

@@ -1,4 +1,4 @@
-//! The deadlines of open circuits and of permits.
+//! The deadlines of circuits, of their modes and of permits.
 //!
 //! They are derived from the circuits: not in snapshots, and built again when a state is restored.
 
@@ -22,6 +22,7 @@ type Deadline = (ClusterTime, CircuitId, Ending, u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ending {
     OpenPeriod,
+    WaitForReporters,
     HalfOpen,
     Permit(PermitId),
     Mode,
@@ -51,7 +52,7 @@ impl Timers {
     pub(crate) fn due(&self, now: ClusterTime) -> impl Iterator<Item = Due> {
         self.deadlines.iter().take_while(move |(at, ..)| *at <= now).map(
             |&(_, circuit, ending, generation)| match ending {
-                Ending::OpenPeriod => Due::Expiry { circuit, generation },
+                Ending::OpenPeriod | Ending::WaitForReporters => Due::Expiry { circuit, generation },
                 Ending::HalfOpen => Due::HalfOpen { circuit, generation },
                 Ending::Permit(permit) => Due::Probe {
                     circuit,
@@ -70,7 +71,11 @@ fn each_deadline(id: CircuitId, circuit: &Circuit, mut f: impl FnMut(Deadline)) 
         f((ends_at, id, Ending::Mode, 0));
     }
     match &circuit.state {
-        State::Closed => {}
+        State::Closed => {
+            if let Some(at) = circuit.rates_due_at() {
+                f((at, id, Ending::WaitForReporters, circuit.generation));
+            }
+        }
         State::Open { expires_at, .. } => {
             if let Some(expires_at) = expires_at {
                 f((*expires_at, id, Ending::OpenPeriod, circuit.generation));

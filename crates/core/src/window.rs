@@ -1,11 +1,16 @@
 //! Counts the calls in the window of a circuit.
 //!
-//! The window has ten buckets. Each covers a tenth of the time, or of the calls. A report item
-//! belongs to the bucket of the position at which it is applied: the cluster time, or the number of
-//! calls before it. The window is that bucket and the nine before it.
+//! A window of time has ten buckets, each for a tenth of it. A report item belongs to the bucket of
+//! the cluster time at which it is applied. The window is that bucket and the nine before it.
+//!
+//! A window of calls has exactly the [last calls](last_calls). Below feature level 7 it has ten
+//! buckets, too, and an item belongs to the bucket of its first call.
+
+mod last_calls;
 
 use serde::{Deserialize, Serialize};
 
+use self::last_calls::LastCalls;
 use crate::policy::{EffectivePolicy, Window};
 use crate::query::WindowFigures;
 use crate::report::Sample;
@@ -21,7 +26,8 @@ const REPORT_INTERVAL_MS: u64 = 1000;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WindowCounts {
     options: WindowOptions,
-    /// The number of the newest bucket. Bucket n is stored at index n modulo 10.
+    /// The number of the newest bucket. Bucket n is stored at index n modulo 10. With
+    /// `last_calls`, each call is a bucket of its own.
     newest: u64,
     /// The calls that were counted so far: the position in a window of calls.
     counted: u64,
@@ -33,6 +39,9 @@ pub(crate) struct WindowCounts {
     /// The sum of all buckets.
     sum: Bucket,
     buckets: [Bucket; BUCKETS as usize],
+    /// Takes the place of `buckets`.
+    #[serde(with = "crate::feature_level::since_7")]
+    last_calls: Option<Box<LastCalls>>,
 }
 
 /// The options of a policy on which the counts depend. With others, a new window begins.
@@ -40,7 +49,7 @@ pub(crate) struct WindowCounts {
 pub(crate) struct WindowOptions {
     /// In milliseconds, or in calls.
     length: u32,
-    has_calls: bool,
+    pub(crate) has_calls: bool,
     pub(crate) slow_as_failure: bool,
 }
 
@@ -53,6 +62,17 @@ struct Bucket {
 }
 
 impl Bucket {
+    /// The calls of a sample. No count is above `max`.
+    fn of(sample: &Sample, reported_failures: u64, max: u32) -> Self {
+        let limited = |count: u64| count.min(max.into()) as u32;
+        Self {
+            calls: limited(sample.calls),
+            failures: limited(sample.failures),
+            slow: limited(sample.slow),
+            reported_failures: limited(reported_failures),
+        }
+    }
+
     /// Applies a function to each count and its counterpart.
     fn with(self, other: &Self, f: impl Fn(u32, u32) -> u32) -> Self {
         Self {
@@ -89,6 +109,7 @@ impl WindowCounts {
             calls_since: ClusterTime::ZERO,
             sum: Bucket::default(),
             buckets: Default::default(),
+            last_calls: None,
         }
     }
 
@@ -112,19 +133,86 @@ impl WindowCounts {
         if sum.calls == 0 && sample.calls > 0 {
             self.calls_since = now;
         }
-        let limited = |count: u64| count.min(MAX_COUNT.into()) as u32;
-        let item = Bucket {
-            calls: limited(sample.calls),
-            failures: limited(sample.failures),
-            slow: limited(sample.slow),
-            reported_failures: limited(reported_failures),
-        };
+        let item = Bucket::of(sample, reported_failures, MAX_COUNT);
         let bucket = &mut self.buckets[index];
         let others = sum.with(bucket, u32::wrapping_sub);
         // Both counts are so small that the sum does not overflow.
         *bucket = bucket.with(&item, |count, added| (count + added).min(MAX_COUNT));
         self.sum = others.with(bucket, u32::wrapping_add);
         self.counted = self.counted.saturating_add(sample.calls);
+    }
+
+    /// Makes a window of calls keep exactly the last calls, from those in its buckets on. Returns
+    /// what converts the numbers of buckets. `None`: it keeps them already.
+    pub(crate) fn keep_last_calls(&mut self) -> Option<impl Fn(u64) -> u64 + use<>> {
+        if self.last_calls.is_some() {
+            return None;
+        }
+        let (length, counted, newest) = (self.options.length, self.counted, self.newest);
+        let mut calls = LastCalls::default();
+        for number in newest.saturating_sub(BUCKETS - 1)..=newest {
+            let bucket = std::mem::take(&mut self.buckets[(number % BUCKETS) as usize]);
+            // Counts that have reached their limit can be inconsistent.
+            let slow = bucket.slow.min(bucket.calls - bucket.failures);
+            calls.push(
+                Bucket {
+                    slow,
+                    reported_failures: 0,
+                    ..bucket
+                },
+                length,
+            );
+            calls.push(
+                Bucket {
+                    reported_failures: bucket.reported_failures,
+                    ..Bucket::default()
+                },
+                length,
+            );
+        }
+        let last_call = move |bucket: u64| {
+            counted.saturating_sub(newest.saturating_sub(bucket).saturating_mul(length.into()) / BUCKETS)
+        };
+        self.reason_in = self
+            .reason_in
+            .checked_sub(1)
+            .map_or(0, |bucket| last_call(bucket) + 1);
+        (self.sum, self.newest) = (calls.sum(), counted);
+        self.last_calls = Some(Box::new(calls));
+        Some(last_call)
+    }
+
+    /// Appends calls to the last calls. `reported_failures`: see [`WindowFigures`].
+    pub(crate) fn push(&mut self, part: &Sample, reported_failures: u64) {
+        let Some(calls) = &mut self.last_calls else { return };
+        calls.push(Bucket::of(part, reported_failures, u32::MAX), self.options.length);
+        self.counted = self.counted.saturating_add(part.calls);
+        (self.sum, self.newest) = (calls.sum(), self.counted);
+    }
+
+    /// How many calls of one kind can be [pushed](Self::push) while each count only rises or only
+    /// falls. At least 1.
+    pub(crate) fn stride(&self) -> u64 {
+        let calls = self.last_calls.as_ref();
+        calls.map_or(1, |calls| calls.stride(self.options.length).into())
+    }
+
+    /// The counts after a push of at most a [stride](Self::stride).
+    pub(crate) fn figures_after(&self, part: &Sample, reported_failures: u64) -> WindowFigures {
+        let part = Bucket::of(part, reported_failures, u32::MAX);
+        let calls = self.last_calls.as_ref();
+        calls
+            .map_or(self.sum, |calls| calls.sum_after(&part, self.options.length))
+            .into()
+    }
+
+    /// The number of buckets in the window.
+    pub(crate) fn span(&self) -> u64 {
+        if self.last_calls.is_some() {
+            self.options.length.into()
+        } else {
+            BUCKETS
+        }
     }
 
     /// The number of the bucket for an item that is applied now.
@@ -163,14 +251,18 @@ impl WindowCounts {
         self.newest
     }
 
-    /// The newest bucket, for the state hash: an item changes no other.
+    /// The newest bucket, for the state hash: an item changes no other. With the last calls: their
+    /// sum.
     pub(crate) fn newest_words(&self) -> [u64; 2] {
         let Bucket {
             calls,
             failures,
             slow,
             reported_failures,
-        } = self.buckets[(self.newest % BUCKETS) as usize];
+        } = match self.last_calls {
+            Some(_) => self.sum,
+            None => self.buckets[(self.newest % BUCKETS) as usize],
+        };
         let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
         [pair(calls, failures), pair(slow, reported_failures)]
     }
@@ -184,12 +276,17 @@ impl WindowCounts {
 
     /// Whether the bucket with this number is in the window of the last item.
     pub(crate) fn contains(&self, number: u64) -> bool {
-        is_within(number, self.newest)
+        self.is_within(number, self.newest)
     }
 
     /// Whether the bucket with this number is in the window at `now`.
     pub(crate) fn contains_at(&self, number: u64, now: ClusterTime) -> bool {
-        is_within(number, self.newest_at(now))
+        self.is_within(number, self.newest_at(now))
+    }
+
+    /// Whether a bucket is in the window that ends with the bucket `newest`.
+    fn is_within(&self, number: u64, newest: u64) -> bool {
+        number.saturating_add(self.span()) > newest
     }
 
     /// The counts in the window of the last item.
@@ -203,9 +300,17 @@ impl WindowCounts {
         if self.options.has_calls {
             return true;
         }
-        let interval_ms = (u64::from(self.options.length) / BUCKETS).min(REPORT_INTERVAL_MS);
         // The next report of the first client can be a little early.
-        now >= self.calls_since.plus_ms(interval_ms * 9 / 10)
+        now >= self.calls_since.plus_ms(self.report_interval_ms() * 9 / 10)
+    }
+
+    /// When the wait for reporters ends if no further report arrives.
+    pub(crate) fn wait_ends_at(&self) -> ClusterTime {
+        self.calls_since.plus_ms(self.report_interval_ms())
+    }
+
+    fn report_interval_ms(&self) -> u64 {
+        (u64::from(self.options.length) / BUCKETS).min(REPORT_INTERVAL_MS)
     }
 
     /// Whether the window of the last item has failures or slow calls.
@@ -215,10 +320,13 @@ impl WindowCounts {
 
     /// The counts in the window at `now`.
     pub(crate) fn figures_at(&self, now: ClusterTime) -> WindowFigures {
+        if self.last_calls.is_some() {
+            return self.figures();
+        }
         let newest = self.newest_at(now);
         // From the newest bucket to the oldest.
         let numbers = (0..BUCKETS).filter_map(|n| self.newest.checked_sub(n));
-        let inside = numbers.filter(|number| is_within(*number, newest));
+        let inside = numbers.filter(|number| self.is_within(*number, newest));
         let buckets = inside.map(|number| &self.buckets[(number % BUCKETS) as usize]);
         let sum = |sum: Bucket, bucket| sum.with(bucket, u32::wrapping_add);
         buckets.fold(Bucket::default(), sum).into()
@@ -260,11 +368,6 @@ impl From<Bucket> for WindowFigures {
             reported_failures: bucket.reported_failures.into(),
         }
     }
-}
-
-/// Whether a bucket is in the window that ends with the bucket `newest`.
-fn is_within(number: u64, newest: u64) -> bool {
-    number.saturating_add(BUCKETS) > newest
 }
 
 #[cfg(test)]

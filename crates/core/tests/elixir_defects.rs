@@ -70,6 +70,7 @@ fn defect_02_a_configured_cleanup_interval_is_used() {
     driver.ok(configure_global(GlobalOptions {
         inactive_threshold_ms: Some(100),
         cleanup_interval_ms: Some(50_000),
+        configured_inactive_threshold_ms: None,
     }));
     driver.ok(register("a", Policy::default()));
     driver.run(1000);
@@ -87,6 +88,7 @@ fn defect_03_a_circuit_without_reports_is_not_removed_at_once() {
     driver.ok(configure_global(GlobalOptions {
         inactive_threshold_ms: Some(60_000),
         cleanup_interval_ms: Some(10),
+        configured_inactive_threshold_ms: None,
     }));
     driver.ok(register("a", Policy::default()));
     driver.run(59_999);
@@ -283,6 +285,7 @@ fn defect_14_a_name_is_a_pair_not_a_joined_string() {
             if_exists: IfExists::Refuse,
             knows_added_options: true,
             caller: Default::default(),
+            is_restricted: false,
         })));
     }
     driver.report(ReportItem {
@@ -453,6 +456,7 @@ fn defect_25_cleanup_events_name_only_removed_circuits() {
     driver.ok(configure_global(GlobalOptions {
         inactive_threshold_ms: Some(1000),
         cleanup_interval_ms: Some(10),
+        configured_inactive_threshold_ms: None,
     }));
     for circuit in ["idle", "failing", "open", "busy"] {
         driver.ok(register(circuit, attempts(2)));

@@ -271,6 +271,12 @@ fn the_hashes_of_a_feature_level_never_change() {
             8_674_990_517_282_620_456,
             445_678_908_096_865_478,
         ),
+        (
+            FeatureLevel::SEVENTH,
+            8,
+            8_146_096_257_362_711_600,
+            7_669_301_311_127_641_788,
+        ),
     ];
     let found = pinned.map(|(level, ..)| {
         let machine = sample_machine(level);

@@ -189,6 +189,7 @@ fn apply(driver: &mut Driver, model: &mut Model, operation: &Operation) -> Resul
                 if_exists: IfExists::Update,
                 knows_added_options: true,
                 caller: Default::default(),
+                is_restricted: false,
             })));
             model.circuits.insert(circuit, (*max_attempts, team));
         }

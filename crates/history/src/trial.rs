@@ -244,6 +244,8 @@ impl Run<'_> {
                 sample: None,
                 classes: outcomes.classes.clone(),
                 retry_after_ms: outcomes.retry_after_ms,
+                order: Default::default(),
+                results: None,
             };
             let sample = outcomes.sample;
             let together = fewest_calls(&sample, &self.effective);
@@ -537,6 +539,8 @@ impl TriedCircuit {
                 sample: None,
                 classes,
                 retry_after_ms: policy.honor_retry_after.then_some(MINUTE_MS),
+                order: Default::default(),
+                results: None,
             };
             // Rates wait until all clients can have reported.
             self.report(at, failures, details.clone());

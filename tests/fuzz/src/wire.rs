@@ -165,6 +165,8 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 if_exists,
                 knows_added_options,
                 caller,
+                // The node sets it.
+                is_restricted: _,
             } = &**register;
             let (actor, origin) = caller_texts(caller);
             let message = v1::RegisterRequest {
@@ -188,12 +190,16 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 clear_added,
                 caller,
                 if_revision,
+                clear_configured_inactive_threshold,
             } = &**configure;
+            let mut clear = option_names(clear, clear_added);
+            let threshold = brama_core::policy::GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD;
+            clear.extend(clear_configured_inactive_threshold.then(|| threshold.to_owned()));
             let (actor, origin) = caller_texts(caller);
             let message = v1::ConfigureRequest {
                 name: name.as_ref().map(Into::into),
                 policy: Some(set.into()),
-                clear: option_names(clear, clear_added),
+                clear,
                 global: Some((*global).into()),
                 actor,
                 origin,

@@ -151,6 +151,7 @@ mod tests {
                 if_exists: IfExists::Refuse,
                 knows_added_options: true,
                 caller: Default::default(),
+                is_restricted: false,
             };
             let level = FeatureLevel::NEWEST;
             let mut batch = codec::BatchBuilder::new(level);

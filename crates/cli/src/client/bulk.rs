@@ -11,8 +11,8 @@ use super::caller::{CallerArgs, origin};
 use super::connection::{Connection, Idempotency, client};
 use super::queries::CircuitTable;
 use super::selector::{no_match, parse_selector};
-use super::{format, print_json};
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use super::{format, policy_notes, print_json};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// Circuits in one response of a dry run.
 const PAGE_SIZE: u32 = 500;
@@ -101,6 +101,8 @@ impl Selection {
         caller: CallerArgs,
     ) -> CommandResult {
         let id = self.command_id.unwrap_or_else(rand::random);
+        let changes_state = matches!(action, Action::Open(_) | Action::Close(_) | Action::Reset(_));
+        let changes_policy = matches!(action, Action::Configure(_));
         let command = v1::BulkRequest {
             selector: Some(self.selector.clone()),
             action: Some(action),
@@ -134,8 +136,66 @@ impl Selection {
         if !connection.json {
             writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
         }
+        if result.changed > 0 && !self.dry_run {
+            if changes_state {
+                self.note_modes(connection).await;
+            } else if changes_policy {
+                self.warn_about_policies(connection).await;
+            }
+        }
         result.check()
     }
+
+    /// Says that clients of circuits with a mode do not obey the new state.
+    async fn note_modes(&self, connection: &Connection) {
+        let mut selector = self.selector.clone();
+        if selector.modes.is_empty() {
+            selector.modes = [
+                v1::Mode::ForcedOpen,
+                v1::Mode::ForcedClosed,
+                v1::Mode::MetricsOnly,
+            ]
+            .map(Into::into)
+            .into();
+        }
+        let circuits = first_circuits(connection, selector).await;
+        if let Some((circuit, mode)) = circuits
+            .iter()
+            .find_map(|circuit| Some((circuit, circuit.mode.as_ref()?)))
+        {
+            let (name, mode) = (
+                format::circuit_name(circuit.name.as_ref()),
+                format::mode(mode.mode()),
+            );
+            eprint_line(&format!(
+                "note: of circuits with a mode, such as {name} ({mode}), only the state underneath changed; `brama mode` changes the mode"
+            ));
+        }
+    }
+
+    async fn warn_about_policies(&self, connection: &Connection) {
+        let circuits = first_circuits(connection, self.selector.clone()).await;
+        let policies = circuits.into_iter().filter_map(|circuit| circuit.policy);
+        let mut warnings: Vec<_> = policies.flat_map(|policy| policy.warnings).collect();
+        warnings.sort_unstable();
+        warnings.dedup();
+        policy_notes::warn(&warnings);
+    }
+}
+
+/// The first page of the circuits that match. Empty after an error: the change is made already.
+async fn first_circuits(connection: &Connection, selector: v1::Selector) -> Vec<v1::Circuit> {
+    let request = v1::ListRequest {
+        selector: Some(selector),
+        ..Default::default()
+    };
+    let send = async |channel, request| {
+        client!(circuits_client::CircuitsClient, channel)
+            .list(request)
+            .await
+    };
+    let page = connection.call(Idempotency::NoSideEffects, request, send).await;
+    page.map(|page| page.circuits).unwrap_or_default()
 }
 
 /// Says how to get the result if it is unknown.

@@ -14,7 +14,7 @@ use super::args::{
 use super::bulk::{BulkArgs, Target, TargetArgs};
 use super::caller::{CallerArgs, origin};
 use super::connection::{Connection, Idempotency, client};
-use super::{format, print_json};
+use super::{format, policy_notes, print_json};
 use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::unicode;
 
@@ -71,6 +71,9 @@ pub(crate) struct Configure {
     /// Without NAME only: remove circuits that were not used for this time
     #[arg(long, value_name = "TIME", value_parser = parse_milliseconds, conflicts_with = "target")]
     inactive_threshold: Option<u64>,
+    /// Without NAME only: the same for circuits that were changed with configure
+    #[arg(long, value_name = "TIME", value_parser = parse_milliseconds, conflicts_with = "target")]
+    configured_inactive_threshold: Option<u64>,
     /// Without NAME only: how often the cluster looks for unused circuits
     #[arg(long, value_name = "TIME", value_parser = parse_milliseconds, conflicts_with = "target")]
     cleanup_interval: Option<u64>,
@@ -166,6 +169,16 @@ pub(crate) async fn register(args: Register) -> CommandResult {
             others.collect::<Vec<_>>().join(" and ")
         ));
     }
+    if let Some(policy) = response
+        .circuit
+        .as_ref()
+        .and_then(|circuit| circuit.policy.as_ref())
+    {
+        policy_notes::warn(&policy.warnings);
+    }
+    if let Some(kept) = &response.kept {
+        eprint_line(&policy_notes::kept(kept));
+    }
     if args.connection.json {
         return print_json("RegisterResponse", &response);
     }
@@ -229,6 +242,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
     let global = v1::GlobalOptions {
         inactive_threshold_ms: args.inactive_threshold,
         cleanup_interval_ms: args.cleanup_interval,
+        configured_inactive_threshold_ms: args.configured_inactive_threshold,
     };
     let request = v1::ConfigureRequest {
         policy: Some(args.policy.policy()),
@@ -287,6 +301,14 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
             "",
         )?;
         print_field(&mut out, "cleanup_interval", &ms(global.cleanup_interval_ms), "")?;
+        if let Some(ms) = global.configured_inactive_threshold_ms {
+            print_field(
+                &mut out,
+                "configured_inactive_threshold",
+                &format::exact_duration(ms),
+                "",
+            )?;
+        }
     }
     if let Some(limits) = &response.limits {
         writeln!(out, "limits of the cluster:")?;
@@ -436,6 +458,7 @@ pub(super) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -
     if policy.revision > 0 {
         print_line(out, width, "policy_revision", &policy.revision.to_string(), "")?;
     }
+    policy_notes::warn(&policy.warnings);
     Ok(())
 }
 

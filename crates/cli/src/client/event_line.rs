@@ -9,6 +9,7 @@ use v1::{Cause, EventType, RuleKind};
 use super::format::{
     caller, circuit_name, classes, count, duration, event_time, mode, pad, percent, state, system_time,
 };
+use super::policy_notes;
 use crate::unicode;
 
 /// An event as one line: time, circuit, type and details.
@@ -89,6 +90,14 @@ fn details(event: &v1::Event) -> Vec<String> {
         EventType::TokenCreated | EventType::TokenRevoked => details.extend(event.token.as_ref().map(token)),
         _ => {}
     }
+    details.extend(
+        event
+            .policy_change
+            .as_deref()
+            .into_iter()
+            .flat_map(policy_notes::changes),
+    );
+    details.extend(event.by_registration.then(|| "registered again".to_owned()));
     details.extend(caller(event.actor.as_deref(), event.origin.as_deref()));
     details.extend(event.verified.then(|| "verified".to_owned()));
     if let Some(reason) = &event.reason {
@@ -155,6 +164,19 @@ fn other_calls(event: &v1::Event) -> Vec<String> {
     if summary.failures > 0 {
         let failures = count(summary.failures, "ignored failure");
         calls.push(format!("{failures} ({})", classes(&event.classes)));
+    }
+    let results = event
+        .results
+        .as_ref()
+        .and_then(|results| results.summary)
+        .unwrap_or_default();
+    for (number, kind) in [
+        (results.failures.saturating_sub(summary.failures), "failed slowly"),
+        (results.successes, "succeeded slowly"),
+        (summary.ignored, "ignored"),
+        (summary.rejected, "rejected"),
+    ] {
+        calls.extend((number > 0).then(|| format!("{number} {kind}")));
     }
     if let Some(sample) = event.sample.filter(|sample| sample.calls > 0) {
         let sampled = count(sample.calls, "call");

@@ -116,10 +116,13 @@ pub(crate) fn circuit_state(circuit: &v1::Circuit, now: SystemTime) -> String {
     let Some(status) = &circuit.mode else {
         return own_state(circuit, now);
     };
-    let end = status.ends_at.as_ref().map_or_else(
+    let mut end = status.ends_at.as_ref().map_or_else(
         || "no end set".to_owned(),
         |at| format!("ends in {}", duration(remaining(at, now))),
     );
+    if let Some(replaced) = status.replaced.first() {
+        end += &format!(", then {}", mode(replaced.mode()));
+    }
     let underneath = v1::Circuit {
         state: status.underlying_state,
         opened_at: status.underlying_opened_at,

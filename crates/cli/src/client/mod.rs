@@ -13,6 +13,7 @@ mod events;
 mod format;
 mod history;
 mod modes;
+mod policy_notes;
 mod profiles;
 mod queries;
 mod report;

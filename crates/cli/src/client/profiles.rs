@@ -144,6 +144,7 @@ async fn set(args: SetProfile) -> CommandResult {
             response => break (current, profile, response?),
         }
     };
+    super::policy_notes::warn(&response.warnings);
     if args.connection.json {
         return print_json("PutProfileResponse", &response);
     }

@@ -137,6 +137,9 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     if circuit.slow_calls > 0 {
         totals += &format!(", {} slow", circuit.slow_calls);
     }
+    if circuit.slow_failures > 0 {
+        totals += &format!(" ({} of them failed)", circuit.slow_failures);
+    }
     print_field(&mut out, "totals", &totals, "")?;
     print_field(
         &mut out,

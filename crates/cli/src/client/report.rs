@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use brama_core::Summary;
+use brama_core::report::Order;
 use brama_proto::v1;
 use clap::Args;
 
@@ -48,7 +49,8 @@ pub(crate) struct Report {
     /// Number of failed calls, in a row
     #[arg(long, value_name = "N", default_value_t = 0)]
     failure: u64,
-    /// Number of slow calls, which are reported instead of their results
+    /// Number of slow calls, which are reported instead of their results; they count as the last
+    /// calls
     #[arg(long, value_name = "N", default_value_t = 0)]
     slow: u64,
     /// Number of calls that are none of these
@@ -73,6 +75,9 @@ pub(crate) struct Report {
 pub(crate) struct Success {
     #[command(flatten)]
     name: NameArg,
+    /// The call took longer than slow_call_duration
+    #[arg(long)]
+    slow: bool,
     #[command(flatten)]
     options: ReportOptions,
     #[command(flatten)]
@@ -84,6 +89,9 @@ pub(crate) struct Success {
 pub(crate) struct Failure {
     #[command(flatten)]
     name: NameArg,
+    /// The call took longer than slow_call_duration
+    #[arg(long)]
+    slow: bool,
     /// Reason of the failure
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -104,6 +112,10 @@ pub(crate) async fn report(args: Report) -> CommandResult {
     }
     let failure_options = args.failure_options;
     let class = failure_options.class.filter(|_| summary.failures > 0);
+    let order: Order = [summary.sample()]
+        .into_iter()
+        .filter(|calls| calls.slow > 0)
+        .collect();
     let item = v1::ReportItem {
         name: Some(args.name.name()),
         generation: args.options.generation,
@@ -117,6 +129,7 @@ pub(crate) async fn report(args: Report) -> CommandResult {
         metadata: args.options.metadata.into_iter().collect(),
         classes: class.into_iter().map(|class| (class, summary.failures)).collect(),
         retry_after_ms: failure_options.retry_after,
+        order: order.encoded().to_vec(),
         ..Default::default()
     };
     let request = v1::ReportRequest {
@@ -179,6 +192,7 @@ pub(crate) async fn success(args: Success) -> CommandResult {
             .unwrap_or_default(),
         metadata: args.options.metadata.into_iter().collect(),
         session: None,
+        slow: args.slow,
     };
     let send = async |channel, request| {
         client!(circuits_client::CircuitsClient, channel)
@@ -204,6 +218,7 @@ pub(crate) async fn failure(args: Failure) -> CommandResult {
         reason: args.reason,
         metadata: args.options.metadata.into_iter().collect(),
         session: None,
+        slow: args.slow,
         class: args.failure_options.class,
         retry_after_ms: args.failure_options.retry_after,
     };

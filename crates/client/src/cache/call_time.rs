@@ -134,15 +134,15 @@ impl CachedCircuit {
 
     /// A call was dropped: by a panic, or because nobody waits for its result any more.
     pub(crate) fn dropped(&self, call: AdmittedCall) {
-        let Some(call) = self.end_watch(call) else { return };
-        let time = call.started_at.map(StartTime::elapsed);
+        let Some(ended) = self.end_watch(call) else { return };
+        let time = ended.call.started_at.map(StartTime::elapsed);
         match self.time_limits.drop_limit().zip(time) {
             Some((limit, time)) if time >= limit && !std::thread::panicking() => {
                 let reason = format!("dropped after more than {limit:?} without a result");
                 let failure = Outcomes::failure(&reason, Some(class::TIMEOUT), None);
-                self.record(call, failure);
+                self.record_result(ended, failure);
             }
-            _ => self.record_ignored(call),
+            _ => self.record_ignored(ended),
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Reports the calls of a circuit with a window of calls often enough.
 //!
-//! The window has ten parts, and the cluster puts all calls of a report into one of them. If a
-//! report had more calls than the window, no others would be left in it. So a regular report is
-//! sent after a tenth of the window's calls at the latest.
+//! The cluster decides when it has the calls. So a regular report is sent after a tenth of the
+//! window's calls at the latest. This also keeps the calls of one client from filling the window.
 //!
 //! Other circuits do not count here: see [`PackedState::with_checked_calls`].
 //!

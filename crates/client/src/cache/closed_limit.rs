@@ -40,7 +40,7 @@ impl Ramp {
             state: StateName::Closed,
             generation,
             permit: None,
-            retry_after_ms: Some(now.ms_until(self.ends_at).max(1)),
+            retry_after_ms: Some(ramp::retry_after_ms(self.ends_at, now)),
             reason: Some(ramp::REASON.into()),
             opened_at: None,
         })

@@ -107,6 +107,9 @@ impl CircuitDetails {
                 self.half_opens_at = event.expires_at.map(|at| clock.to_instant(at));
             }
             EventKind::CircuitHalfOpened => self.half_opens_at = None,
+            _ if event.subkind == Some(EventSubkind::ExpiryChanged) => {
+                self.half_opens_at = event.expires_at.map(|at| clock.to_instant(at));
+            }
             _ if event.new_state == Some(StateName::Open) => {}
             _ if event.new_state == Some(StateName::HalfOpen) => {}
             _ => (self.reason, self.opened_at, self.half_opens_at) = (None, None, None),
@@ -150,6 +153,7 @@ impl CircuitDetails {
                 ends_at: ends_at.map(|at| clock.to_instant(at)),
                 reason: event.reason.clone(),
                 underlying,
+                replaced: Vec::new(),
             })
         });
     }

@@ -10,7 +10,7 @@ use std::time::Instant;
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventSubkind};
-use brama_core::mode::Mode;
+use brama_core::mode::{Mode, ReplacedMode};
 use brama_core::query::CircuitStatus;
 
 use super::ClusterClock;
@@ -27,6 +27,8 @@ pub(crate) struct KnownMode {
     /// Why the mode was set.
     pub(crate) reason: Option<Arc<str>>,
     pub(crate) underlying: UnderlyingState,
+    /// The modes that return after this one, each with its end by this process's clock.
+    pub(crate) replaced: Vec<(ReplacedMode, Option<Instant>)>,
 }
 
 /// The state that the circuit has by its policy.
@@ -53,6 +55,11 @@ impl KnownMode {
             mode: mode.mode,
             ends_at: mode.ends_at.map(|at| clock.to_instant(at)),
             reason: mode.reason.clone(),
+            replaced: mode
+                .replaced
+                .iter()
+                .map(|replaced| (replaced.clone(), replaced.ends_at.map(|at| clock.to_instant(at))))
+                .collect(),
             underlying: UnderlyingState {
                 state: underlying.state,
                 began_at: Some(underlying.changed_at),
@@ -278,6 +285,7 @@ mod tests {
                 expires_at: Some(now.plus_ms(50)),
                 changed_at: now,
             },
+            replaced: Vec::new(),
         }));
         circuit.update_from_status(&status, &clock());
         circuit.enter_degraded_mode();

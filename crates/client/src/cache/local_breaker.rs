@@ -18,8 +18,9 @@ use brama_core::circuit::StateName;
 use brama_core::command::{
     Batch, Bootstrap, Caller, Command, Due, IfExists, PermitId, Register, ReportBatch, SetMode,
 };
-use brama_core::limits::{Limits, MAX_MODE_MS};
-use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, Policy, Window};
+use brama_core::limits::{Limits, MAX_INACTIVE_THRESHOLD_MS, MAX_MODE_MS};
+use brama_core::mode::Mode;
+use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, GlobalOptions, Policy, Window};
 use brama_core::query::CircuitStatus;
 use brama_core::relevance;
 use brama_core::reply::{Admission, Reply};
@@ -28,11 +29,11 @@ use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata};
 
 use super::admitted_call::{AdmittedCall, HeldPermit};
 use super::closed_limit::Ramp;
-use super::known_mode::{KnownMode, rejection_reason};
+use super::known_mode::rejection_reason;
 use super::local_policy::{as_defaults, for_one_reporter, without_inheritance};
 use super::outcomes::Outcomes;
 use super::packed_state::Tag;
-use super::pending_outcomes::new_item;
+use super::pending_item::PendingItem;
 use super::{CachedCircuit, CircuitDetails, LockedState};
 use crate::random;
 
@@ -71,6 +72,8 @@ struct Closed {
     skips_successes: bool,
     /// With `ramp_min` of the policy.
     ramp: Option<(Ramp, f64)>,
+    /// The next timer of the machine. It can open the circuit.
+    due_at: Option<ClusterTime>,
 }
 
 /// How an outcome changed the state.
@@ -169,6 +172,11 @@ impl LocalBreaker {
         breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
             defaults: inherited.map(as_defaults).unwrap_or_default(),
             limits: LIMITS,
+            // A cleanup that stays due would hide the time of the next timer.
+            global_defaults: GlobalOptions {
+                inactive_threshold_ms: Some(MAX_INACTIVE_THRESHOLD_MS),
+                ..GlobalOptions::default()
+            },
             feature_level: FeatureLevel::NEWEST,
             ..Bootstrap::default()
         })));
@@ -182,7 +190,10 @@ impl LocalBreaker {
         breaker.restore(&details.without_mode());
         breaker.set_policy(&own);
         if let Some(mode) = &details.mode {
-            breaker.set_mode(mode);
+            for (replaced, ends_at) in mode.replaced.iter().rev() {
+                breaker.set_mode(replaced.mode, *ends_at, replaced.reason.clone());
+            }
+            breaker.set_mode(mode.mode, mode.ends_at, mode.reason.clone());
         }
         breaker
     }
@@ -196,6 +207,7 @@ impl LocalBreaker {
                 metadata: Metadata::new(),
                 if_exists: IfExists::Update,
                 knows_added_options: true,
+                is_restricted: false,
                 caller: Caller::default(),
             }))
         };
@@ -211,10 +223,8 @@ impl LocalBreaker {
     }
 
     /// Sets a mode of the cluster, unless it has ended.
-    fn set_mode(&mut self, mode: &KnownMode) {
-        let left = mode
-            .ends_at
-            .map(|at| at.saturating_duration_since(Instant::now()));
+    fn set_mode(&mut self, mode: Mode, ends_at: Option<Instant>, reason: Option<Arc<str>>) {
+        let left = ends_at.map(|at| at.saturating_duration_since(Instant::now()));
         if left.is_some_and(|left| left.is_zero()) {
             return;
         }
@@ -224,9 +234,9 @@ impl LocalBreaker {
         });
         self.apply(Command::SetMode(Box::new(SetMode {
             name: self.name.clone(),
-            mode: mode.mode,
+            mode,
             duration_ms,
-            reason: rejection_reason(mode.mode, mode.reason.clone()),
+            reason: rejection_reason(mode, reason),
             caller: Caller::default(),
         })));
         self.update_closed();
@@ -282,11 +292,13 @@ impl LocalBreaker {
 
     /// Asks whether a call is allowed. In half-open, an admitted call gets a permit.
     pub(crate) fn acquire(&mut self) -> Option<Admission> {
-        if self.closed.is_none() && self.fire_timers() {
+        let now = self.now();
+        let may_be_due = |closed: &Closed| closed.due_at.is_some_and(|at| at <= now);
+        if self.closed.as_ref().is_none_or(may_be_due) && self.fire_timers() {
             self.update_closed();
         }
         if let Some(closed) = &self.closed {
-            return Some(closed.admit(self.now()));
+            return Some(closed.admit(now));
         }
         let permit = PermitId(random::random());
         let name = self.name.clone();
@@ -308,8 +320,12 @@ impl LocalBreaker {
         if skips_successes && !is_bad && permit.is_none() {
             return Transition::None;
         }
+        let was_closed = self.is_closed();
         if self.fire_timers() {
             self.update_closed();
+        }
+        if was_closed && !self.is_closed() {
+            return Transition::Opened;
         }
         let before = self.underlying;
         self.apply_report(outcomes, Some(generation), permit);
@@ -348,6 +364,7 @@ impl LocalBreaker {
         let closed = status.filter(|circuit| circuit.state == StateName::Closed && circuit.mode.is_none());
         self.closed = closed.map(|circuit| Closed {
             generation: circuit.generation,
+            due_at: self.machine.next_due(),
             skips_successes: !relevance::success_matters(circuit.failure_count)
                 && !counts_successes(&circuit.policy),
             ramp: circuit.ramp_ends_at.map(|ends_at| {
@@ -373,28 +390,38 @@ impl LocalBreaker {
     }
 
     fn apply_report(&mut self, outcomes: Outcomes, generation: Option<u64>, permit: Option<PermitId>) {
-        let items = vec![new_item(&self.name, generation, permit, outcomes)];
+        let items = vec![PendingItem::new(generation, permit, outcomes).into_item(&self.name)];
         self.apply(Command::Report(ReportBatch { session: None, items }));
     }
 
     /// Applies the timers that are due. Returns whether there were any.
     fn fire_timers(&mut self) -> bool {
-        // Applying a timer may set another one. Two rounds are enough.
-        for round in 0..2 {
-            let mut due = self.machine.due(self.now(), 16);
+        // Applying a timer may set another one. Three rounds are enough.
+        for round in 0..3 {
+            // A burst opens the circuit at its deadline, also if the next call is much later.
+            let now = self.now();
+            let deadline = self.machine.next_due().filter(|_| round == 0 && self.is_closed());
+            let time = deadline
+                .filter(|at| (self.machine.time()..now).contains(at))
+                .unwrap_or(now);
+            let mut due = self.machine.due(time, 16);
             // Only the cluster removes idle circuits. Here, the circuit would be gone for good.
             due.retain(|due| *due != Due::Cleanup);
             if due.is_empty() {
                 return round > 0;
             }
-            self.apply(Command::Fire { term: TERM, due });
+            self.apply_at(time, Command::Fire { term: TERM, due });
         }
         true
     }
 
     fn apply(&mut self, command: Command) -> Option<Reply> {
+        self.apply_at(self.now(), command)
+    }
+
+    fn apply_at(&mut self, time: ClusterTime, command: Command) -> Option<Reply> {
         let batch = Batch {
-            time: self.now(),
+            time,
             commands: vec![command],
             random: random::random(),
         };

@@ -36,6 +36,7 @@ mod local_breaker;
 mod local_policy;
 pub(crate) mod outcomes;
 pub(crate) mod packed_state;
+mod pending_item;
 mod pending_outcomes;
 mod permit_backoff;
 pub(crate) mod rate_sample;

@@ -16,6 +16,7 @@ use super::local_breaker::{LocalBreaker, Transition};
 use super::packed_state::{PackedState, Tag};
 use super::pending_outcomes::PendingOutcomes;
 use super::rate_sample::ReportKind;
+use super::slow_calls::EndedCall;
 use super::{CachedCircuit, LockedState};
 use crate::report::{Item, fitting_reason};
 
@@ -26,6 +27,8 @@ pub(crate) struct Outcomes {
     pub(crate) reason: Option<Arc<str>>,
     pub(crate) class: Option<Name>,
     pub(crate) retry_after_ms: Option<u64>,
+    /// This is the result of a call that was counted as slow before.
+    pub(crate) ends_slow_call: bool,
 }
 
 impl From<Summary> for Outcomes {
@@ -91,13 +94,15 @@ impl CachedCircuit {
 
     #[cold]
     fn success_in_order(&self, call: AdmittedCall) {
-        let Some(call) = self.end_watch(call) else { return };
+        let Some(ended) = self.end_watch(call) else { return };
+        let call = ended.call;
         // As in `count_success`, for a circuit whose calls are checked.
-        let is_irrelevant = matches!(call.permit, HeldPermit::None)
+        let is_irrelevant = !ended.was_slow
+            && matches!(call.permit, HeldPermit::None)
             && self.packed_state() == call.state
             && call.state.is_closed();
         if !is_irrelevant {
-            return self.record(call, Outcome::Success.into());
+            return self.record_result(ended, Outcome::Success.into());
         }
         self.counters.add(Counter::Success);
         if self.call_window.count() {
@@ -107,23 +112,31 @@ impl CachedCircuit {
 
     /// `failure`: of one call, see [`Outcomes::failure`].
     pub(crate) fn failure(&self, call: AdmittedCall, failure: Outcomes) {
-        if let Some(call) = self.end_watch(call) {
-            self.record(call, failure);
+        if let Some(ended) = self.end_watch(call) {
+            self.record_result(ended, failure);
         }
     }
 
     pub(crate) fn ignored(&self, call: AdmittedCall) {
-        if let Some(call) = self.end_watch(call) {
-            self.record_ignored(call);
+        if let Some(ended) = self.end_watch(call) {
+            self.record_ignored(ended);
         }
     }
 
-    pub(super) fn record_ignored(&self, call: AdmittedCall) {
+    pub(super) fn record_ignored(&self, EndedCall { call, was_slow }: EndedCall) {
         match call.permit {
+            // The totals have it already.
+            _ if was_slow => {}
             // Its place in the order does not matter.
             HeldPermit::None => self.counters.add(Counter::Ignored),
             _ => self.record(call, Outcome::Ignored.into()),
         }
+    }
+
+    /// Records the success or the failure of a call.
+    pub(super) fn record_result(&self, ended: EndedCall, mut result: Outcomes) {
+        result.ends_slow_call = ended.was_slow;
+        self.record(ended.call, result);
     }
 
     /// Records the outcome of a call behind all that ended before it.
@@ -139,16 +152,18 @@ impl CachedCircuit {
         self.collect_counted(&mut locked.pending, state);
         let details = self.details.load();
         let rule = FailureRule::of(&outcomes, &details.policy);
-        let (name, pending, reports) = (&self.name, &mut locked.pending, &self.client.reports);
+        let (pending, reports) = (&mut locked.pending, &self.client.reports);
         match call.permit {
             HeldPermit::Cluster(permit) => {
-                reports.add_recorded(pending.append_probe(name, admitted_in, permit, outcomes));
+                reports.add_recorded(pending.append_probe(admitted_in, permit, outcomes));
                 self.announce(pending);
             }
             HeldPermit::None => {
                 let matters = Relevance::of(&outcomes.summary, rule.as_ref(), &details.policy);
-                reports.add_recorded(pending.append(name, admitted_in, outcomes, rule));
-                if self.call_window.count() {
+                let asks_to_wait = rule == Some(FailureRule::RetryAfter);
+                reports.add_recorded(pending.append(admitted_in, outcomes, rule));
+                // A `retry_after` can extend an opening, also if the call was admitted before it.
+                if self.call_window.count() || asks_to_wait {
                     self.announce(pending);
                 }
                 self.recorded(locked, state, call, matters);
@@ -172,7 +187,7 @@ impl CachedCircuit {
                 } else {
                     outcomes.clone()
                 };
-                reports.add_recorded(pending.append(name, admitted_in, reported, rule));
+                reports.add_recorded(pending.append(admitted_in, reported, rule));
                 let is_current = locked.local_breaker_number == number;
                 match locked.local_breaker.as_mut().filter(|_| is_current) {
                     Some(breaker) => {
@@ -244,7 +259,7 @@ impl CachedCircuit {
     /// Moves what the counters have counted to the pending outcomes. `state` is the current state.
     pub(super) fn collect_counted(&self, pending: &mut PendingOutcomes, state: PackedState) {
         let generation = state.reported_generation();
-        let recorded = pending.append_counted(&self.name, &self.counters, generation);
+        let recorded = pending.append_counted(&self.counters, generation);
         self.client.reports.add_recorded(recorded);
     }
 
@@ -275,14 +290,14 @@ impl CachedCircuit {
             if kind == ReportKind::Regular {
                 self.call_window.clear();
             }
-            pending.add_samples(&self.name, kind, state.reported_generation(), policy);
+            pending.add_samples(kind, state.reported_generation(), policy);
         }
         while !pending.is_empty() {
             if !has_room() {
                 pending.is_announced = true;
                 return false;
             }
-            if let Some(item) = pending.take_first() {
+            if let Some(item) = pending.take_first(&self.name) {
                 take(item);
             }
         }

@@ -3,16 +3,16 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use brama_core::command::{PermitId, ReportItem};
-use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
+use brama_core::CircuitName;
+use brama_core::command::PermitId;
 use brama_core::policy::{EffectivePolicy, Window};
 use brama_core::relevance;
-use brama_core::report::{ReportDetails, Summary};
-use brama_core::{CircuitName, Metadata};
+use brama_core::report::Summary;
 
 use super::counters::{Counter, Counts, ThreadCounters};
 use super::failure_rule::FailureRule;
 use super::outcomes::Outcomes;
+use super::pending_item::PendingItem;
 use super::rate_sample::UnreportedCalls;
 use crate::report::Item;
 
@@ -29,10 +29,13 @@ const STALE_GENERATION: u64 = 0;
 /// The items that wait, and the counter values that they already include.
 #[derive(Debug, Default)]
 pub(crate) struct PendingOutcomes {
-    pub(super) items: VecDeque<ReportItem>,
+    pub(super) items: VecDeque<PendingItem>,
     /// The rule for the last failure in the last item.
     last_rule: Option<FailureRule>,
     pub(super) unreported_calls: UnreportedCalls,
+    pub(super) unreported_results: UnreportedCalls,
+    /// Whether the policy has a window of calls, which needs their order.
+    pub(super) keeps_order: bool,
     /// In degraded mode: when the window of the outcomes that still count began.
     window_began: Option<Instant>,
     counted: Counts,
@@ -49,12 +52,7 @@ pub(crate) struct Recorded {
 
 impl PendingOutcomes {
     /// Appends what the counters have counted since the last call.
-    pub(crate) fn append_counted(
-        &mut self,
-        name: &CircuitName,
-        counters: &ThreadCounters,
-        generation: Option<u64>,
-    ) -> Recorded {
+    pub(crate) fn append_counted(&mut self, counters: &ThreadCounters, generation: Option<u64>) -> Recorded {
         let new = counters.take(&mut self.counted);
         if new == Counts::default() {
             return Recorded::default();
@@ -67,13 +65,12 @@ impl PendingOutcomes {
             rejected: new[Counter::Rejected as usize],
             ..Summary::default()
         };
-        self.append(name, generation, summary.into(), None)
+        self.append(generation, summary.into(), None)
     }
 
     /// Appends outcomes of calls without a permit of the cluster. `rule`: for the failures.
     pub(super) fn append(
         &mut self,
-        name: &CircuitName,
         generation: Option<u64>,
         outcomes: Outcomes,
         rule: Option<FailureRule>,
@@ -86,41 +83,45 @@ impl PendingOutcomes {
             && let Some(last) = self.items.back_mut()
             && last.permit.is_none()
             && last.generation == generation
-            && !has_sample(last)
+            && !last.has_sample()
+            && last.has_room(&outcomes.summary)
         {
-            let joined = last.summary.then(&outcomes.summary);
-            if fits(&joined) {
-                let kept = kept(&outcomes.summary);
-                add(last, joined, outcomes);
-                self.last_rule = rule.or(self.last_rule.take());
-                return kept;
-            }
+            let kept = if outcomes.ends_slow_call {
+                0
+            } else {
+                outcomes.summary.calls()
+            };
+            last.add(outcomes, self.keeps_order);
+            self.last_rule = rule.or(self.last_rule.take());
+            return Recorded { kept, dropped: 0 };
         }
         self.last_rule = rule;
-        self.push(new_item(name, generation, None, outcomes))
+        self.push(PendingItem::new(generation, None, outcomes))
     }
 
     /// Appends the outcome of a call with a permit of the cluster.
     pub(super) fn append_probe(
         &mut self,
-        name: &CircuitName,
         generation: Option<u64>,
         permit: PermitId,
         outcomes: Outcomes,
     ) -> Recorded {
-        self.push(new_item(name, generation, Some(permit), outcomes))
+        self.push(PendingItem::new(generation, Some(permit), outcomes))
     }
 
-    fn push(&mut self, item: ReportItem) -> Recorded {
-        if self.items.len() >= MAX_ITEMS || !fits(&item.summary) {
+    fn push(&mut self, item: PendingItem) -> Recorded {
+        let calls = item.calls.summary.calls();
+        if self.items.len() >= MAX_ITEMS || !item.has_room(&Summary::default()) {
             return Recorded {
                 kept: 0,
-                dropped: item.summary.calls(),
+                dropped: calls,
             };
         }
-        let kept = kept(&item.summary);
         self.items.push_back(item);
-        kept
+        Recorded {
+            kept: calls,
+            dropped: 0,
+        }
     }
 
     /// Marks the outcomes as stale: the dependency has recovered since, so the cluster adds them to
@@ -144,7 +145,7 @@ impl PendingOutcomes {
             Window::Ms(ms) => now.saturating_duration_since(began) >= Duration::from_millis(ms),
             Window::Calls(calls) => {
                 let last = self.items.back();
-                last.is_some_and(|item| item.summary.calls() >= u64::from(calls))
+                last.is_some_and(|item| item.calls.summary.calls() >= u64::from(calls))
             }
         };
         if is_over {
@@ -161,18 +162,17 @@ impl PendingOutcomes {
 
     /// Joins consecutive stale items, so that a long outage does not fill the queue.
     fn join_stale(&mut self) {
-        let is_stale = |item: &ReportItem| item.permit.is_none() && item.generation == Some(STALE_GENERATION);
-        let mut joined: VecDeque<ReportItem> = VecDeque::new();
+        let is_stale =
+            |item: &PendingItem| item.permit.is_none() && item.generation == Some(STALE_GENERATION);
+        let mut joined: VecDeque<PendingItem> = VecDeque::new();
         for item in self.items.drain(..) {
             if let Some(last) = joined.back_mut()
                 && is_stale(last)
                 && is_stale(&item)
-                && let summary = last.summary.then(&item.summary)
-                && fits(&summary)
+                && last.has_room(&item.calls.summary)
+                && last.has_room(&item.results.summary)
             {
-                last.summary = summary;
-                last.reason = item.reason.or(last.reason.take());
-                last.details = None;
+                last.add_stale(item);
             } else {
                 joined.push_back(item);
             }
@@ -181,8 +181,8 @@ impl PendingOutcomes {
     }
 
     /// Removes the oldest item.
-    pub(crate) fn take_first(&mut self) -> Option<Item> {
-        self.items.pop_front().map(Item)
+    pub(crate) fn take_first(&mut self, name: &CircuitName) -> Option<Item> {
+        self.items.pop_front().map(|item| Item(item.into_item(name)))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -190,70 +190,10 @@ impl PendingOutcomes {
     }
 }
 
-pub(super) fn new_item(
-    name: &CircuitName,
-    generation: Option<u64>,
-    permit: Option<PermitId>,
-    outcomes: Outcomes,
-) -> ReportItem {
-    let mut item = ReportItem {
-        name: name.clone(),
-        generation,
-        permit,
-        summary: Summary::default(),
-        reason: None,
-        metadata: Metadata::new(),
-        details: None,
-    };
-    let summary = outcomes.summary;
-    add(&mut item, summary, outcomes);
-    item
-}
-
-/// Adds outcomes to an item. `summary`: that of the item with them.
-fn add(item: &mut ReportItem, summary: Summary, outcomes: Outcomes) {
-    let has_failures = item.summary.failures > 0;
-    item.summary = summary;
-    // The reason of a slow call does not replace that of a failure.
-    if outcomes.reason.is_some() && (outcomes.summary.failures > 0 || !has_failures) {
-        item.reason = outcomes.reason;
-    }
-    if let Some(class) = outcomes.class {
-        let classes = &mut item.details.get_or_insert_default().classes;
-        let failures = outcomes.summary.failures;
-        if let Some((_, sum)) = classes.iter_mut().find(|(known, _)| *known == class) {
-            *sum += failures;
-        } else if classes.len() < MAX_CLASSES {
-            classes.push((class, failures));
-        }
-        // The failure counts in any case, also without a class.
-    }
-    if outcomes.retry_after_ms.is_some() {
-        item.details.get_or_insert_default().retry_after_ms = outcomes.retry_after_ms;
-    }
-}
-
-fn has_sample(item: &ReportItem) -> bool {
-    let details: Option<&ReportDetails> = item.details.as_deref();
-    details.is_some_and(|details| details.sample.is_some())
-}
-
-fn kept(summary: &Summary) -> Recorded {
-    Recorded {
-        kept: summary.calls(),
-        dropped: 0,
-    }
-}
-
-/// Whether the cluster accepts this summary in one item.
-fn fits(summary: &Summary) -> bool {
-    let most = summary.failures.max(summary.successes);
-    most.max(summary.ignored).max(summary.rejected).max(summary.slow) <= MAX_OUTCOMES
-}
-
 #[cfg(test)]
 mod tests {
     use brama_core::Name;
+    use brama_core::limits::MAX_CLASSES;
     use brama_core::policy::ClassRule;
     use brama_core::report::Outcome;
 
@@ -282,8 +222,7 @@ mod tests {
 
         fn add(&mut self, outcomes: Outcomes) {
             let rule = FailureRule::of(&outcomes, &self.policy);
-            let name = CircuitName::new(None, "a").unwrap();
-            let recorded = self.pending.append(&name, Some(1), outcomes, rule);
+            let recorded = self.pending.append(Some(1), outcomes, rule);
             assert_eq!(recorded.dropped, 0);
         }
 
@@ -297,9 +236,9 @@ mod tests {
             let items = std::mem::take(&mut self.pending.items).into_iter();
             items
                 .map(|item| {
-                    let classes = item.details.map(|details| details.classes).unwrap_or_default();
+                    let classes = item.calls.classes;
                     let names = classes.iter().map(|(class, _)| class.to_string()).collect();
-                    (names, item.summary.failures)
+                    (names, item.calls.summary.failures)
                 })
                 .collect()
         }
@@ -379,7 +318,7 @@ mod tests {
             .pending
             .items
             .iter()
-            .map(|item| item.summary.failures)
+            .map(|item| item.calls.summary.failures)
             .collect();
         assert_eq!(counts, [590, 10]);
         assert_eq!(test.pending.items[0].generation, Some(STALE_GENERATION));

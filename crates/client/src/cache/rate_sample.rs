@@ -5,18 +5,20 @@
 //! an empty sample), and the next regular one has a sample with all calls since the regular one
 //! before it.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use brama_core::command::ReportItem;
+use brama_core::Name;
 use brama_core::limits::MAX_OUTCOMES;
 use brama_core::policy::{ClassRule, EffectivePolicy, Window};
 use brama_core::relevance;
-use brama_core::report::{ReportDetails, Sample, Summary};
-use brama_core::{CircuitName, Name};
+use brama_core::report::{CallResults, Order, Sample, Summary};
 use tokio::sync::Notify;
 
-use super::pending_outcomes::{PendingOutcomes, new_item};
+use super::pending_item::PendingItem;
+use super::pending_outcomes::PendingOutcomes;
+use crate::report_details::{joined_order, known_order};
 
 /// The shortest interval of regular reports that a window causes.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
@@ -31,10 +33,12 @@ pub(crate) enum ReportKind {
 }
 
 /// The calls since the last regular report, for the rates.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct UnreportedCalls {
     generation: Option<u64>,
-    calls: Sample,
+    calls: Summary,
+    /// See [`joined_order`].
+    order: Order,
 }
 
 /// The longest interval of regular reports for the rates of this policy: a tenth of its window.
@@ -108,87 +112,113 @@ impl PendingOutcomes {
     /// Adds the samples for a report of all items. `generation`: the current one of the circuit.
     pub(super) fn add_samples(
         &mut self,
-        name: &CircuitName,
         kind: ReportKind,
         generation: Option<u64>,
         policy: &EffectivePolicy,
     ) {
-        let unreported = &mut self.unreported_calls;
-        if unreported.generation != generation {
+        let items = &mut self.items;
+        self.unreported_calls
+            .add_samples(items, |item| &mut item.calls, kind, generation, policy);
+        // A number of failures needs no samples. They would move its failures within a window of
+        // calls, only because the policy also has a limit for slow calls.
+        if policy.failure_rate_threshold > 0.0 || policy.failure_count_threshold == 0 {
+            self.unreported_results
+                .add_samples(items, |item| &mut item.results, kind, generation, policy);
+        }
+    }
+}
+
+impl UnreportedCalls {
+    /// `counted`: the calls of an item that get the samples.
+    fn add_samples(
+        &mut self,
+        items: &mut VecDeque<PendingItem>,
+        counted: fn(&mut PendingItem) -> &mut CallResults,
+        kind: ReportKind,
+        generation: Option<u64>,
+        policy: &EffectivePolicy,
+    ) {
+        if self.generation != generation {
             // The rates begin again.
-            *unreported = UnreportedCalls {
+            *self = Self {
                 generation,
-                calls: Sample::default(),
+                ..Self::default()
             };
         }
         // The outcomes of other items count when they arrive: those of probes for no rate, those of
         // an unknown generation because they cannot be late.
-        let with_generation = |item: &&mut ReportItem| item.permit.is_none() && item.generation.is_some();
-        for item in self.items.iter_mut().filter(with_generation) {
-            let calls = calls_of(item, policy);
-            let has_sample = item
-                .details
-                .as_ref()
-                .is_some_and(|details| details.sample.is_some());
-            if has_sample || calls == Sample::default() {
+        for item in items
+            .iter_mut()
+            .filter(|item| item.permit.is_none() && item.generation.is_some())
+        {
+            let is_current = item.generation == generation;
+            let calls = counted(item);
+            if calls.sample.is_some() {
                 continue;
             }
-            item.details.get_or_insert_default().sample = Some(Sample::default());
-            if item.generation == generation {
-                unreported.calls = sum(&unreported.calls, &calls);
+            let (order, summary) = for_rates(calls, policy);
+            if summary.sample().calls == 0 {
+                continue;
+            }
+            (calls.sample, calls.order) = (Some(Sample::default()), Order::default());
+            if is_current {
+                self.add(order, &summary);
             }
         }
-        if kind == ReportKind::Early || unreported.calls == Sample::default() {
+        let sample = self.calls.sample();
+        if kind == ReportKind::Early || sample.calls == 0 {
             return;
         }
-        let calls = std::mem::take(&mut unreported.calls);
-        let is_current = |item: &&mut ReportItem| item.permit.is_none() && item.generation == generation;
-        match self.items.iter_mut().rfind(is_current) {
-            Some(item) => add_sample(item, &calls),
-            None => {
-                let mut item = new_item(name, generation, None, Summary::default().into());
-                add_sample(&mut item, &calls);
-                self.items.push_back(item);
-            }
+        // The item of an earlier regular report can still wait, with its own sample.
+        let is_free = items.back_mut().is_some_and(|item| {
+            item.permit.is_none()
+                && item.generation == generation
+                && counted(item).sample.is_none_or(|sample| sample.calls == 0)
+        });
+        if !is_free {
+            items.push_back(PendingItem::new(generation, None, Summary::default().into()));
+        }
+        let order = known_order(std::mem::take(&mut self.order), &std::mem::take(&mut self.calls));
+        if let Some(last) = items.back_mut().map(counted) {
+            // A sample that says the same as the summary is left out.
+            last.sample = (sample != last.summary.sample()).then_some(sample);
+            let needs_order = matches!(policy.window, Window::Calls(_)) && !sample.is_run();
+            last.order = order.filter(|_| needs_order).unwrap_or_default();
         }
     }
-}
 
-/// Adds calls to the sample of an item. An item whose sample says the same as its summary needs
-/// none.
-fn add_sample(item: &mut ReportItem, calls: &Sample) {
-    let details = item.details.get_or_insert_default();
-    let sample = sum(&details.sample.unwrap_or_default(), calls);
-    details.sample = (sample != item.summary.sample()).then_some(sample);
-    if **details == ReportDetails::default() {
-        item.details = None;
+    /// Appends calls. Keeps only the new ones if the cluster would not accept so many.
+    fn add(&mut self, order: Order, calls: &Summary) {
+        if self.calls.then(calls).sample().calls > MAX_OUTCOMES {
+            (self.calls, self.order) = Default::default();
+        }
+        self.order = joined_order((std::mem::take(&mut self.order), &self.calls), (order, calls));
+        self.calls = self.calls.then(calls);
     }
 }
 
-/// The calls of an item, as the rates count them.
-fn calls_of(item: &ReportItem, policy: &EffectivePolicy) -> Sample {
-    let calls = item.summary.sample();
-    let classes = item.details.as_ref().map_or(&[][..], |details| &details.classes);
+/// Calls as the rates count them: without failures of ignored classes.
+fn for_rates(calls: &CallResults, policy: &EffectivePolicy) -> (Order, Summary) {
     let is_ignored = |(class, _): &&(Name, u64)| policy.classes.get(class) == Some(&ClassRule::Ignored);
-    let ignored: u64 = classes
+    let ignored: u64 = calls
+        .classes
         .iter()
         .filter(is_ignored)
         .map(|(_, failures)| failures)
         .sum();
-    if ignored == 0 || ignored < calls.failures {
-        return calls;
+    let all = calls.summary.sample();
+    if ignored == 0 || ignored < all.failures {
+        return (calls.order.clone(), calls.summary);
     }
-    Sample {
-        calls: calls.calls - calls.failures,
+    let others = Sample {
+        calls: all.calls - all.failures,
         failures: 0,
-        slow: calls.slow,
-    }
-}
-
-/// The calls of both periods, or only the newer ones if the cluster would not accept so many.
-fn sum(older: &Sample, newer: &Sample) -> Sample {
-    let sum = older.plus(newer);
-    if sum.calls > MAX_OUTCOMES { *newer } else { sum }
+        slow: all.slow,
+    };
+    (
+        calls.order.runs().filter(|run| run.failures == 0).collect(),
+        Summary::of_calls(&others),
+    )
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@
 //! The circuit keeps the calls in progress in a list with this order. One task for all circuits of
 //! a client, [`SlowCallTimers::run`], sleeps until the first call may exceed its limit.
 //!
-//! A call counts as slow once, when its age exceeds the limit. Its end changes nothing more.
+//! A call counts as slow once, when its age exceeds the limit. Its result counts for the failure
+//! rules when it ends, as it would without the limit.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -26,10 +27,21 @@ const INDEX_BITS: u32 = 14;
 /// Calls in progress that one circuit watches. Further ones are judged when they end.
 const MAX_WATCHED: usize = 1 << INDEX_BITS;
 
-/// The calls in progress of one circuit that are not slow yet.
+/// A call that has ended, with the time at which it began.
+#[derive(Clone, Copy)]
+pub(super) struct EndedCall {
+    pub(super) call: AdmittedCall,
+    /// Whether it was counted as slow.
+    pub(super) was_slow: bool,
+}
+
+/// The calls in progress of one circuit.
 #[derive(Debug, Default)]
 pub(super) struct WatchedCalls {
+    /// Those that are not slow yet.
     calls: Slab<WatchedCall>,
+    /// The others, by their numbers.
+    slow: BTreeMap<u64, AdmittedCall>,
     /// The call that began first.
     first: Option<usize>,
     last: Option<usize>,
@@ -70,11 +82,14 @@ impl WatchedCalls {
         Some(StartTime::from_place(number << INDEX_BITS | index as u64))
     }
 
-    /// Removes a call. `None`: it is slow, so it was removed before.
-    fn remove(&mut self, place: u64) -> Option<AdmittedCall> {
-        let index = place as usize % MAX_WATCHED;
-        let is_same = self.calls.get(index)?.number == place >> INDEX_BITS;
-        is_same.then(|| self.remove_at(index))?
+    /// Removes a call that has ended.
+    fn remove(&mut self, place: u64) -> Option<EndedCall> {
+        let slow = self.slow.remove(&(place >> INDEX_BITS));
+        let call = slow.or_else(|| self.remove_at(place as usize % MAX_WATCHED))?;
+        Some(EndedCall {
+            call,
+            was_slow: slow.is_some(),
+        })
     }
 
     fn remove_at(&mut self, index: usize) -> Option<AdmittedCall> {
@@ -96,10 +111,14 @@ impl WatchedCalls {
         first.call.started_at.map(StartTime::elapsed)
     }
 
-    /// Removes the oldest call if it has exceeded the limit.
-    fn remove_slow(&mut self, limit: Duration) -> Option<AdmittedCall> {
+    /// Moves the oldest call to the slow ones if it has exceeded the limit.
+    fn next_slow(&mut self, limit: Duration) -> Option<AdmittedCall> {
         let is_slow = self.oldest()? >= limit;
-        is_slow.then(|| self.remove_at(self.first?))?
+        let index = self.first.filter(|_| is_slow)?;
+        let number = self.calls.get(index)?.number;
+        let call = self.remove_at(index)?;
+        self.slow.insert(number, call);
+        Some(call)
     }
 }
 
@@ -144,37 +163,39 @@ impl CachedCircuit {
             return;
         }
         while let Some(limit) = self.time_limits.slow_limit()
-            && let Some(call) = locked.watched_calls.remove_slow(limit)
+            && let Some(call) = locked.watched_calls.next_slow(limit)
         {
             self.record_locked(&mut locked, call, Outcomes::slow(limit));
         }
         self.schedule_check(&mut locked.watched_calls);
     }
 
-    /// Ends the measurement of a call, and returns the call with the time at which it began.
-    /// `None`: it is slow, and counts as that.
+    /// Ends the measurement of a call. `None`: it is a slow probe, which has failed already.
     #[inline]
-    pub(super) fn end_watch(&self, call: AdmittedCall) -> Option<AdmittedCall> {
+    pub(super) fn end_watch(&self, call: AdmittedCall) -> Option<EndedCall> {
+        let ended = EndedCall {
+            call,
+            was_slow: false,
+        };
         match call.started_at {
-            None => Some(call),
-            Some(started_at) => self.end_watch_of_timed(call, started_at),
+            None => Some(ended),
+            Some(started_at) => self.end_watch_of_timed(ended, started_at),
         }
     }
 
     #[cold]
-    fn end_watch_of_timed(&self, call: AdmittedCall, started_at: StartTime) -> Option<AdmittedCall> {
-        let call = match started_at.place() {
-            Some(place) => self.locked.lock().watched_calls.remove(place)?,
-            None => call,
-        };
-        let slow_limit = self.time_limits.slow_limit();
-        if let Some((limit, started_at)) = slow_limit.zip(call.started_at)
+    fn end_watch_of_timed(&self, mut ended: EndedCall, started_at: StartTime) -> Option<EndedCall> {
+        if let Some(place) = started_at.place() {
+            ended = self.locked.lock().watched_calls.remove(place)?;
+        }
+        let slow_limit = self.time_limits.slow_limit().filter(|_| !ended.was_slow);
+        if let Some((limit, started_at)) = slow_limit.zip(ended.call.started_at)
             && started_at.elapsed() >= limit
         {
-            self.record(call, Outcomes::slow(limit));
-            return None;
+            self.record(ended.call, Outcomes::slow(limit));
+            ended.was_slow = true;
         }
-        Some(call)
+        Some(ended).filter(|ended| !(ended.was_slow && ended.call.permit.is_probe()))
     }
 }
 
@@ -298,7 +319,7 @@ mod tests {
         pass(101).await;
         assert_eq!(counted(&circuit), (0, 0, 2), "they have not ended");
         end(&circuit, late, Outcome::Failure);
-        assert_eq!(counted(&circuit), (0, 0, 0), "the end changes nothing");
+        assert_eq!(counted(&circuit), (0, 0, 0), "the totals have the call once");
         pass(400).await;
         assert_eq!(counted(&circuit), (0, 0, 1));
         end(&circuit, second, Outcome::Success);
@@ -306,6 +327,7 @@ mod tests {
         pass(5000).await;
         assert_eq!(counted(&circuit), (0, 0, 0));
         assert!(circuit.locked.lock().watched_calls.calls.is_empty());
+        assert!(circuit.locked.lock().watched_calls.slow.is_empty());
         assert!(circuit.client.slow_call_timers.timers.lock().by_time.is_empty());
     }
 

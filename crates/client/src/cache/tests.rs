@@ -51,6 +51,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         last_classes: Vec::new(),
         slow_calls: 0,
         mode: None,
+        slow_failures: 0,
     }
 }
 

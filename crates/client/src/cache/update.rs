@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind, EventSubkind};
+use brama_core::mode::Mode;
+use brama_core::policy::Window;
 use brama_core::query::CircuitStatus;
 use brama_core::relevance;
 use brama_core::reply::ItemReply;
@@ -97,7 +99,8 @@ impl CachedCircuit {
         }
     }
 
-    /// Whether the policy may be another one after this event. The event does not have it.
+    /// Whether the policy, or the modes that return after a timed one, may be others after this
+    /// event. The event does not have them.
     pub(crate) fn changes_policy(event: &Event) -> bool {
         use EventSubkind as S;
         let is_about_calls = matches!(
@@ -111,7 +114,11 @@ impl CachedCircuit {
                     | S::ShadowReporterSuspect
             )
         );
-        matches!(event.kind, EventKind::Configured | EventKind::Registration) && !is_about_calls
+        let mode = event.details.as_ref().and_then(|details| details.mode);
+        let may_return =
+            mode.is_some_and(|change| change.previous != Mode::Normal && change.ends_at.is_some());
+        may_return
+            || (matches!(event.kind, EventKind::Configured | EventKind::Registration) && !is_about_calls)
     }
 
     /// The state in the reply to a report, which may arrive before the event. The event brings the
@@ -213,6 +220,7 @@ impl CachedCircuit {
         let slow_ms = details.policy.slow_call_duration_ms;
         self.set_slow_limit(locked, (slow_ms > 0).then(|| Duration::from_millis(slow_ms)));
         self.call_window.set_policy(&details.policy);
+        locked.pending.keeps_order = matches!(details.policy.window, Window::Calls(_));
         let allows_part = locked.is_suspended || details.ramp.is_some();
         self.allows_part.store(allows_part, Ordering::Relaxed);
         self.details.store(Arc::new(details));

@@ -67,6 +67,7 @@ impl Control for Services {
                 header: None,
                 changed,
                 revision,
+                warnings: Vec::new(),
             }
             .into()),
             (reply, _) => Err(unexpected(&reply)),

@@ -183,11 +183,19 @@ fn event_message(cluster: ClusterId, event: &Event) -> v1::SubscribeResponse {
 impl Circuits for Services {
     async fn register(&self, request: Request<v1::RegisterRequest>) -> RpcResult<v1::RegisterResponse> {
         match self.apply(convert::register(request.into_inner()))? {
-            (Reply::Registered { created, circuit }, _) => Ok(Response::new(v1::RegisterResponse {
+            (
+                Reply::Registered {
+                    created,
+                    circuit,
+                    kept,
+                },
+                _,
+            ) => Ok(Response::new(v1::RegisterResponse {
                 header: None,
                 circuit: Some((&*circuit).into()),
                 created,
                 look_alikes: Vec::new(),
+                kept: kept.as_deref().map(Into::into),
             })),
             (reply, _) => Err(unexpected(&reply)),
         }

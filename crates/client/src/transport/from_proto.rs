@@ -6,7 +6,7 @@ use std::sync::Arc;
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
-use brama_core::policy::{EffectivePolicy, GlobalOptions, Policy};
+use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::profile::{Profile, ProfileStatus};
 use brama_core::query::{Availability, CircuitStatus, Totals};
 use brama_core::reply::{Admission, BatchReply, ItemReply};
@@ -43,6 +43,7 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
         reporters: circuit.reporters,
         last_classes: convert::classes_of(circuit.last_classes),
         slow_calls: circuit.slow_calls,
+        slow_failures: circuit.slow_failures,
         mode: circuit.mode.as_ref().and_then(convert::mode_status).map(Box::new),
     })
 }
@@ -83,13 +84,6 @@ pub(crate) fn effective(policy: Option<v1::EffectivePolicy>) -> Result<Effective
 
 pub(crate) fn policy(policy: Option<v1::Policy>) -> Result<Policy, Error> {
     convert::policy(policy).map_err(|refusal| invalid(&refusal))
-}
-
-pub(crate) fn global(global: v1::GlobalOptions) -> GlobalOptions {
-    GlobalOptions {
-        inactive_threshold_ms: global.inactive_threshold_ms,
-        cleanup_interval_ms: global.cleanup_interval_ms,
-    }
 }
 
 pub(crate) fn admission(response: v1::AcquireResponse) -> Result<Admission, Error> {

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod same_decisions;
+
 use std::time::{Duration, Instant};
 
 use brama_client::testing::FakeCluster;

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use super::rules::{RuleEffect, RuleInput, run_limit};
-use super::{Circuit, Rules, State, Transition};
-use crate::classes;
+use super::rule_input::{RuleInput, longest_expiry};
+use super::rules::{RuleEffect, run_limit};
+use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
 use crate::event::Cause;
 use crate::feature_level::FeatureLevel;
 use crate::ids::PermitId;
 use crate::mutants::{self, Mutant};
+use crate::policy::Expiry;
 use crate::report::Summary;
 use crate::time::ClusterTime;
 
@@ -86,24 +87,14 @@ impl Circuit {
             || item.details.is_some()
             || item.summary.slow > 0
             || self.rule_state.as_ref().is_some_and(|state| state.matters());
-        let without_failures;
-        let mut summary = &item.summary;
-        let more = if has_more && rules.level >= FeatureLevel::THIRD {
-            let mut more = RuleInput::new(item, reporter, rules.policy);
-            if more.ignores_failures() {
-                without_failures = classes::without_failures(summary);
-                summary = &without_failures;
-                more = more.with_outcomes(summary);
-            }
-            Some(more)
-        } else {
-            None
-        };
+        let mut more = (has_more && rules.level >= FeatureLevel::THIRD)
+            .then(|| RuleInput::new(item, reporter, rules.policy, rules.level));
+        let summary = more.as_ref().map_or(&item.summary, |more| &more.calls.summary);
         let reason = item.reason.as_ref();
         self.active_at = rules.now;
         self.add_to_totals(summary, reason, rules.now);
         if let Some(more) = &more {
-            self.remember(more);
+            self.remember(more, rules.now);
         }
         let other_generation = item
             .generation
@@ -114,6 +105,11 @@ impl Circuit {
             transitions: [None, None],
             rules: None,
         };
+        if let Some(more) = &more
+            && self.extend_opening(more, item.generation, rules)
+        {
+            effect.rules.get_or_insert_default().is_extended = true;
+        }
         if !effect.late {
             match self.state {
                 State::Closed => {
@@ -127,7 +123,9 @@ impl Circuit {
                         // If the item names a generation, the outcomes after the transition are
                         // late.
                         if item.generation.is_none() && rest.sample().calls > 0 {
-                            let more = more.map(|more| more.with_outcomes(&rest));
+                            if let Some(more) = &mut more {
+                                more.keep_last(rest);
+                            }
                             effect.transitions[1] =
                                 self.count_closed(&rest, reason, rules, &more, &mut effect.rules);
                         }
@@ -135,22 +133,53 @@ impl Circuit {
                 }
             }
         }
-        if more.is_some_and(|more| more.ignores_failures()) {
+        if more.is_some_and(|more| more.calls.ignores_failures()) {
             effect.rules.get_or_insert_default().ignores_failures = true;
         }
         effect
     }
 
+    /// Extends an opening that a `retry_after` caused, if a failure asks to wait for longer. The
+    /// calls that were in flight when the circuit opened have the generation before it.
+    fn extend_opening(&mut self, input: &RuleInput<'_>, generation: Option<u64>, rules: Rules<'_>) -> bool {
+        let State::Open {
+            opened_at,
+            expires_at: Some(expires_at),
+            opened_by: OpenedBy::RetryAfter,
+            ..
+        } = &mut self.state
+        else {
+            return false;
+        };
+        let Some(Expiry::Ms(ms)) = input.retry_after(rules.policy) else {
+            return false;
+        };
+        let asked = rules
+            .now
+            .plus_ms(ms)
+            .min(opened_at.plus_ms(longest_expiry(rules.policy)));
+        let recent = self.generation - 1..=self.generation;
+        let extends = asked > *expires_at && generation.is_none_or(|named| recent.contains(&named));
+        if extends {
+            *expires_at = asked;
+        }
+        extends
+    }
+
     fn add_to_totals(&mut self, summary: &Summary, reason: Option<&Arc<str>>, now: ClusterTime) {
         self.totals.add(summary);
+        self.set_last_outcomes(summary, now);
+        if let Some(reason) = reason {
+            self.last_reason = Some(reason.clone());
+        }
+    }
+
+    pub(super) fn set_last_outcomes(&mut self, summary: &Summary, now: ClusterTime) {
         if summary.successes > 0 {
             self.last_success_at = now.into();
         }
         if summary.failures > 0 {
             self.last_failure_at = now.into();
-        }
-        if let Some(reason) = reason {
-            self.last_reason = Some(reason.clone());
         }
     }
 
@@ -192,11 +221,27 @@ impl Circuit {
 
     /// Counts probes. Closes the circuit at `half_open_successes`, and opens it at
     /// `half_open_failures`. Returns the transition, and the outcomes after the circuit closed.
-    ///
-    /// An item with several outcomes is not from a client that asks for permits. Of its outcomes,
-    /// the successes before the first failure count first, then all failures, then the other
-    /// successes.
     fn count_half_open(
+        &mut self,
+        summary: &Summary,
+        reason: Option<&Arc<str>>,
+        rules: Rules<'_>,
+        more: &Option<RuleInput<'_>>,
+    ) -> Option<(Transition, Summary)> {
+        let Some(order) = more.as_ref().and_then(|more| more.calls.order_of_summary()) else {
+            return self.count_probes(summary, reason, rules, more);
+        };
+        let mut runs = order.runs().map(|run| Summary::of_calls(&run));
+        let (transition, mut rest) = runs.find_map(|run| self.count_probes(&run, reason, rules, more))?;
+        if self.state == State::Closed {
+            rest = runs.fold(rest, |rest, run| rest.then(&run));
+        }
+        Some((transition, rest))
+    }
+
+    /// Counts probes of unknown order: the successes before the first failure count first, then
+    /// all failures, then the other successes.
+    fn count_probes(
         &mut self,
         summary: &Summary,
         reason: Option<&Arc<str>>,
@@ -247,7 +292,7 @@ impl Circuit {
 
 impl Summary {
     /// The outcomes after this number of leading successes.
-    fn after_successes(&self, successes: u64) -> Self {
+    pub(super) fn after_successes(&self, successes: u64) -> Self {
         let left = self.successes - successes;
         Self {
             successes: left,

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::{Circuit, State};
 use crate::controls::Controls;
-use crate::mode::{Mode, ModeSetting, ModeStatus, UnderlyingState};
+use crate::limits::MAX_REPLACED_MODES;
+use crate::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
+use crate::policy::OptionSet;
 use crate::selector::Selector;
 use crate::state::StateName;
 use crate::time::ClusterTime;
@@ -105,6 +107,14 @@ impl Circuit {
             ends_at: *ends_at,
             reason: reason.clone(),
             caller: caller.clone(),
+            replaced: self
+                .replaced_modes()
+                .map(|replaced| ReplacedMode {
+                    mode: replaced.mode,
+                    ends_at: replaced.ends_at,
+                    reason: replaced.reason.clone(),
+                })
+                .collect(),
             underlying: UnderlyingState {
                 state,
                 opened_at,
@@ -112,6 +122,26 @@ impl Circuit {
                 changed_at: self.changed_at,
             },
         })
+    }
+
+    /// The modes that return when the current one ends, in this order.
+    pub(crate) fn replaced_modes(&self) -> impl Iterator<Item = &Arc<ModeSetting>> {
+        self.controls
+            .iter()
+            .flat_map(|controls| controls.replaced_modes.iter().rev())
+    }
+
+    /// Keeps the modes that outlast the next one. Call it before that is set.
+    pub(crate) fn keep_longer_modes(&mut self, next: Option<&ModeSetting>) {
+        let ends_at = next.and_then(|next| next.ends_at);
+        self.change_controls(|controls| {
+            let modes = &mut controls.replaced_modes;
+            modes.extend(controls.mode.clone());
+            modes.retain(|mode| ends_at.is_some_and(|ends_at| mode.holds_at(ends_at)));
+            // The longest modes stay.
+            modes.truncate(MAX_REPLACED_MODES);
+            modes.shrink_to_fit();
+        });
     }
 
     /// Sets or ends the mode.
@@ -150,6 +180,15 @@ impl Circuit {
 
     pub(crate) fn set_policy_revision(&mut self, revision: u64) {
         self.change_controls(|controls| controls.policy_revision = revision);
+    }
+
+    /// See [`Controls::configured`].
+    pub(crate) fn configured(&self) -> Option<OptionSet> {
+        self.controls.as_ref()?.configured
+    }
+
+    pub(crate) fn set_configured(&mut self, options: Option<OptionSet>) {
+        self.change_controls(|controls| controls.configured = options);
     }
 
     /// Frees the memory if nothing is set any more.

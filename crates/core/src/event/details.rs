@@ -8,6 +8,7 @@ use crate::access::TokenInfo;
 use crate::command::Caller;
 use crate::ids::Name;
 use crate::mode::Mode;
+use crate::policy::PolicyChange;
 use crate::report::{ReportDetails, Summary};
 use crate::state::StateName;
 use crate::time::ClusterTime;
@@ -54,6 +55,12 @@ pub struct EventDetails {
     /// `TokenCreated` and `TokenRevoked`: the token, with its rights.
     #[serde(with = "crate::feature_level::since_5")]
     pub token: Option<Box<TokenInfo>>,
+    /// `Configured` and `ProfileChanged`: the old and new values of the changed options.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub policy_change: Option<Box<PolicyChange>>,
+    /// `Configured`: a registration has updated the circuit, not `Configure`.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub by_registration: bool,
 }
 
 /// A change of a circuit's mode.
@@ -147,8 +154,13 @@ impl EventDetails {
             .as_ref()
             .map_or(0, |rule| 64 + rule.class.as_ref().map_or(0, |class| class.len()));
         let classes = self.report.as_ref().map_or(0, |report| {
-            let names = report.classes.iter().map(|(class, _)| class.len() + 32);
-            96 + names.sum::<usize>()
+            let of_results = report.results.iter().flat_map(|results| &results.classes);
+            let names = report
+                .classes
+                .iter()
+                .chain(of_results)
+                .map(|(class, _)| class.len() + 32);
+            96 + report.results.as_ref().map_or(0, |_| 160) + names.sum::<usize>()
         });
         let profile = self.profile.as_ref().map_or(0, |profile| profile.len());
         let caller = text(&self.caller.actor) + text(&self.caller.origin);
@@ -156,6 +168,7 @@ impl EventDetails {
             let scopes = token.rights.scopes.iter().map(|scope| scope.bytes() + 32);
             64 + token.name.len() + scopes.sum::<usize>()
         });
-        192 + rule + classes + self.suspects.len() * 16 + caller + profile + token
+        let change = self.policy_change.as_deref().map_or(0, PolicyChange::cost_bytes);
+        192 + change + rule + classes + self.suspects.len() * 16 + caller + profile + token
     }
 }

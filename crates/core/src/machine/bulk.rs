@@ -28,6 +28,8 @@ const BYTES: usize = 32;
 struct Part {
     /// The circuits to change.
     circuits: Vec<CircuitId>,
+    /// The circuits that are already as they would be.
+    unchanged: Vec<CircuitId>,
     matched: u64,
     refused: u64,
     /// The last name that was examined. `None`: there are no more.
@@ -114,6 +116,11 @@ impl Machine {
         status.refused += part.refused;
         status.changed += part.circuits.len() as u64;
         status.is_done = part.position.is_none();
+        if let BulkAction::Configure { set, .. } = &bulk.action {
+            for id in part.circuits.iter().chain(&part.unchanged) {
+                self.mark_configured(*id, set);
+            }
+        }
         self.apply_action(&bulk, started_at, part.circuits);
         Arc::make_mut(&mut self.state.bulk).update_first(part.position, status);
     }
@@ -169,7 +176,7 @@ impl Machine {
             work += find_profile;
             match self.effect(bulk, id, circuit) {
                 Effect::Changes => part.circuits.push(id),
-                Effect::Nothing => {}
+                Effect::Nothing => part.unchanged.push(id),
                 Effect::Refused => part.refused += 1,
             }
         }

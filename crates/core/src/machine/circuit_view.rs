@@ -70,6 +70,15 @@ impl Circuit {
     pub(super) fn event(&self, kind: EventKind, cause: Cause) -> Event {
         CircuitView::of(self).event(kind, cause, &self.name, self.metadata.clone())
     }
+
+    /// The event of a new end of the open period.
+    pub(super) fn expiry_changed(&self) -> Event {
+        Event {
+            subkind: Some(EventSubkind::ExpiryChanged),
+            expires_at: self.expires_at(),
+            ..self.event(EventKind::Configured, Cause::Request)
+        }
+    }
 }
 
 impl Transition {

@@ -3,116 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Machine, PolicyResolver};
+use super::{EventRecorder, Machine, PolicyResolver};
 use crate::circuit::{Circuit, Rules, State, Transition};
-use crate::command::{Caller, IfExists, Register};
+use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, PermitId};
 use crate::jitter::Draw;
 use crate::mode::Mode;
 use crate::mutants::{self, Mutant};
-use crate::policy::{EffectivePolicy, Policy};
+use crate::policy::EffectivePolicy;
 use crate::reply::{Admission, Answer, Refusal, Reply};
-use crate::report::Totals;
 use crate::state::StateName;
-use crate::time::{ClusterTime, OptionalTime};
+use crate::time::ClusterTime;
 
 impl Machine {
-    pub(super) fn register(&mut self, register: &Register) -> Answer {
-        if let Some(id) = self.circuits.id(&register.name) {
-            return self.register_again(id, register);
-        }
-        self.check_circuit_limit()?;
-        let profile = self.state.profiles.find(&register.name, &register.metadata);
-        self.check_overrides(profile, &Policy::default(), &register.policy)?;
-        let now = self.state.time;
-        if self.circuits.is_empty() {
-            self.state.sweeps.oldest_circuit_activity = now;
-        }
-        let mut circuit = Circuit {
-            name: register.name.clone(),
-            state: State::Closed,
-            generation: self.circuits.generation_floor().max(1),
-            failure_count: 0,
-            openings_in_a_row: 0,
-            policy_source: self.policies.intern(&register.policy),
-            metadata: register.metadata.clone().into(),
-            totals: Totals::default(),
-            last_success_at: OptionalTime::NONE,
-            last_failure_at: OptionalTime::NONE,
-            last_reason: None,
-            registered_at: now,
-            changed_at: now,
-            active_at: now,
-            revision: 0,
-            rule_state: None,
-            controls: None,
-        };
-        let event = Event {
-            previous_state: None,
-            details: self.details_of(&register.caller).boxed(),
-            ..circuit.event(EventKind::Registration, Cause::Request)
-        };
-        self.events().record(event, Some(&mut circuit));
-        let id = self.circuits.insert(circuit);
-        self.changed.push(id);
-        Ok(Reply::Registered {
-            created: true,
-            circuit: Box::new(self.status_of(id)?),
-        })
-    }
-
-    fn register_again(&mut self, id: CircuitId, register: &Register) -> Answer {
-        let before = self.overrides(id);
-        let after = if register.knows_added_options {
-            register.policy.clone()
-        } else {
-            before.with_first_options_of(&register.policy)
-        };
-        let updates = match register.if_exists {
-            IfExists::Refuse => {
-                return Err(Refusal::AlreadyRegistered {
-                    circuit: Box::new(self.status_of(id)?),
-                });
-            }
-            IfExists::Keep => false,
-            IfExists::Update => {
-                let profile = self.state.profiles.find(&register.name, &register.metadata);
-                self.check_overrides(profile, &before, &after)?;
-                true
-            }
-        };
-        let (now, level) = (self.state.time, self.state.feature_level);
-        let source = updates.then(|| self.policies.intern(&after)).flatten();
-        let details = self.details_of(&register.caller).boxed();
-        let updated = self.change(id, |circuit, events| {
-            circuit.active_at = now;
-            let sets_options = updates && before != after;
-            let differs = sets_options || (updates && *circuit.metadata != register.metadata);
-            if differs {
-                circuit.policy_source = source;
-                circuit.metadata = register.metadata.clone().into();
-                let event = Event {
-                    details,
-                    ..circuit.event(EventKind::Configured, Cause::Request)
-                };
-                events.record(event, Some(circuit));
-            }
-            if sets_options && level >= FeatureLevel::FOURTH {
-                circuit.set_policy_revision(circuit.revision);
-            }
-            differs
-        });
-        if updated == Some(true) {
-            self.update_expiry(id);
-        }
-        Ok(Reply::Registered {
-            created: false,
-            circuit: Box::new(self.status_of(id)?),
-        })
-    }
-
     pub(super) fn unregister(
         &mut self,
         name: &CircuitName,
@@ -203,6 +108,21 @@ impl Machine {
         details: EventDetails,
         transition: impl FnOnce(&mut Circuit, Rules<'_>) -> Option<(Transition, T)>,
     ) -> Option<T> {
+        self.change_by_rules(id, |circuit, rules, events| {
+            let (transition, result) = transition(circuit, rules)?;
+            let event = transition.event(circuit, circuit.metadata.clone(), reason, details);
+            events.record(event, Some(circuit));
+            Some(result)
+        })
+        .flatten()
+    }
+
+    /// As [`Machine::change`], with the rules of the circuit.
+    pub(super) fn change_by_rules<T>(
+        &mut self,
+        id: CircuitId,
+        change: impl FnOnce(&mut Circuit, Rules<'_>, &mut EventRecorder<'_>) -> T,
+    ) -> Option<T> {
         self.update_source(id);
         let source = self.circuits.get(id)?.policy_source.as_ref();
         let resolver = self.resolver.take();
@@ -218,14 +138,9 @@ impl Machine {
                 circuit: id,
             },
         };
-        let result = self.change(id, |circuit, events| {
-            let (transition, result) = transition(circuit, rules)?;
-            let event = transition.event(circuit, circuit.metadata.clone(), reason, details);
-            events.record(event, Some(circuit));
-            Some(result)
-        });
+        let result = self.change(id, |circuit, events| change(circuit, rules, events));
         self.resolver = Some(resolver);
-        result.flatten()
+        result
     }
 
     /// Finds the profile of a circuit again if bindings have changed since it was found. This does

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::Machine;
 use super::profiles::check_revision;
 use crate::command::{Caller, Configure};
-use crate::event::{Cause, Event, EventKind};
+use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName};
-use crate::policy::{AddedOption, EffectivePolicy, Policy, PolicyOption};
+use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::reply::{Answer, Refusal, Reply};
 
 impl Machine {
@@ -36,6 +36,7 @@ impl Machine {
             let now = self.state.time;
             self.change(id, |circuit, _| circuit.active_at = now);
         }
+        self.mark_configured(id, &configure.set);
         let policy = self
             .state
             .shown_policy(self.circuits.get(id).map(|circuit| &**circuit));
@@ -43,6 +44,27 @@ impl Machine {
             changed,
             policy: Box::new(policy),
         })
+    }
+
+    /// Remembers that an operator has set these options, also if they had these values already.
+    pub(super) fn mark_configured(&mut self, id: CircuitId, set: &Policy) {
+        if self.state.feature_level < FeatureLevel::SEVENTH || set.is_empty() {
+            return;
+        }
+        self.change(id, |circuit, _| {
+            let before = circuit.configured().unwrap_or_default();
+            circuit.set_configured(Some(before.union(OptionSet::of(set))));
+        });
+    }
+
+    /// The details of the event of a changed policy.
+    pub(super) fn details_of_change(&self, caller: &Caller, change: PolicyChange) -> EventDetails {
+        let has_values =
+            self.state.feature_level >= FeatureLevel::SEVENTH && change != PolicyChange::default();
+        EventDetails {
+            policy_change: has_values.then(|| Box::new(change)),
+            ..self.details_of(caller)
+        }
     }
 
     /// Replaces the options that are set on a circuit, and records the event.
@@ -55,10 +77,20 @@ impl Machine {
     ) {
         let (now, level) = (self.state.time, self.state.feature_level);
         let source = self.policies.intern(overrides);
-        let details = self.details_of(caller).boxed();
+        let before = self.overrides(id);
+        let details = self
+            .details_of_change(caller, PolicyChange::of(&before, overrides))
+            .boxed();
         self.change(id, |circuit, events| {
             circuit.active_at = now;
             circuit.policy_source = source;
+            if level >= FeatureLevel::SEVENTH {
+                let cleared = OptionSet::of(&before).without(OptionSet::of(overrides));
+                circuit.set_configured(Some(circuit.configured().unwrap_or_default().without(cleared)));
+            }
+            if before.expiry_differs(overrides) {
+                circuit.follow_policy_again();
+            }
             let event = Event {
                 reason: reason.clone(),
                 details,
@@ -80,6 +112,9 @@ impl Machine {
         for option in &configure.clear {
             options.clear(*option);
         }
+        if configure.clear_configured_inactive_threshold {
+            options.configured_inactive_threshold_ms = None;
+        }
         let inherited = self.state.inherited_policy(&after);
         let level = self.state.feature_level;
         if level < FeatureLevel::SECOND {
@@ -89,7 +124,10 @@ impl Machine {
         }
         let changed = *before != after || self.state.global_options != options;
         if changed {
-            if level >= FeatureLevel::SECOND && after.expiry_differs(&before) {
+            let change = PolicyChange::of(&before, &after).with_global(&self.state.global_options, &options);
+            let moves_ramps =
+                level >= FeatureLevel::SEVENTH && after.ramp_duration_ms != before.ramp_duration_ms;
+            if moves_ramps || (level >= FeatureLevel::SECOND && after.expiry_differs(&before)) {
                 self.state.sweeps.update_expiries_from = Some(CircuitId(0));
             }
             self.state.global_policy = Arc::new(after);
@@ -98,7 +136,7 @@ impl Machine {
             let event = Event {
                 kind: EventKind::Configured,
                 cause: Cause::Request,
-                details: self.details_of(&configure.caller).boxed(),
+                details: self.details_of_change(&configure.caller, change).boxed(),
                 ..Event::default()
             };
             self.events().record(event, None);

@@ -205,7 +205,16 @@ impl Digest {
         let Controls {
             mode,
             policy_revision,
+            configured,
+            replaced_modes,
         } = controls;
+        if self.level >= FeatureLevel::SEVENTH {
+            // The hash has had each replaced mode as the current one.
+            self.words([
+                configured.map_or(0, |options| options.0 + 1),
+                replaced_modes.len() as u64,
+            ]);
+        }
         match mode.as_deref() {
             None => self.words([*policy_revision, 0]),
             Some(ModeSetting {
@@ -233,6 +242,9 @@ impl Digest {
             ramp,
             classes,
             slow_calls,
+            slow_failures,
+            results,
+            check_at,
         } = state;
         let has_others = reporters.is_some() || ramp.is_some() || classes.is_some() || *slow_calls > 0;
         let newest = window.as_ref().map_or(0, |window| window.newest());
@@ -241,6 +253,10 @@ impl Digest {
         self.words([newest << 2 | parts[0] << 1 | parts[1], calls, slow]);
         if has_others {
             self.encoding(&(reporters, ramp, classes, slow_calls));
+        }
+        if *slow_failures > 0 || results.is_some() || check_at.get().is_some() {
+            let [calls, slow] = results.as_ref().map_or([0; 2], |results| results.newest_words());
+            self.words([*slow_failures, micros(check_at.get()), calls, slow]);
         }
     }
 
@@ -443,6 +459,7 @@ mod tests {
                     reason: None,
                     follows_policy: false,
                     jitter: 0,
+                    opened_by: Default::default(),
                 }
             },
             |circuit| {
@@ -452,6 +469,7 @@ mod tests {
                     reason: None,
                     follows_policy: false,
                     jitter: 0,
+                    opened_by: Default::default(),
                 }
             },
             |circuit| circuit.generation = 8,

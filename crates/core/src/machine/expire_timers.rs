@@ -5,6 +5,7 @@
 //! not due before that activity can be too old. On a busy cluster with a threshold of a day, sweeps
 //! are rare.
 
+use super::report_events::record_decisions;
 use super::{Machine, PolicyResolver};
 use crate::circuit::{Circuit, State};
 use crate::command::Due;
@@ -78,7 +79,7 @@ impl Machine {
     pub(super) fn expire_timers(&mut self, due: &[Due]) {
         for due in due {
             match *due {
-                Due::Expiry { circuit, generation } => self.half_open(circuit, generation),
+                Due::Expiry { circuit, generation } => self.end_wait(circuit, generation),
                 Due::Probe {
                     circuit,
                     generation,
@@ -94,12 +95,37 @@ impl Machine {
         }
     }
 
-    /// Half-opens a circuit whose open period has ended.
-    fn half_open(&mut self, id: CircuitId, generation: u64) {
+    /// Ends the wait of a closed circuit for reporters, or an open period.
+    fn end_wait(&mut self, id: CircuitId, generation: u64) {
         let circuit = self.circuits.get(id);
-        if circuit.is_none_or(|circuit| circuit.generation != generation) {
+        let Some(circuit) = circuit.filter(|circuit| circuit.generation == generation) else {
             return;
+        };
+        match circuit.rates_due_at() {
+            Some(at) if at <= self.state.time => self.check_rates(id),
+            Some(_) => {}
+            None => self.half_open(id),
         }
+    }
+
+    fn check_rates(&mut self, id: CircuitId) {
+        self.change_by_rules(id, |circuit, rules, events| {
+            let mut found = None;
+            let opened = circuit.check_rates(rules, &mut found);
+            let metadata = circuit.metadata.clone();
+            record_decisions(
+                &[opened],
+                found.as_deref(),
+                (&None, &metadata),
+                circuit,
+                rules,
+                events,
+            );
+        });
+    }
+
+    /// Half-opens a circuit whose open period has ended.
+    fn half_open(&mut self, id: CircuitId) {
         // The cluster's policy may have changed without a step for this circuit so far.
         self.update_expiry(id);
         let deadline = self.transition(id, None, EventDetails::default(), |circuit, rules| {
@@ -182,7 +208,13 @@ impl Machine {
         if self.cleanup_due().is_none_or(|due| due > now) {
             return;
         }
-        let threshold = self.state.effective_global_options().inactive_threshold();
+        let options = self.state.effective_global_options();
+        let threshold = |circuit: &Circuit| {
+            let of_configured = circuit
+                .configured()
+                .map_or(0, |_| options.configured_inactive_threshold());
+            options.inactive_threshold().max(of_configured)
+        };
         let resolver = self
             .resolver
             .get_or_insert_with(|| PolicyResolver::new(&self.state));
@@ -194,7 +226,7 @@ impl Machine {
         let idle: Vec<CircuitId> = self
             .circuits
             .iter()
-            .filter(|(_, circuit)| circuit.active_at.plus_ms(threshold) <= now)
+            .filter(|(_, circuit)| circuit.active_at.plus_ms(threshold(circuit)) <= now)
             .filter(|(_, circuit)| circuit.state == State::Closed && circuit.mode() == Mode::Normal)
             .filter(|(_, circuit)| !(circuit.may_have_failures(now) && has_failures(circuit)))
             .map(|(id, _)| id)

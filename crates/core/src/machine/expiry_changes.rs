@@ -7,10 +7,12 @@
 //! due before its step, the circuit is updated first.
 //!
 //! A changed `half_open_timeout` applies to half-open circuits in the same way, without an event.
+//! So does a changed `ramp_duration` to circuits in their ramp.
 
 use super::{Machine, PolicyResolver};
 use crate::circuit::Circuit;
-use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::cluster_state::ClusterState;
+use crate::feature_level::FeatureLevel;
 use crate::ids::CircuitId;
 use crate::limits::MAX_FIRE;
 use crate::policy_interner::PolicyInterner;
@@ -46,9 +48,10 @@ impl Machine {
                 break;
             }
             // Not less if the profile of the circuit is known: only some nodes may know it.
-            let is_closed = circuit.state_name() == StateName::Closed;
+            let is_closed =
+                circuit.state_name() == StateName::Closed && !ramp_follows_policy(circuit, &self.state);
             work += if is_closed { 1 } else { 1 + bindings };
-            if changed_end(circuit, resolver, &mut self.policies).is_some() {
+            if changed_end(circuit, &self.state, resolver, &mut self.policies).is_some() {
                 outdated.push(id);
             }
         }
@@ -67,20 +70,18 @@ impl Machine {
         let Some(circuit) = self.circuits.get(id) else {
             return;
         };
-        match changed_end(circuit, resolver, &mut self.policies) {
+        match changed_end(circuit, &self.state, resolver, &mut self.policies) {
             None => {}
+            Some(ChangedEnd::Ramp(ends_at)) => {
+                self.change(id, |circuit, _| circuit.set_ramp_end(ends_at));
+            }
             Some(ChangedEnd::HalfOpen(end_at)) => {
                 self.change(id, |circuit, _| circuit.set_half_open_end(end_at));
             }
             Some(ChangedEnd::Open(expires_at)) => {
                 self.change(id, |circuit, events| {
                     circuit.set_expiry(expires_at);
-                    let event = Event {
-                        subkind: Some(EventSubkind::ExpiryChanged),
-                        expires_at,
-                        ..circuit.event(EventKind::Configured, Cause::Request)
-                    };
-                    events.record(event, Some(circuit));
+                    events.record(circuit.expiry_changed(), Some(circuit));
                 });
             }
         }
@@ -91,21 +92,30 @@ impl Machine {
 enum ChangedEnd {
     Open(Option<ClusterTime>),
     HalfOpen(Option<ClusterTime>),
+    Ramp(ClusterTime),
 }
 
-/// When the state of an open or half-open circuit ends by its current policy, if that differs from
-/// what is set.
+fn ramp_follows_policy(circuit: &Circuit, state: &ClusterState) -> bool {
+    state.feature_level >= FeatureLevel::SEVENTH && circuit.has_ramp(state.time)
+}
+
+/// When the state or the ramp of a circuit ends by its current policy, if that differs from what is
+/// set.
 fn changed_end(
     circuit: &Circuit,
+    state: &ClusterState,
     resolver: &mut PolicyResolver,
     policies: &mut PolicyInterner,
 ) -> Option<ChangedEnd> {
     let is_half_open = circuit.state_name() == StateName::HalfOpen;
-    if !is_half_open && !circuit.follows_policy() {
+    let has_ramp = ramp_follows_policy(circuit, state);
+    if !has_ramp && !is_half_open && !circuit.follows_policy() {
         return None;
     }
     let policy = &resolver.resolve_circuit(circuit, policies).policy;
-    if is_half_open {
+    if has_ramp {
+        circuit.changed_ramp_end(policy, state.time).map(ChangedEnd::Ramp)
+    } else if is_half_open {
         circuit.changed_half_open_end(policy).map(ChangedEnd::HalfOpen)
     } else {
         circuit.changed_expiry(policy).map(ChangedEnd::Open)

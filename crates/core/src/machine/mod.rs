@@ -36,6 +36,7 @@ mod precheck;
 mod prefetch;
 mod profiles;
 mod query;
+mod register;
 mod report;
 mod report_events;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Machine;
 use crate::command::{Caller, SetMode};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange};
+use crate::feature_level::FeatureLevel;
 use crate::ids::CircuitId;
 use crate::mode::{Mode, ModeSetting};
 use crate::reply::{Answer, Reply};
@@ -54,7 +55,7 @@ impl Machine {
         }
     }
 
-    /// Ends the mode of a circuit if its time is over.
+    /// Ends the mode of a circuit if its time is over. The mode that it replaced returns.
     pub(super) fn end_mode(&mut self, id: CircuitId) {
         let setting = self.circuits.get(id).and_then(|circuit| circuit.mode_setting());
         let ends_at = setting.and_then(|setting| setting.ends_at);
@@ -62,7 +63,16 @@ impl Machine {
             return;
         };
         self.expired_deadlines.push(ends_at);
-        self.change_mode(id, None, Cause::Expiry, None, &Caller::default());
+        let circuit = self.circuits.get(id);
+        let returning = circuit
+            .and_then(|circuit| {
+                circuit
+                    .replaced_modes()
+                    .find(|mode| mode.holds_at(self.state.time))
+            })
+            .cloned();
+        let reason = returning.as_ref().and_then(|mode| mode.reason.clone());
+        self.change_mode(id, returning, Cause::Expiry, reason, &Caller::default());
     }
 
     /// Sets or ends the mode of a circuit, and records the event.
@@ -78,9 +88,13 @@ impl Machine {
         caller: &Caller,
     ) {
         let now = self.state.time;
+        let modes_return = self.state.feature_level >= FeatureLevel::SEVENTH;
         let details = self.details_of(caller);
         self.change(id, |circuit, events| {
             let (previous_state, previous) = (circuit.shown_name(), circuit.mode());
+            if modes_return {
+                circuit.keep_longer_modes(setting.as_deref());
+            }
             circuit.set_mode(setting);
             // The end of a mode counts, too: the circuit had no reports while it was forced open.
             circuit.active_at = now;

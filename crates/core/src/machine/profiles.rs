@@ -11,7 +11,7 @@ use crate::command::{Caller, PutProfile, RemoveProfile};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
 use crate::ids::{CircuitId, Name};
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
-use crate::policy::Policy;
+use crate::policy::{EffectivePolicy, Policy, PolicyChange};
 use crate::profile::{Profile, ProfileStatus};
 use crate::profiles::Profiles;
 use crate::reply::{Answer, Refusal, Reply};
@@ -81,12 +81,19 @@ impl Machine {
     }
 
     fn replace_profiles(&mut self, changed: Profiles, name: &Name, caller: &Caller) {
+        let options = |profiles: &Profiles| {
+            profiles
+                .get(name)
+                .map(|found| found.profile.policy.clone())
+                .unwrap_or_default()
+        };
+        let change = PolicyChange::of(&options(&self.state.profiles), &options(&changed));
         self.state.profiles = Arc::new(changed);
         self.state.sweeps.update_expiries_from = Some(CircuitId(0));
         self.resolver = None;
         let details = EventDetails {
             profile: Some(name.clone()),
-            ..self.details_of(caller)
+            ..self.details_of_change(caller, change)
         };
         let event = Event {
             kind: EventKind::Configured,
@@ -114,6 +121,16 @@ impl Machine {
         let mut profiles: Vec<_> = self.state.profiles.iter().cloned().collect();
         profiles.sort_by(|a, b| a.name.cmp(&b.name));
         profiles
+    }
+
+    /// The effective policy of circuits that have this profile and no options of their own.
+    pub fn profile_policy(&self, name: &str) -> Option<EffectivePolicy> {
+        let index = self
+            .state
+            .profiles
+            .iter()
+            .position(|profile| profile.name == name)?;
+        Some(self.state.resolve_policy(Some(index), &Policy::default()))
     }
 
     /// The profile with this name.

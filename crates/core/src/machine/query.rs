@@ -4,6 +4,7 @@ use super::Machine;
 use crate::circuit::{Circuit, ShownState, State};
 use crate::circuit_counts::CircuitCounts;
 use crate::event_log::KeptEvent;
+use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName};
 use crate::limits::Limits;
 use crate::mode::Mode;
@@ -35,8 +36,16 @@ impl Machine {
         };
         let policy = self.state.shown_policy(Some(circuit));
         let rule_state = circuit.rule_state.as_deref();
-        let window = rule_state.and_then(|state| state.window_of(&policy));
         let now = self.state.time;
+        let mut ramp_ends_at = circuit.ramp_ends_at(now);
+        // Clients read the status right after a change of the cluster's policy. The step that updates
+        // this circuit can come later.
+        if self.state.feature_level >= FeatureLevel::SEVENTH
+            && self.state.sweeps.update_expiries_from.is_some()
+            && let Some(changed) = circuit.changed_ramp_end(&policy, now)
+        {
+            ramp_ends_at = ramp_ends_at.and(Some(changed)).filter(|end| *end > now);
+        }
         CircuitStatus {
             name: circuit.name.clone(),
             state: shown.state,
@@ -63,11 +72,12 @@ impl Machine {
             probe_successes: probes.map_or(0, |(successes, _)| successes),
             probe_failures: probes.map_or(0, |(_, probes)| probes.failures),
             half_open_until: circuit.half_open_end(),
-            ramp_ends_at: circuit.ramp_ends_at(now),
-            window: window.map(|window| window.figures_at(now)),
+            ramp_ends_at,
+            window: rule_state.and_then(|state| state.figures_of(&policy, now)),
             reporters: rule_state.map_or(0, |state| state.reporter_count(&policy, now)),
             last_classes: rule_state.map_or_else(Vec::new, |state| state.last_classes().to_vec()),
             slow_calls: rule_state.map_or(0, |state| state.slow_calls),
+            slow_failures: rule_state.map_or(0, |state| state.slow_failures),
             mode: circuit.mode_status().map(Box::new),
             policy,
         }

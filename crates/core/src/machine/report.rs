@@ -167,6 +167,7 @@ mod tests {
                 if_exists: IfExists::Refuse,
                 knows_added_options: true,
                 caller: Caller::default(),
+                is_restricted: false,
             }))
         };
         apply(&mut machine, names.iter().map(register).collect());

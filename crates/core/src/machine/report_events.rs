@@ -1,5 +1,7 @@
 //! Records the events of reports.
 
+use std::sync::Arc;
+
 use super::EventRecorder;
 use super::circuit_view::CircuitView;
 use crate::circuit::{Circuit, Decision, ReportEffect, RuleEffect, Rules, Transition};
@@ -11,7 +13,7 @@ use crate::feature_level::FeatureLevel;
 use crate::metadata::Metadata;
 use crate::mode::Mode;
 use crate::policy::EffectivePolicy;
-use crate::report::{ReportDetails, Summary};
+use crate::report::{Order, ReportDetails, Summary};
 use crate::reporters::WITHOUT_SESSION;
 use crate::shared_metadata::SharedMetadata;
 use crate::state::StateName;
@@ -56,7 +58,7 @@ pub(super) fn record_report(
         None
     } else {
         let late = effect.late && view.underlying != StateName::Open;
-        report_details(item, late, ignores_failures)
+        report_details(item, late, ignores_failures, rules.level)
     };
     for (kind, count) in outcomes {
         if count > 0 {
@@ -73,7 +75,10 @@ pub(super) fn record_report(
     }
     let says_more = |details: &EventDetails| {
         let summary = details.summary.as_ref();
-        details.report.is_some() || summary.is_some_and(|summary| summary.slow > 0 || summary.failures > 0)
+        // The history gets rejected and ignored calls from these events.
+        let has_all_calls = rules.level >= FeatureLevel::SEVENTH;
+        details.report.is_some()
+            || summary.is_some_and(|summary| has_all_calls || summary.slow > 0 || summary.failures > 0)
     };
     // The item had no event so far.
     if let Some(details) = details.filter(|details| says_more(details)) {
@@ -92,10 +97,37 @@ pub(super) fn record_report(
         };
         events.record(event, Some(circuit));
     }
-    for transition in effect.transitions.iter().flatten() {
+    record_decisions(
+        &effect.transitions,
+        found,
+        (&item.reason, &metadata),
+        circuit,
+        rules,
+        events,
+    );
+}
+
+/// Records what the rules have decided. The events get this reason and this metadata.
+pub(super) fn record_decisions(
+    transitions: &[Option<Transition>],
+    found: Option<&RuleEffect>,
+    (reason, metadata): (&Option<Arc<str>>, &SharedMetadata),
+    circuit: &mut Circuit,
+    rules: Rules<'_>,
+    events: &mut EventRecorder<'_>,
+) {
+    if found.is_some_and(|found| found.is_extended) {
+        let event = Event {
+            reason: reason.clone(),
+            metadata: metadata.clone(),
+            ..circuit.expiry_changed()
+        };
+        events.record(event, Some(circuit));
+    }
+    for transition in transitions.iter().flatten() {
         let by_rule = transition.kind == EventKind::CircuitOpened && transition.cause == Cause::Threshold;
         let found = found.filter(|_| by_rule);
-        let reason = found.map_or(&item.reason, |found| &found.reason).clone();
+        let reason = found.map_or(reason, |found| &found.reason).clone();
         let details = if by_rule && rules.level >= FeatureLevel::THIRD {
             opening_details(transition, found, rules.policy)
         } else {
@@ -120,7 +152,7 @@ pub(super) fn record_report(
                 Some(_) => EventSubkind::ShadowReporterSuspect,
             }),
             expires_at: rules.suspicion_ends_at(),
-            reason: item.reason.clone(),
+            reason: reason.clone(),
             details: details.boxed(),
             ..circuit.event(EventKind::Configured, Cause::Threshold)
         };
@@ -129,7 +161,12 @@ pub(super) fn record_report(
 }
 
 /// What the events of the outcomes do not say by their kind and count.
-fn report_details(item: &ReportItem, late: bool, ignores_failures: bool) -> Option<Box<EventDetails>> {
+fn report_details(
+    item: &ReportItem,
+    late: bool,
+    ignores_failures: bool,
+    level: FeatureLevel,
+) -> Option<Box<EventDetails>> {
     let Summary {
         failures,
         successes,
@@ -149,6 +186,11 @@ fn report_details(item: &ReportItem, late: bool, ignores_failures: bool) -> Opti
     if let Some(report) = &mut report {
         // The same without a sample.
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
+        report.order = Order::default();
+        report.results.take_if(|_| level < FeatureLevel::SEVENTH);
+        if let Some(results) = &mut report.results {
+            results.order = Order::default();
+        }
     }
     EventDetails {
         summary: (!is_plain).then_some(item.summary),

@@ -37,3 +37,5 @@ pub const RAMP_MIN: f64 = 0.1;
 pub const INACTIVE_THRESHOLD_MS: u64 = 24 * 3600 * 1000;
 /// See [`GlobalOptions::cleanup_interval_ms`](super::GlobalOptions::cleanup_interval_ms).
 pub const CLEANUP_INTERVAL_MS: u64 = 10_000;
+/// See [`super::GlobalOptions::configured_inactive_threshold_ms`].
+pub const CONFIGURED_INACTIVE_THRESHOLD_MS: u64 = 30 * 24 * 3600 * 1000;

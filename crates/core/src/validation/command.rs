@@ -77,6 +77,19 @@ fn validate_configure(configure: &Configure) -> Result<(), Refusal> {
         }
         check_clears_no_global(&configure.clear)?;
     }
+    let is_set = configure.global.configured_inactive_threshold_ms.is_some();
+    if configure.clear_configured_inactive_threshold && (is_set || configure.name.is_some()) {
+        let why = if is_set {
+            "is also set"
+        } else {
+            "exists only for the cluster as a whole"
+        };
+        let problem = format!(
+            "names {}, which {why}",
+            GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD
+        );
+        return Err(Refusal::invalid("clear", problem));
+    }
     let Configure {
         set,
         clear,

@@ -18,8 +18,7 @@ impl Command {
             _ => level,
         };
         let needed = match self {
-            Self::Bootstrap(first) if first.first_token.is_some() => FeatureLevel::FIFTH,
-            Self::Bootstrap(first) => first.defaults.needs(),
+            Self::Bootstrap(first) => first.needs(),
             _ => self.needs(),
         };
         // Leaders propose what the second level added only at that level.
@@ -27,7 +26,7 @@ impl Command {
             return Ok(());
         }
         Err(Refusal::invalid(
-            self.newest_field(),
+            self.newest_field(needed),
             format!(
                 "needs feature level {needed}, and the cluster has {level}: run `brama cluster upgrade` when all \
                  nodes run {}",
@@ -36,8 +35,14 @@ impl Command {
         ))
     }
 
-    /// The path of the first field that needs the level of [`Command::needs`].
-    fn newest_field(&self) -> String {
+    /// The path of the first field that needs this level.
+    fn newest_field(&self, needed: FeatureLevel) -> String {
+        if needed == FeatureLevel::SEVENTH {
+            return match self.policy().is_some_and(|policy| policy.needs() == needed) {
+                true => "policy.window".to_owned(),
+                false => "global.configured_inactive_threshold_ms".to_owned(),
+            };
+        }
         let of_policy = |policy: &Policy| match policy.added_options().first() {
             Some(option) => format!("policy.{}", option.field()),
             None => "policy".to_owned(),

@@ -75,6 +75,12 @@ impl GlobalOptions {
             MAX_INACTIVE_THRESHOLD_MS,
         )?;
         check_duration(
+            "global.configured_inactive_threshold_ms",
+            self.configured_inactive_threshold_ms,
+            1,
+            MAX_INACTIVE_THRESHOLD_MS,
+        )?;
+        check_duration(
             "global.cleanup_interval_ms",
             self.cleanup_interval_ms,
             MIN_CLEANUP_INTERVAL_MS,

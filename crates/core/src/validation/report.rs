@@ -1,10 +1,10 @@
 //! Checks reports and summaries.
 
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
-use crate::ids::PermitId;
-use crate::limits::{MAX_CLASSES, MAX_OUTCOMES, MAX_REPORT_ITEMS};
+use crate::ids::{Name, PermitId};
+use crate::limits::{MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_OUTCOMES, MAX_REPORT_ITEMS};
 use crate::reply::Refusal;
-use crate::report::{ReportDetails, Sample, Summary};
+use crate::report::{CallResults, Order, ReportDetails, Sample, Summary};
 use crate::validation::added_options::check_class;
 use crate::validation::check_reason;
 
@@ -80,33 +80,62 @@ impl ReportDetails {
     /// Checks the details of an item with this summary.
     ///
     /// # Errors
-    /// [`Refusal::InvalidArgument`] that names `sample` or `classes`.
+    /// [`Refusal::InvalidArgument`] that names `sample`, `classes`, `order` or `results.<field>`.
     pub fn validate(&self, summary: &Summary) -> Result<(), Refusal> {
-        if let Some(sample) = &self.sample {
-            sample.validate()?;
-        }
-        if self.classes.len() > MAX_CLASSES {
-            let problem = format!(
-                "has {} classes, at most {MAX_CLASSES} are allowed",
-                self.classes.len()
-            );
-            return Err(Refusal::invalid("classes", problem));
-        }
-        let mut failures = 0_u64;
-        for (i, (class, count)) in self.classes.iter().enumerate() {
-            check_class("classes", class)?;
-            if *count == 0 || self.classes[..i].iter().any(|(earlier, _)| earlier == class) {
-                let problem = format!("must name {class:?} once, with at least one failure");
-                return Err(Refusal::invalid("classes", problem));
-            }
-            failures = failures.saturating_add(*count);
-        }
-        if failures > summary.failures {
-            let problem = format!("has {failures} failures, more than the summary");
-            return Err(Refusal::invalid("classes", problem));
-        }
-        Ok(())
+        check_details(summary, self.sample, &self.classes, &self.order)?;
+        let results = self.results.as_deref().map_or(Ok(()), CallResults::validate);
+        results.map_err(|refusal| refusal.within("results"))
     }
+}
+
+impl CallResults {
+    fn validate(&self) -> Result<(), Refusal> {
+        self.summary.validate()?;
+        check_details(&self.summary, self.sample, &self.classes, &self.order)
+    }
+}
+
+fn check_details(
+    summary: &Summary,
+    sample: Option<Sample>,
+    classes: &[(Name, u64)],
+    order: &Order,
+) -> Result<(), Refusal> {
+    if let Some(sample) = sample {
+        sample.validate()?;
+    }
+    if classes.len() > MAX_CLASSES {
+        let problem = format!("has {} classes, at most {MAX_CLASSES} are allowed", classes.len());
+        return Err(Refusal::invalid("classes", problem));
+    }
+    let mut failures = 0_u64;
+    for (i, (class, count)) in classes.iter().enumerate() {
+        check_class("classes", class)?;
+        if *count == 0 || classes[..i].iter().any(|(earlier, _)| earlier == class) {
+            let problem = format!("must name {class:?} once, with at least one failure");
+            return Err(Refusal::invalid("classes", problem));
+        }
+        failures = failures.saturating_add(*count);
+    }
+    if failures > summary.failures {
+        let problem = format!("has {failures} failures, more than the summary");
+        return Err(Refusal::invalid("classes", problem));
+    }
+    check_order(order, &sample.unwrap_or_else(|| summary.sample()))
+}
+
+fn check_order(order: &Order, calls: &Sample) -> Result<(), Refusal> {
+    let runs = order.encoded().len();
+    let problem = if runs > MAX_LISTED_OUTCOMES {
+        format!("has {runs} runs, at most {MAX_LISTED_OUTCOMES} are allowed")
+    } else if !order.is_well_formed() {
+        "must have 4 times the length of each run, plus 1 for failures or 2 for slow calls".to_owned()
+    } else if runs > 0 && order.sample() != *calls {
+        "must have the calls of the sample, or without one those of the summary".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::invalid("order", problem))
 }
 
 impl Sample {

@@ -102,6 +102,8 @@ impl<'a> Arguments<'a> {
             classes: classes.collect::<Result<_>>()?,
             retry_after_ms: self.duration("retry_after")?,
             sample: self.text("sample").map(sample).transpose()?,
+            order: Default::default(),
+            results: None,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }
@@ -162,6 +164,7 @@ impl<'a> Arguments<'a> {
         Ok(GlobalOptions {
             inactive_threshold_ms: self.duration("inactive_threshold")?,
             cleanup_interval_ms: self.duration("cleanup_interval")?,
+            configured_inactive_threshold_ms: self.duration("configured_inactive_threshold")?,
         })
     }
 

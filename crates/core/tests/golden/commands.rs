@@ -54,6 +54,10 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         "select" | "preview" | "bulk_status" | "profiles" | "origin" => {
             control::query(script, command, arguments)
         }
+        "warnings" => {
+            let status = script.machine.status(&name(arguments.required("the circuit")?));
+            Ok(format!("{:#?}", status.ok_or("not found")?.policy.warnings()))
+        }
         "many" => many(script, arguments),
         _ => {
             let command = parse(command, arguments)?;
@@ -93,6 +97,7 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
             if_exists: IfExists::Refuse,
             knows_added_options: true,
             caller: Default::default(),
+            is_restricted: false,
         })))?;
     }
     Ok(format!("{n} registered"))
@@ -195,6 +200,7 @@ fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
                 Some(other) => return Err(format!("if_exists={other}").into()),
             },
             knows_added_options: arguments.number("vocabulary")?.unwrap_or(3) >= 3,
+            is_restricted: arguments.text("role") == Some("report"),
             caller: arguments.caller(),
         })),
         "configure" => {
@@ -207,6 +213,7 @@ fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
                 clear_added,
                 caller: arguments.caller(),
                 if_revision: arguments.number("if_revision")?,
+                clear_configured_inactive_threshold: false,
             }))
         }
         "success" | "failure" | "ignored" | "report" | "summary" => report(command, arguments)?,

@@ -38,6 +38,7 @@ scripts! {
     batches
     bootstrap
     bulk
+    bursts
     callers
     classes
     cleanup
@@ -46,6 +47,7 @@ scripts! {
     cluster_time
     compare_and_set
     configure
+    configured_circuits_stay
     derived_expiry
     early_reports
     event_names
@@ -63,9 +65,11 @@ scripts! {
     half_open_timeout
     idempotency_keys
     inheritance
+    last_calls
     late_reports
     limits
     list
+    longer_retry_after
     max_attempts_off
     min_reporters
     modes
@@ -73,12 +77,15 @@ scripts! {
     never_expires
     open
     open_circuit
+    operators_options
     probe_timeout
     profiles
     progressive_backoff
     ramp
+    ramp_changes
     refused_changes_nothing
     register
+    replaced_modes
     reset_circuit
     retry_after
     selectors
@@ -89,6 +96,7 @@ scripts! {
     status
     summaries
     unregister
+    warnings
     window_of_calls
 }
 

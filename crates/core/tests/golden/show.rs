@@ -8,7 +8,7 @@ use brama_core::event::{Event, EventDetails, EventKind};
 use brama_core::mode::ModeStatus;
 use brama_core::name::Name;
 use brama_core::policy::{
-    AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, PolicyOption, Window,
+    AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, Policy, PolicyOption, Window,
 };
 use brama_core::profile::ProfileStatus;
 use brama_core::query::{Availability, CircuitStatus};
@@ -20,13 +20,20 @@ use crate::support::START;
 pub(crate) fn reply(reply: &Reply) -> String {
     match reply {
         Reply::Done => String::new(),
-        Reply::Registered { created, circuit } => {
+        Reply::Registered {
+            created,
+            circuit,
+            kept,
+        } => {
             let how = if *created {
                 "registered"
             } else {
                 "already registered"
             };
-            format!("{how}: {}", brief(circuit))
+            let kept = kept
+                .as_ref()
+                .map(|kept| format!(", kept {:?} opening={}", kept.options.options(), kept.opening));
+            format!("{how}: {}{}", brief(circuit), kept.unwrap_or_default())
         }
         Reply::Unregistered { existed: true } => "unregistered".to_owned(),
         Reply::Unregistered { existed: false } => "not registered".to_owned(),
@@ -451,6 +458,20 @@ fn details(details: &EventDetails) -> Vec<String> {
         );
         let sample = report.sample.as_ref();
         shown.extend(sample.map(|s| format!("sample={}/{}/{}", s.calls, s.failures, s.slow)));
+    }
+    if let Some(change) = &details.policy_change {
+        let names = |policy: &Policy| {
+            let first = policy.options().into_iter().map(PolicyOption::name);
+            let all: Vec<_> = first
+                .chain(policy.added_options().into_iter().map(AddedOption::name))
+                .collect();
+            format!("[{}]", all.join(" "))
+        };
+        shown.push(format!(
+            "options: {} -> {}",
+            names(&change.before),
+            names(&change.after)
+        ));
     }
     if details.late {
         shown.push("late".to_owned());

@@ -35,7 +35,7 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(level: FeatureLevel) -> Self {
         let mut machine = Driver::new();
         let defaults = Policy {
             max_attempts: Some(3),
@@ -50,14 +50,15 @@ impl Pair {
             global_defaults: GlobalOptions {
                 inactive_threshold_ms: None,
                 cleanup_interval_ms: Some(STEP_MS),
+                configured_inactive_threshold_ms: None,
             },
             limits: Limits {
                 max_circuits: MAX_CIRCUITS,
                 ..Limits::default()
             },
-            feature_level: FeatureLevel::NEWEST,
+            feature_level: level,
         })));
-        let model = ReferenceModel::new(defaults);
+        let model = ReferenceModel::new(defaults, level >= FeatureLevel::SEVENTH);
         Self {
             machine,
             model,

@@ -14,6 +14,7 @@ mod support;
 
 use std::collections::BTreeMap;
 
+use brama_core::FeatureLevel;
 use brama_core::event::{Event, EventKind, EventSubkind, RuleKind};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -27,31 +28,31 @@ proptest! {
 
     #[test]
     fn the_machine_agrees_with_the_reference_model(operations in operation::all(120)) {
-        let mut pair = Pair::new();
-        for operation in &operations {
-            pair.step(operation)?;
-        }
+        compare_at_both_levels(&operations)?;
     }
 
     /// Reports of several sessions for one circuit: finds edge cases of rates, classes and
     /// reporters.
     #[test]
     fn rules_agree_with_the_reference_model(operations in operation::rules(80)) {
-        let mut pair = Pair::new();
-        for operation in &operations {
-            pair.step(operation)?;
-        }
+        compare_at_both_levels(&operations)?;
     }
 
     /// Only reports and manual commands for one circuit with a low threshold: finds edge cases of
     /// counting.
     #[test]
     fn counting_agrees_with_the_reference_model(operations in operation::counting(60)) {
-        let mut pair = Pair::new();
-        for operation in &operations {
-            pair.step(operation)?;
-        }
+        compare_at_both_levels(&operations)?;
     }
+}
+
+/// A cluster behaves as at the level of the last release until it is upgraded.
+fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), TestCaseError> {
+    for level in [FeatureLevel::SIXTH, FeatureLevel::NEWEST] {
+        let mut pair = Pair::new(level);
+        operations.iter().try_for_each(|operation| pair.step(operation))?;
+    }
+    Ok(())
 }
 
 /// Events of the cluster, and one that is counted by rule.
@@ -73,7 +74,7 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
             operation::all(120).new_tree(&mut runner).unwrap().current(),
             operation::rules(80).new_tree(&mut runner).unwrap().current(),
         ] {
-            let mut pair = Pair::new();
+            let mut pair = Pair::new(FeatureLevel::NEWEST);
             for operation in &operations {
                 pair.step(operation).unwrap();
             }

@@ -121,6 +121,8 @@ impl Item {
             sample: self.sample,
             classes,
             retry_after_ms: self.retry_after_ms,
+            order: Default::default(),
+            results: None,
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }
@@ -573,5 +575,6 @@ fn global() -> impl Strategy<Value = GlobalOptions> {
     weighted(0.2, select(vec![3000, 8000])).prop_map(|inactive_threshold_ms| GlobalOptions {
         inactive_threshold_ms,
         cleanup_interval_ms: None,
+        configured_inactive_threshold_ms: None,
     })
 }

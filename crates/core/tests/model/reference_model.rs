@@ -3,6 +3,7 @@
 
 mod control;
 mod counting;
+mod options;
 mod rules;
 
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use brama_core::bulk::BulkStatus;
 use brama_core::circuit::StateName;
 use brama_core::command::{CircuitId, Due, IfExists, PermitId};
-use brama_core::event::{Cause, Event, EventKind};
+use brama_core::event::{Cause, Event, EventDetails, EventKind};
 use brama_core::name::Name;
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, Policy, Window};
 use brama_core::profile::ProfileStatus;
@@ -20,12 +21,16 @@ use brama_core::report::{Outcome, ReportDetails, Sample};
 use brama_core::{CircuitName, ClusterTime, Metadata, Summary};
 
 use self::control::{SetMode, through_mode};
+use self::counting::boxed;
+use self::options::each_option;
 use self::rules::{CountedItem, RunFailure};
 
 const TEN_MINUTES: u64 = 600_000;
 
 #[derive(Default)]
 pub(crate) struct ReferenceModel {
+    /// Otherwise the cluster has feature level 6.
+    has_level_7: bool,
     pub(crate) now: ClusterTime,
     /// The time of the last log entry, which the status shows.
     pub(crate) shown_at: ClusterTime,
@@ -78,8 +83,18 @@ pub(crate) struct Circuit {
     ramp: Option<(ClusterTime, u32)>,
     pub(crate) mode: Option<SetMode>,
     pub(crate) policy_revision: u64,
+    /// Whether a window of calls has an item for each call.
+    counts_each_call: bool,
+    /// When the rates are checked without a report.
+    check_at: Option<ClusterTime>,
+    opened_by_retry_after: bool,
+    /// All modes that commands have set before the current one. `None`: normal.
+    earlier_modes: Vec<Option<SetMode>>,
+    /// Each option that `Configure` has set.
+    configured: Option<Vec<Policy>>,
 }
 
+#[derive(Default)]
 pub(crate) struct Call<'a> {
     pub(crate) generation: Option<u64>,
     pub(crate) permit: Option<PermitId>,
@@ -100,8 +115,9 @@ pub(crate) struct Call<'a> {
 }
 
 impl ReferenceModel {
-    pub(crate) fn new(defaults: Policy) -> Self {
+    pub(crate) fn new(defaults: Policy, has_level_7: bool) -> Self {
         Self {
+            has_level_7,
             defaults,
             ..Self::default()
         }
@@ -237,6 +253,7 @@ impl ReferenceModel {
             last_classes: Vec::new(),
             slow_calls: 0,
             mode: None,
+            slow_failures: 0,
         };
         self.circuits.push(Circuit {
             id: self.next_id - 1,
@@ -256,6 +273,11 @@ impl ReferenceModel {
             ramp: None,
             mode: None,
             policy_revision: 0,
+            counts_each_call: self.has_level_7,
+            check_at: None,
+            opened_by_retry_after: false,
+            earlier_modes: Vec::new(),
+            configured: None,
         });
         let last = self.circuits.len() - 1;
         self.record(last, EventKind::Registration, Cause::Request, |event| {
@@ -277,13 +299,23 @@ impl ReferenceModel {
         {
             return false;
         }
+        let details = EventDetails {
+            by_registration: self.has_level_7,
+            ..self.changed([&self.circuits[at].own, own], Default::default())
+        };
         let circuit = &mut self.circuits[at];
         circuit.active_at = self.now;
         if if_exists == IfExists::Update && (circuit.own != *own || *circuit.status.metadata != *metadata) {
             let sets_options = circuit.own != *own;
             circuit.own = own.clone();
             circuit.status.metadata = metadata.clone().into();
-            self.record(at, EventKind::Configured, Cause::Request, |_| {});
+            if sets_options && let Some(mut configured) = circuit.configured.take() {
+                configured.retain(|option| each_option(own).contains(option));
+                circuit.configured = Some(configured).filter(|left| !left.is_empty());
+            }
+            self.record(at, EventKind::Configured, Cause::Request, |event| {
+                event.details = boxed(details)
+            });
             if sets_options {
                 self.circuits[at].policy_revision = self.events.len() as u64;
             }
@@ -292,15 +324,28 @@ impl ReferenceModel {
         true
     }
 
-    pub(crate) fn configure(&mut self, at: usize, own: Policy, reason: Option<Arc<str>>) -> bool {
+    pub(crate) fn configure(
+        &mut self,
+        at: usize,
+        set: &Policy,
+        own: Policy,
+        reason: Option<Arc<str>>,
+    ) -> bool {
+        let details = self.changed([&self.circuits[at].own, &own], Default::default());
         let circuit = &mut self.circuits[at];
-        circuit.active_at = self.now;
         let changed = circuit.own != own;
+        if self.has_level_7 && (changed || !set.is_empty()) {
+            let configured = circuit.configured.get_or_insert_default();
+            configured.extend(each_option(set));
+            configured.retain(|option| each_option(&own).contains(option));
+        }
         circuit.own = own;
         if changed {
             self.record(at, EventKind::Configured, Cause::Request, |event| {
-                event.reason = reason
+                event.reason = reason;
+                event.details = boxed(details);
             });
+            self.set_active(at);
             self.circuits[at].policy_revision = self.events.len() as u64;
             self.update_expiry(at);
         }
@@ -362,7 +407,7 @@ impl ReferenceModel {
         let mut all = Vec::new();
         for circuit in &self.circuits {
             let (id, generation) = (CircuitId(circuit.id), circuit.status.generation);
-            if let Some(until) = circuit.status.expires_at {
+            if let Some(until) = circuit.status.expires_at.or(circuit.check_at) {
                 let due = Due::Expiry {
                     circuit: id,
                     generation,
@@ -404,6 +449,9 @@ impl ReferenceModel {
         match due {
             Due::Expiry { circuit, .. } => {
                 let at = self.circuits.iter().position(|c| c.id == circuit.0).unwrap();
+                if self.circuits[at].check_at.take().is_some() {
+                    return self.end_wait(at);
+                }
                 let timeout = self.policy_at(at).half_open_timeout_ms;
                 let status = &mut self.circuits[at].status;
                 status.half_open_until = (timeout > 0).then(|| now.plus_ms(timeout));
@@ -428,7 +476,15 @@ impl ReferenceModel {
             }
             Due::ModeEnd { circuit } => {
                 let at = self.circuits.iter().position(|c| c.id == circuit.0).unwrap();
-                self.change_mode(at, None, Cause::Expiry, None);
+                let earlier = &mut self.circuits[at].earlier_modes;
+                earlier.retain(|mode| {
+                    mode.as_ref()
+                        .and_then(|mode| mode.ends_at)
+                        .is_none_or(|end| end > now)
+                });
+                let mode = earlier.pop().flatten();
+                let reason = mode.as_ref().and_then(|mode| mode.reason.clone());
+                self.change_mode(at, mode, Cause::Expiry, reason);
             }
             // Bulk commands for a few circuits have a single step.
             Due::Sessions | Due::Openings | Due::Bulk => {}
@@ -444,6 +500,8 @@ impl ReferenceModel {
                         let figures = figures.unwrap_or_default();
                         circuit.mode.is_none()
                             && circuit.active_at.plus_ms(threshold) <= now
+                            && (circuit.configured.is_none()
+                                || circuit.active_at.plus_ms(30 * 24 * 3_600_000) <= now)
                             && circuit.status.state == StateName::Closed
                             && circuit.longest_run() == 0
                             && figures.failures + figures.slow + figures.reported_failures == 0
@@ -491,8 +549,10 @@ impl ReferenceModel {
     }
 
     /// Records a change of the global policy or options.
-    pub(crate) fn record_configured(&mut self) {
+    pub(crate) fn record_configured(&mut self, before: &(Policy, GlobalOptions)) {
+        let details = self.changed([&before.0, &self.global], [before.1, self.global_options]);
         self.events.push(Event {
+            details: boxed(details),
             revision: self.events.len() as u64 + 1,
             time: self.now,
             kind: EventKind::Configured,

@@ -165,6 +165,7 @@ pub(crate) fn register(circuit: &str, policy: Policy) -> Command {
         if_exists: IfExists::Refuse,
         knows_added_options: true,
         caller: Default::default(),
+        is_restricted: false,
     }))
 }
 
@@ -177,6 +178,7 @@ pub(crate) fn configure(circuit: Option<&str>, set: Policy) -> Command {
         clear_added: Vec::new(),
         caller: Default::default(),
         if_revision: None,
+        clear_configured_inactive_threshold: false,
     }))
 }
 
@@ -189,6 +191,7 @@ pub(crate) fn configure_global(global: GlobalOptions) -> Command {
         clear_added: Vec::new(),
         caller: Default::default(),
         if_revision: None,
+        clear_configured_inactive_threshold: false,
     }))
 }
 

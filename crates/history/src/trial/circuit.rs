@@ -44,6 +44,7 @@ impl TriedCircuit {
             global_defaults: GlobalOptions {
                 inactive_threshold_ms: Some(MAX_INACTIVE_THRESHOLD_MS),
                 cleanup_interval_ms: None,
+                configured_inactive_threshold_ms: None,
             },
             limits: Limits {
                 max_events: MAX_EVENTS as u64,
@@ -73,6 +74,7 @@ impl TriedCircuit {
             if_exists: IfExists::Keep,
             knows_added_options: true,
             caller: Caller::default(),
+            is_restricted: false,
         };
         self.try_apply(at, Command::Register(Box::new(register)))
     }

@@ -67,6 +67,7 @@ impl Cluster {
             if_exists: IfExists::Keep,
             knows_added_options: true,
             caller: Caller::default(),
+            is_restricted: false,
         })));
     }
 

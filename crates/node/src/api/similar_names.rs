@@ -297,6 +297,7 @@ mod tests {
                 if_exists: IfExists::Refuse,
                 knows_added_options: true,
                 caller: Default::default(),
+                is_restricted: false,
             })));
         }
 

@@ -76,6 +76,7 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("defaults.honor_retry_after", Switch),
     ("defaults.inactive_threshold", Text),
     ("defaults.cleanup_interval", Text),
+    ("defaults.configured_inactive_threshold", Text),
     ("log.format", Text),
     ("log.level", Text),
     ("events.progress_interval", Text),

@@ -105,6 +105,7 @@ pub(super) struct RawDefaults {
     pub(super) honor_retry_after: Option<bool>,
     pub(super) inactive_threshold: Option<RawDuration>,
     pub(super) cleanup_interval: Option<RawDuration>,
+    pub(super) configured_inactive_threshold: Option<RawDuration>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -158,6 +158,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "defaults.inactive_threshold" => Some(ms(global
             .inactive_threshold_ms
             .unwrap_or(built_in::INACTIVE_THRESHOLD_MS))),
+        "defaults.configured_inactive_threshold" => Some(ms(global.configured_inactive_threshold())),
         "defaults.cleanup_interval" => Some(ms(global
             .cleanup_interval_ms
             .unwrap_or(built_in::CLEANUP_INTERVAL_MS))),

@@ -226,6 +226,7 @@ fn every_key_of_a_complete_file_is_read_and_listed() {
     let global = GlobalOptions {
         inactive_threshold_ms: Some(3_600_000),
         cleanup_interval_ms: Some(1000),
+        configured_inactive_threshold_ms: None,
     };
     assert_eq!(config.defaults.global, global);
     assert_eq!(

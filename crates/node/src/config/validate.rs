@@ -344,7 +344,7 @@ impl Validator<'_> {
             Some(RawWindow::Calls(calls)) => Some(Window::Calls(calls)),
             Some(RawWindow::Duration(duration)) => {
                 let (min, max) = (*WINDOW_MS.start(), *WINDOW_MS.end());
-                let allowed = "1s and 1h, or 10 to 100000 calls";
+                let allowed = "1s and 1h, or 2 to 100000 calls";
                 Some(Window::Ms(self.ms(
                     "defaults.window",
                     duration,
@@ -401,6 +401,15 @@ impl Validator<'_> {
                 "1ms and 365days",
             )
         });
+        let configured = raw.configured_inactive_threshold.map(|RawDuration(duration)| {
+            self.ms(
+                "defaults.configured_inactive_threshold",
+                duration,
+                1,
+                MAX_INACTIVE_THRESHOLD_MS,
+                "1ms and 365days",
+            )
+        });
         let cleanup = raw.cleanup_interval.map(|RawDuration(duration)| {
             self.ms(
                 "defaults.cleanup_interval",
@@ -413,6 +422,7 @@ impl Validator<'_> {
         let global = GlobalOptions {
             inactive_threshold_ms: inactive.transpose()?,
             cleanup_interval_ms: cleanup.transpose()?,
+            configured_inactive_threshold_ms: configured.transpose()?,
         };
         // Applies the validation of the state machine, which also validates the first command of a
         // cluster. Its field names differ: `policy.max_expiry_ms` is `defaults.max_expiry` here.

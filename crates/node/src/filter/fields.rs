@@ -208,6 +208,8 @@ pub(super) fn sample() -> Event {
                 sample: None,
                 classes: vec![("timeout".into(), 5)],
                 retry_after_ms: Some(1000),
+                order: Default::default(),
+                results: None,
             })),
             reporters: 2,
             caller: Caller {

@@ -349,6 +349,7 @@ async fn every_option_of_a_policy_is_validated() {
         Some(v1::GlobalOptions {
             inactive_threshold_ms,
             cleanup_interval_ms,
+            configured_inactive_threshold_ms: None,
         })
     };
     rejected!(cluster.circuits.configure(v1::ConfigureRequest { name: Some(fixture.name.clone()), global: global(Some(1000), None), ..Default::default() }) => ApiError::invalid("global"));

@@ -746,6 +746,7 @@ async fn policy_changes_keep_the_state_of_a_circuit() {
         global: Some(v1::GlobalOptions {
             inactive_threshold_ms: Some(3_600_000),
             cleanup_interval_ms: None,
+            configured_inactive_threshold_ms: None,
         }),
         ..Default::default()
     };
@@ -895,6 +896,7 @@ async fn cleanup_removes_only_idle_circuits_without_failures() {
         global: Some(v1::GlobalOptions {
             inactive_threshold_ms: Some(200),
             cleanup_interval_ms: Some(50),
+            configured_inactive_threshold_ms: None,
         }),
         ..Default::default()
     };

@@ -697,6 +697,7 @@ async fn produce_all_events(cluster: &TestCluster) {
         global: Some(v1::GlobalOptions {
             inactive_threshold_ms: Some(100),
             cleanup_interval_ms: Some(20),
+            configured_inactive_threshold_ms: None,
         }),
         ..Default::default()
     };

@@ -8,10 +8,11 @@ use brama_core::command::Caller;
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
-use brama_core::report::ReportDetails;
+use brama_core::report::{Order, ReportDetails};
 
 use super::access::token_info;
-use super::report::classes_message;
+use super::policy::policy_change;
+use super::report::{call_results, classes_message};
 use super::{
     classes_of, cluster_time, metadata_message, mode_named, sample_of, state_named, summary_of, timestamp,
 };
@@ -102,6 +103,8 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
         shadow,
         profile,
         token,
+        policy_change,
+        by_registration,
     } = details;
     message.rule = rule.as_deref().map(Into::into);
     message.summary = summary.as_ref().map(Into::into);
@@ -110,7 +113,10 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             sample,
             classes,
             retry_after_ms,
+            order: _,
+            results,
         } = report;
+        message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);
         message.retry_after_ms = *retry_after_ms;
         message.sample = sample.as_ref().map(Into::into);
@@ -124,6 +130,8 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
     message.mode = mode.map(Into::into);
     message.shadow = shadow.map(Into::into);
     message.profile = profile.as_deref().map(str::to_owned);
+    message.policy_change = policy_change.as_deref().map(|change| Box::new(change.into()));
+    message.by_registration = *by_registration;
     message.verified = caller.verified;
     message.token = token.as_deref().map(Into::into);
 }
@@ -135,12 +143,14 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
         sample: message.sample.as_ref().map(sample_of),
         classes: classes_of(message.classes.clone()),
         retry_after_ms: message.retry_after_ms,
+        order: Order::default(),
+        results: message.results.as_deref().map(call_results),
     };
     let suspects = message.suspects.iter();
     let details = EventDetails {
         rule: message.rule.as_ref().and_then(deciding_rule).map(Box::new),
         summary: message.summary.as_ref().map(summary_of),
-        report: (report != ReportDetails::default()).then(|| Box::new(report)),
+        report: report.boxed(),
         late: message.late,
         reporters: message.reporters,
         suspects: suspects
@@ -156,6 +166,12 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
         shadow: message.shadow.as_ref().and_then(shadow_states),
         profile: message.profile.as_deref().map(Name::new),
         token: message.token.as_ref().and_then(token_info).map(Box::new),
+        policy_change: message
+            .policy_change
+            .as_deref()
+            .and_then(policy_change)
+            .map(Box::new),
+        by_registration: message.by_registration,
     };
     (details != EventDetails::default()).then(|| Box::new(details))
 }

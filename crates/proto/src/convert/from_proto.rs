@@ -10,7 +10,7 @@ use brama_core::name::cut;
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::{CircuitName, Metadata, Refusal};
 
-use super::policy;
+use super::{global_options, policy};
 use crate::v1;
 
 /// From this `vocabulary` on, clients know the [`AddedOption`]s.
@@ -101,6 +101,7 @@ pub fn register(message: v1::RegisterRequest) -> Result<Command, Refusal> {
         metadata: metadata(message.metadata)?,
         if_exists,
         knows_added_options: message.vocabulary >= ADDED_OPTIONS,
+        is_restricted: false,
         caller: caller(message.actor, message.origin),
     })))
 }
@@ -115,13 +116,12 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         .as_ref()
         .map(|name| circuit_name(Some(name)))
         .transpose()?;
-    let (clear, clear_added) = cleared_options(&message.clear)?;
-    let global = message
-        .global
-        .map_or_else(GlobalOptions::default, |global| GlobalOptions {
-            inactive_threshold_ms: global.inactive_threshold_ms,
-            cleanup_interval_ms: global.cleanup_interval_ms,
-        });
+    let (threshold, others): (Vec<_>, Vec<_>) = message
+        .clear
+        .into_iter()
+        .partition(|option| option == GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD);
+    let (clear, clear_added) = cleared_options(&others)?;
+    let global = global_options(message.global.unwrap_or_default());
     global.validate()?;
     Ok(Command::Configure(Box::new(Configure {
         name,
@@ -131,6 +131,7 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         clear_added,
         caller: caller(message.actor, message.origin),
         if_revision: message.if_revision,
+        clear_configured_inactive_threshold: !threshold.is_empty(),
     })))
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brama_core::command::Caller;
-use brama_core::mode::{Mode, ModeStatus, UnderlyingState};
+use brama_core::mode::{Mode, ModeStatus, ReplacedMode, UnderlyingState};
 use brama_core::{ClusterTime, Refusal};
 
 use super::{cluster_time, state_named, timestamp};
@@ -46,6 +46,13 @@ pub fn modes(numbers: &[i32]) -> Result<Vec<Mode>, Refusal> {
 /// Converts the mode of a circuit that a node sent. `None`: only a newer version knows the mode.
 pub fn mode_status(message: &v1::ModeStatus) -> Option<ModeStatus> {
     let time = |time: &Option<_>| time.as_ref().map(cluster_time);
+    let replaced = |replaced: &v1::ReplacedMode| {
+        Some(ReplacedMode {
+            mode: mode_named(replaced.mode)?,
+            ends_at: time(&replaced.ends_at),
+            reason: replaced.reason.as_deref().map(Arc::from),
+        })
+    };
     Some(ModeStatus {
         mode: mode_named(message.mode)?,
         set_at: time(&message.set_at).unwrap_or(ClusterTime::ZERO),
@@ -56,6 +63,7 @@ pub fn mode_status(message: &v1::ModeStatus) -> Option<ModeStatus> {
             origin: message.origin.as_deref().map(Arc::from),
             ..Caller::default()
         },
+        replaced: message.replaced.iter().filter_map(replaced).collect(),
         underlying: UnderlyingState {
             state: state_named(message.underlying_state)?,
             opened_at: time(&message.underlying_opened_at),
@@ -81,6 +89,11 @@ impl From<Mode> for v1::Mode {
 impl From<&ModeStatus> for v1::ModeStatus {
     fn from(status: &ModeStatus) -> Self {
         let underlying = &status.underlying;
+        let replaced = |replaced: &ReplacedMode| v1::ReplacedMode {
+            mode: v1::Mode::from(replaced.mode).into(),
+            ends_at: replaced.ends_at.map(timestamp),
+            reason: replaced.reason.as_deref().map(str::to_owned),
+        };
         Self {
             mode: v1::Mode::from(status.mode).into(),
             set_at: Some(timestamp(status.set_at)),
@@ -92,6 +105,7 @@ impl From<&ModeStatus> for v1::ModeStatus {
             underlying_opened_at: underlying.opened_at.map(timestamp),
             underlying_expires_at: underlying.expires_at.map(timestamp),
             underlying_changed_at: Some(timestamp(underlying.changed_at)),
+            replaced: status.replaced.iter().map(replaced).collect(),
         }
     }
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use brama_core::circuit::StateName;
 use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
-    InheritedOptions, Origin, Policy, PolicyOption, Window, built_in,
+    InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window, built_in,
 };
+use brama_core::reply::Kept;
 use brama_core::{Name, Refusal};
 
 use crate::v1;
@@ -217,7 +218,8 @@ impl From<&InheritedOptions> for v1::InheritedOptions {
     }
 }
 
-fn option_names(first: &[PolicyOption], added: &[AddedOption]) -> Vec<String> {
+/// The names of options, as `clear` takes them.
+pub fn option_names(first: &[PolicyOption], added: &[AddedOption]) -> Vec<String> {
     let first = first.iter().map(|option| option.name());
     let added = added.iter().map(|option| option.name());
     first.chain(added).map(str::to_owned).collect()
@@ -341,6 +343,7 @@ impl From<&EffectivePolicy> for v1::EffectivePolicy {
             profile: policy.profile.as_deref().map(str::to_owned),
             inherited: policy.inherited.iter().map(Into::into).collect(),
             revision: policy.revision,
+            warnings: policy.warnings(),
         }
     }
 }
@@ -350,6 +353,47 @@ impl From<GlobalOptions> for v1::GlobalOptions {
         Self {
             inactive_threshold_ms: options.inactive_threshold_ms,
             cleanup_interval_ms: options.cleanup_interval_ms,
+            configured_inactive_threshold_ms: options.configured_inactive_threshold_ms,
+        }
+    }
+}
+
+/// Converts the options that only the cluster has. Does not check them.
+pub fn global_options(message: v1::GlobalOptions) -> GlobalOptions {
+    GlobalOptions {
+        inactive_threshold_ms: message.inactive_threshold_ms,
+        cleanup_interval_ms: message.cleanup_interval_ms,
+        configured_inactive_threshold_ms: message.configured_inactive_threshold_ms,
+    }
+}
+
+/// Converts a change that a node sent. `None`: only a newer version accepts its values.
+pub fn policy_change(message: &v1::PolicyChange) -> Option<PolicyChange> {
+    Some(PolicyChange {
+        before: policy(message.before.clone()).ok()?,
+        after: policy(message.after.clone()).ok()?,
+        global_before: global_options(message.global_before.unwrap_or_default()),
+        global_after: global_options(message.global_after.unwrap_or_default()),
+    })
+}
+
+impl From<&PolicyChange> for v1::PolicyChange {
+    fn from(change: &PolicyChange) -> Self {
+        let global = |options: GlobalOptions| (!options.is_empty()).then(|| options.into());
+        Self {
+            before: Some((&change.before).into()),
+            after: Some((&change.after).into()),
+            global_before: global(change.global_before),
+            global_after: global(change.global_after),
+        }
+    }
+}
+
+impl From<&Kept> for v1::Kept {
+    fn from(kept: &Kept) -> Self {
+        Self {
+            options: Some((&kept.options).into()),
+            opening: kept.opening,
         }
     }
 }

@@ -8,7 +8,7 @@ use brama_core::limits::{
     MAX_METADATA_VALUE_BYTES,
 };
 use brama_core::name::cut;
-use brama_core::report::{Outcome, ReportDetails, Sample};
+use brama_core::report::{CallResults, Order, Outcome, ReportDetails, Sample};
 use brama_core::{Metadata, Name, Refusal, Summary};
 
 use super::{circuit_name, metadata_message, permit_id, reason, within};
@@ -32,6 +32,7 @@ pub fn report(message: v1::ReportRequest) -> Result<Command, Refusal> {
 }
 
 fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
+    let mut listed = Order::default();
     let summary = match (item.summary, item.outcomes.as_slice()) {
         (Some(summary), []) => summary_of(&summary),
         (Some(_), _) => {
@@ -46,12 +47,24 @@ fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
                 "is missing, and there are no outcomes either",
             ));
         }
-        (None, outcomes) => summary_of_outcomes(outcomes)?,
+        (None, outcomes) => summary_of_outcomes(outcomes, &mut listed)?,
     };
     summary.validate()?;
     let permit = permit_id(&item.permit_id)?;
     ReportItem::check_permit(permit, &summary)?;
-    let details = details(item.classes, item.retry_after_ms, item.sample);
+    let needs_listed = item.order.is_empty() && item.sample.is_none() && !listed.follows_from_summary();
+    let details = ReportDetails {
+        sample: item.sample.as_ref().map(sample_of),
+        classes: report_classes(&item.classes),
+        retry_after_ms: item.retry_after_ms,
+        order: if needs_listed {
+            listed
+        } else {
+            Order::from_encoded(item.order)
+        },
+        results: item.results.as_deref().map(call_results),
+    }
+    .boxed();
     if let Some(details) = &details {
         details.validate(&summary)?;
     }
@@ -66,7 +79,8 @@ fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
     })
 }
 
-fn summary_of_outcomes(outcomes: &[i32]) -> Result<Summary, Refusal> {
+/// Also appends the outcomes to `order`.
+fn summary_of_outcomes(outcomes: &[i32], order: &mut Order) -> Result<Summary, Refusal> {
     if outcomes.len() > MAX_LISTED_OUTCOMES {
         let problem = format!(
             "has {} entries, at most {MAX_LISTED_OUTCOMES} are allowed",
@@ -88,25 +102,34 @@ fn summary_of_outcomes(outcomes: &[i32]) -> Result<Summary, Refusal> {
                 return Err(Refusal::invalid("outcomes", problem));
             }
         };
+        order.push(&next.sample());
         Ok(sum.then(&next))
     })
 }
 
-/// `None` if there is nothing to say: most items have no details.
-fn details(
-    classes: BTreeMap<String, u64>,
-    retry_after_ms: Option<u64>,
-    sample: Option<v1::Sample>,
-) -> Option<Box<ReportDetails>> {
-    if classes.is_empty() && retry_after_ms.is_none() && sample.is_none() {
-        return None;
-    }
-    let details = ReportDetails {
-        sample: sample.as_ref().map(sample_of),
-        classes: report_classes(&classes),
-        retry_after_ms,
+/// Converts the results of calls. Does not check them.
+pub(super) fn call_results(message: &v1::CallResults) -> Box<CallResults> {
+    Box::new(CallResults {
+        summary: summary_of(&message.summary.unwrap_or_default()),
+        sample: message.sample.as_ref().map(sample_of),
+        classes: report_classes(&message.classes),
+        order: Order::from_encoded(message.order.clone()),
+    })
+}
+
+/// Makes the outcome of an item the result of a slow call.
+fn as_slow(mut item: ReportItem) -> ReportItem {
+    let slow = Summary {
+        slow: 1,
+        ..Summary::default()
     };
-    (details != ReportDetails::default()).then(|| Box::new(details))
+    let details = item.details.get_or_insert_default();
+    details.results = Some(Box::new(CallResults {
+        summary: std::mem::replace(&mut item.summary, slow),
+        classes: std::mem::take(&mut details.classes),
+        ..CallResults::default()
+    }));
+    item
 }
 
 /// Converts the classes of a report, in the order of their names. Invalid names are repaired, and
@@ -180,7 +203,7 @@ pub fn success(message: v1::SuccessRequest) -> Result<Command, Refusal> {
     };
     Ok(Command::Report(ReportBatch {
         session: session(message.session)?,
-        items: vec![item],
+        items: vec![if message.slow { as_slow(item) } else { item }],
     }))
 }
 
@@ -197,11 +220,16 @@ pub fn failure(message: v1::FailureRequest) -> Result<Command, Refusal> {
         summary: Summary::of(Outcome::Failure),
         reason: reason(message.reason),
         metadata: report_metadata(&message.metadata),
-        details: details(class.into_iter().collect(), message.retry_after_ms, None),
+        details: ReportDetails {
+            classes: report_classes(&class.into_iter().collect()),
+            retry_after_ms: message.retry_after_ms,
+            ..ReportDetails::default()
+        }
+        .boxed(),
     };
     Ok(Command::Report(ReportBatch {
         session: session(message.session)?,
-        items: vec![item],
+        items: vec![if message.slow { as_slow(item) } else { item }],
     }))
 }
 
@@ -287,6 +315,19 @@ impl From<&ReportItem> for v1::ReportItem {
             classes: details.map_or_else(BTreeMap::new, |details| classes_message(&details.classes)),
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
             sample: details.and_then(|details| details.sample.as_ref().map(Into::into)),
+            order: details.map_or_else(Vec::new, |details| details.order.encoded().to_vec()),
+            results: details.and_then(|details| Some(Box::new(details.results.as_deref()?.into()))),
+        }
+    }
+}
+
+impl From<&CallResults> for v1::CallResults {
+    fn from(results: &CallResults) -> Self {
+        Self {
+            summary: Some((&results.summary).into()),
+            classes: classes_message(&results.classes),
+            sample: results.sample.as_ref().map(Into::into),
+            order: results.order.encoded().to_vec(),
         }
     }
 }

@@ -110,6 +110,7 @@ impl From<&CircuitStatus> for v1::Circuit {
             reporters: status.reporters,
             last_classes: classes_message(&status.last_classes),
             slow_calls: status.slow_calls,
+            slow_failures: status.slow_failures,
             mode: status.mode.as_deref().map(Into::into),
         }
     }

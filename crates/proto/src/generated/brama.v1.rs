@@ -10,7 +10,7 @@ pub struct CircuitName {
 }
 /// The mode of a circuit. The circuit underneath goes on to count, and to change its state by its
 /// policy. When the mode ends, clients obey this state again.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ModeStatus {
     #[prost(enumeration = "Mode", tag = "1")]
     pub mode: i32,
@@ -38,9 +38,25 @@ pub struct ModeStatus {
     /// When the state underneath last changed.
     #[prost(message, optional, tag = "10")]
     pub underlying_changed_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The modes that this timed one has replaced, in the order in which they return. At most 8.
+    #[prost(message, repeated, tag = "11")]
+    pub replaced: ::prost::alloc::vec::Vec<ReplacedMode>,
+}
+/// A mode that returns when a timed mode ends.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplacedMode {
+    #[prost(enumeration = "Mode", tag = "1")]
+    pub mode: i32,
+    /// Absent: only a command ends it.
+    #[prost(message, optional, tag = "2")]
+    pub ends_at: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(string, optional, tag = "3")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Conditions for circuits. All of them must hold. A pattern is a text in which `*` stands for any
 /// characters, also for none, `\*` for `*`, and `\\` for `\`. It has at most 255 bytes.
+///
+/// A selector without conditions matches all circuits.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Selector {
     /// A pattern for the scope. Empty: circuits without a scope. Absent: any.
@@ -93,7 +109,7 @@ pub mod window {
         /// The calls of the last milliseconds: 1,000 to 3,600,000.
         #[prost(uint64, tag = "1")]
         Ms(u64),
-        /// The last calls: 10 to 100,000.
+        /// The last calls: 2 to 100,000. Fewer than 10 need feature level 7.
         #[prost(uint32, tag = "2")]
         Calls(u32),
     }
@@ -171,8 +187,8 @@ pub struct Policy {
     /// The calls over which rates and counts are computed. Built-in: 10,000 ms.
     #[prost(message, optional, tag = "16")]
     pub window: ::core::option::Option<Window>,
-    /// With fewer calls in the window, rates do not open the circuit. At least 1. If the window is a
-    /// number of calls, nine tenths of it are always enough. Built-in: 20.
+    /// With fewer calls in the window, rates do not open the circuit. At least 1. A full window of
+    /// calls is always enough. Built-in: 20.
     #[prost(uint32, optional, tag = "17")]
     pub minimum_calls: ::core::option::Option<u32>,
     /// The share of failed calls in the window that opens a closed circuit: more than 0, and at most
@@ -222,7 +238,7 @@ pub struct Policy {
     #[prost(double, optional, tag = "30")]
     pub expiry_jitter: ::core::option::Option<f64>,
     /// Whether a failure with retry_after_ms opens the circuit at once for that time, up to
-    /// max_expiry_ms. Built-in: false.
+    /// max_expiry_ms. A later failure that asks for more extends this opening. Built-in: false.
     #[prost(bool, optional, tag = "31")]
     pub honor_retry_after: ::core::option::Option<bool>,
 }
@@ -237,6 +253,23 @@ pub struct GlobalOptions {
     /// Built-in: 10,000 ms.
     #[prost(uint64, optional, tag = "2")]
     pub cleanup_interval_ms: ::core::option::Option<u64>,
+    /// The idle time for circuits that were changed with Configure, if it is longer than
+    /// inactive_threshold_ms. 1 ms to 365 days. Built-in: 30 days. Needs feature level 7.
+    #[prost(uint64, optional, tag = "3")]
+    pub configured_inactive_threshold_ms: ::core::option::Option<u64>,
+}
+/// The options that a command has changed. An option that only one side has is inherited on the
+/// other.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyChange {
+    #[prost(message, optional, tag = "1")]
+    pub before: ::core::option::Option<Policy>,
+    #[prost(message, optional, tag = "2")]
+    pub after: ::core::option::Option<Policy>,
+    #[prost(message, optional, tag = "3")]
+    pub global_before: ::core::option::Option<GlobalOptions>,
+    #[prost(message, optional, tag = "4")]
+    pub global_after: ::core::option::Option<GlobalOptions>,
 }
 /// The effective value of every option. See Policy.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -309,6 +342,9 @@ pub struct EffectivePolicy {
     /// cluster. 0: they are those with which it was registered, or created. For `if_revision`.
     #[prost(uint64, tag = "34")]
     pub revision: u64,
+    /// A sentence for each rule that can never hold as it is written. The texts can change.
+    #[prost(string, repeated, tag = "35")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Options from the same source.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -344,7 +380,7 @@ pub struct WindowFigures {
     /// The failed ones among them.
     #[prost(uint64, tag = "2")]
     pub failures: u64,
-    /// The slow ones among them.
+    /// The slow ones among them. A call can be both slow and failed.
     #[prost(uint64, tag = "3")]
     pub slow: u64,
     /// What failure_count_threshold counts: all failures that were reported, also those that are not
@@ -449,6 +485,9 @@ pub struct Circuit {
     /// Absent: the mode is normal.
     #[prost(message, optional, tag = "26")]
     pub mode: ::core::option::Option<ModeStatus>,
+    /// The slow calls that then failed. They are part of slow_calls, not of the totals.
+    #[prost(uint64, tag = "27")]
+    pub slow_failures: u64,
 }
 /// How up to date the state must be that a read returns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -735,6 +774,19 @@ pub struct RegisterResponse {
     /// probably a mistake. At most 8 of those that this node knows.
     #[prost(message, repeated, tag = "4")]
     pub look_alikes: ::prost::alloc::vec::Vec<CircuitName>,
+    /// What IF_EXISTS_UPDATE has not changed, because the caller lacks the role `operate`.
+    #[prost(message, optional, tag = "5")]
+    pub kept: ::core::option::Option<Kept>,
+}
+/// What an operator has set, and a registration has left as it was.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Kept {
+    /// The options that the registration would have changed, with the values that they keep.
+    #[prost(message, optional, tag = "1")]
+    pub options: ::core::option::Option<Policy>,
+    /// The circuit was opened manually, and stays open for longer than its policy now says.
+    #[prost(bool, tag = "2")]
+    pub opening: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnregisterRequest {
@@ -934,7 +986,7 @@ pub struct AcquireResponse {
     /// When the permit expires, if the call was not reported.
     #[prost(message, optional, tag = "6")]
     pub permit_expires_at: ::core::option::Option<::prost_types::Timestamp>,
-    /// See AvailableResponse. During a ramp: when all calls are allowed again.
+    /// See AvailableResponse. During a ramp: at most 100, because the next call can be allowed.
     #[prost(uint64, optional, tag = "7")]
     pub retry_after_ms: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "8")]
@@ -943,7 +995,7 @@ pub struct AcquireResponse {
     pub opened_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// The summary of a sequence of outcomes of one circuit. max_attempts has the same effect as with
-/// the outcomes one by one. Rules for the window are checked once, after the whole summary.
+/// the outcomes one by one. A window of calls needs their order, too: see ReportItem.order.
 /// Summaries of consecutive sequences can be merged: they are a monoid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Summary {
@@ -971,7 +1023,8 @@ pub struct Summary {
     #[prost(uint64, tag = "8")]
     pub rejected: u64,
     /// Calls that took longer than slow_call_duration_ms. Report such a call when it exceeds the
-    /// limit, and not again when it ends. It neither continues nor ends a run of failures.
+    /// limit, and not again when it ends. It neither continues nor ends a run of failures, but its
+    /// result does: see CallResults.
     #[prost(uint64, tag = "9")]
     pub slow: u64,
 }
@@ -980,7 +1033,8 @@ pub struct ReportItem {
     #[prost(message, optional, tag = "1")]
     pub name: ::core::option::Option<CircuitName>,
     /// The generation in which the calls were admitted. If the circuit has another one now, the
-    /// outcomes are added to the totals only. Absent: the current generation.
+    /// outcomes are added to the totals only. No circuit has generation 0, so 0 counts in the totals
+    /// only. Absent: the current generation.
     #[prost(uint64, optional, tag = "2")]
     pub generation: ::core::option::Option<u64>,
     /// Either a summary, or the outcomes in order (at most 10,000).
@@ -1022,10 +1076,46 @@ pub struct ReportItem {
     /// one.
     #[prost(message, optional, tag = "10")]
     pub sample: ::core::option::Option<Sample>,
+    /// For a window of calls: the order of the calls in `sample`, or without one of those in
+    /// `summary`. Each number is a run of calls: 4 times its length, plus 1 for failures or 2 for slow
+    /// calls. At most 10,000 runs. `outcomes` need none.
+    ///
+    /// Without an order, the first run and the trailing failures of the summary have their places.
+    /// The other failures are spread evenly between them.
+    #[prost(uint32, repeated, tag = "11")]
+    pub order: ::prost::alloc::vec::Vec<u32>,
+    /// What the failure rules count, if calls were slow. Absent: the fields above.
+    #[prost(message, optional, boxed, tag = "12")]
+    pub results: ::core::option::Option<::prost::alloc::boxed::Box<CallResults>>,
+}
+/// The outcomes that a report item would have without slow_call_duration_ms.
+///
+/// The summary of an item has each call once, for the totals and the rate of slow calls: a slow call
+/// when it exceeds the limit. The results have each call when it ends, slow or not. So an item with
+/// only calls that are slow and still run has empty results. Ignored below feature level 7.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CallResults {
+    /// The successes and failures.
+    #[prost(message, optional, tag = "1")]
+    pub summary: ::core::option::Option<Summary>,
+    /// See ReportItem.
+    #[prost(btree_map = "string, uint64", tag = "2")]
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+    #[prost(message, optional, tag = "3")]
+    pub sample: ::core::option::Option<Sample>,
+    #[prost(uint32, repeated, tag = "4")]
+    pub order: ::prost::alloc::vec::Vec<u32>,
 }
 /// Identifies a batch, so that it is applied exactly once. If a batch with the newest sequence
 /// number of the session is sent again, it changes nothing and gets the first response again.
 /// Sessions end after 10 idle minutes.
+///
+/// A session is also a reporter for min_reporters. Over HTTP it is a field of the body:
+/// `"session": {"id": "<32 hexadecimal digits>", "sequence": 1}`. All reports without a session are
+/// one reporter, also with an Idempotency-Key.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
     /// 16 random bytes.
@@ -1099,6 +1189,8 @@ pub struct ReportError {
 pub struct SuccessRequest {
     #[prost(message, optional, tag = "1")]
     pub name: ::core::option::Option<CircuitName>,
+    /// The generation in which the call was admitted. Another one than that of the circuit, also 0,
+    /// counts in the totals only. Absent: the current generation.
     #[prost(uint64, optional, tag = "2")]
     pub generation: ::core::option::Option<u64>,
     #[prost(bytes = "vec", tag = "3")]
@@ -1110,11 +1202,16 @@ pub struct SuccessRequest {
     >,
     #[prost(message, optional, tag = "5")]
     pub session: ::core::option::Option<Session>,
+    /// The call took longer than slow_call_duration_ms. The totals have it as a slow call.
+    #[prost(bool, tag = "6")]
+    pub slow: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FailureRequest {
     #[prost(message, optional, tag = "1")]
     pub name: ::core::option::Option<CircuitName>,
+    /// The generation in which the call was admitted. Another one than that of the circuit, also 0,
+    /// counts in the totals only. Absent: the current generation.
     #[prost(uint64, optional, tag = "2")]
     pub generation: ::core::option::Option<u64>,
     #[prost(bytes = "vec", tag = "3")]
@@ -1134,6 +1231,9 @@ pub struct FailureRequest {
     /// See ReportItem.
     #[prost(uint64, optional, tag = "8")]
     pub retry_after_ms: ::core::option::Option<u64>,
+    /// The call took longer than slow_call_duration_ms. The totals have it as a slow call.
+    #[prost(bool, tag = "9")]
+    pub slow: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutcomeResponse {
@@ -1205,7 +1305,8 @@ pub enum IfExists {
     /// Keep the existing circuit.
     Keep = 1,
     /// Replace the policy and the metadata of the existing circuit. Keep its state, and the options
-    /// that the client does not know: see `vocabulary`.
+    /// that the client does not know: see `vocabulary`. A caller without the role `operate` also keeps
+    /// the options that Configure has set, and does not shorten a manual opening.
     Update = 2,
 }
 impl IfExists {
@@ -2785,6 +2886,15 @@ pub struct Event {
     /// token_created and token_revoked: the token.
     #[prost(message, optional, tag = "31")]
     pub token: ::core::option::Option<Token>,
+    /// With `summary`: what the failure rules have counted, if calls were slow. Without the order.
+    #[prost(message, optional, boxed, tag = "32")]
+    pub results: ::core::option::Option<::prost::alloc::boxed::Box<CallResults>>,
+    /// configured and profile_changed: the old and new values. From feature level 7 on.
+    #[prost(message, optional, boxed, tag = "33")]
+    pub policy_change: ::core::option::Option<::prost::alloc::boxed::Box<PolicyChange>>,
+    /// configured: a registration has updated the circuit, not Configure. From feature level 7 on.
+    #[prost(bool, tag = "34")]
+    pub by_registration: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeRequest {
@@ -2962,15 +3072,15 @@ pub enum EventType {
     ///
     /// cluster_upgraded: the feature level was raised, to `count`
     ClusterUpgraded = 13,
-    /// expiry_changed: the policy of an open circuit was changed. It half-opens at `expires_at`
-    /// (absent: never).
+    /// expiry_changed: after a change of its policy or a longer retry_after_ms, an open circuit
+    /// half-opens at `expires_at` (absent: never).
     ExpiryChanged = 14,
     /// These types are part of vocabulary 3.
     /// reporter_suspect: `rule` holds, but the failures come from fewer sessions than min_reporters.
     /// The clients with the sessions in `suspects` stop calling until `expires_at`.
     ReporterSuspect = 15,
-    /// calls_reported: a report item without successes and failures, but with slow calls, failures of
-    /// an ignored class, or calls for the rates
+    /// calls_reported: a report item without successes and failures, but with slow, ignored or
+    /// rejected calls, results of slow calls, or a sample.
     CallsReported = 16,
     /// These types are part of vocabulary 4.
     /// mode_changed: see `mode`. `new_state` is what clients obey. The generation stays.
@@ -4842,7 +4952,8 @@ pub struct SetModeRequest {
     pub name: ::core::option::Option<CircuitName>,
     #[prost(enumeration = "Mode", tag = "2")]
     pub mode: i32,
-    /// How long the mode lasts: 1 ms to 365 days. Absent: until another command.
+    /// How long the mode lasts: 1 ms to 365 days. Then the mode that it has replaced returns, if that
+    /// still holds. Absent: until another command.
     #[prost(uint64, optional, tag = "3")]
     pub duration_ms: ::core::option::Option<u64>,
     /// Clients see it while the mode is forced_open. Cut to 1 KiB.
@@ -4864,8 +4975,8 @@ pub struct SetModeResponse {
 /// A bulk command. Exactly one of the actions must be set.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BulkRequest {
-    /// The circuits to change. Absent: all circuits. Circuits that are registered after the command
-    /// are left out.
+    /// The circuits to change. Absent or empty: all circuits. Circuits that are registered after the
+    /// command are left out.
     #[prost(message, optional, tag = "1")]
     pub selector: ::core::option::Option<Selector>,
     /// Cut to 1 KiB.
@@ -5033,6 +5144,9 @@ pub struct PutProfileResponse {
     /// The revision of the profile.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
+    /// See EffectivePolicy. For circuits that have the profile and no options of their own.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveProfileRequest {

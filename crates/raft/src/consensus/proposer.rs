@@ -263,6 +263,7 @@ mod tests {
             if_exists: IfExists::Refuse,
             knows_added_options: true,
             caller: Default::default(),
+            is_restricted: false,
         }));
         let machine = Machine::new();
         let refused = machine.precheck(&register).err();

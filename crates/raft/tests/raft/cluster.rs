@@ -86,6 +86,7 @@ async fn concurrent_commands_share_entries_and_each_gets_its_own_reply() {
         let Reply::Registered {
             created: true,
             circuit,
+            ..
         } = reply
         else {
             panic!("{reply:?}")

@@ -10,9 +10,11 @@ pub(super) enum FeatureLevel {
     First,
     Second,
     Third,
+    /// Also the fifth and the sixth.
+    Fourth,
     /// The newest one, which new clusters have.
     #[default]
-    Fourth,
+    Seventh,
 }
 
 /// The levels of a run, each with the revision at which it began.
@@ -30,6 +32,7 @@ impl Levels {
             .collect();
         // A cluster is upgraded from one level to the next.
         let first = match raised.first() {
+            Some((_, FeatureLevel::Seventh)) => FeatureLevel::Fourth,
             Some((_, FeatureLevel::Fourth)) => FeatureLevel::Third,
             Some((_, FeatureLevel::Third)) => FeatureLevel::Second,
             Some(_) => FeatureLevel::First,
@@ -61,7 +64,8 @@ impl FeatureLevel {
             0 | 1 => Self::First,
             2 => Self::Second,
             3 => Self::Third,
-            _ => Self::Fourth,
+            4..=6 => Self::Fourth,
+            _ => Self::Seventh,
         }
     }
 }
@@ -88,7 +92,8 @@ mod tests {
             let levels = Levels::of(&sample.evidence());
             (levels.at(1), levels.at(2))
         };
-        assert_eq!(levels(None), (FeatureLevel::Fourth, FeatureLevel::Fourth));
+        assert_eq!(levels(None), (FeatureLevel::Seventh, FeatureLevel::Seventh));
+        assert_eq!(levels(Some(7)), (FeatureLevel::Fourth, FeatureLevel::Seventh));
         assert_eq!(levels(Some(2)), (FeatureLevel::First, FeatureLevel::Second));
         assert_eq!(levels(Some(3)), (FeatureLevel::Second, FeatureLevel::Third));
         assert_eq!(levels(Some(4)), (FeatureLevel::Third, FeatureLevel::Fourth));

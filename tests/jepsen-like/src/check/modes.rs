@@ -4,12 +4,13 @@
 //! - While a circuit has a mode, its transitions have types of their own, and no call needs a
 //!   permit.
 //! - A mode is the one that was requested, and ends when it was requested: by cluster time, and by
-//!   the harness's clock.
+//!   the harness's clock. Then the newest mode that it has replaced returns, if that still holds.
 
 use std::collections::HashMap;
 
 use brama_proto::v1::{Cause, Event, EventType, State};
 
+use super::levels::{FeatureLevel, Levels};
 use super::underneath::{CircuitAt, Underneath};
 use super::{Evidence, show};
 use crate::controls::{BulkChange, Mode};
@@ -46,12 +47,14 @@ struct Counts {
 
 pub(super) fn check(evidence: &Evidence, underneath: &Underneath) -> Findings {
     let mut findings = Findings::default();
+    let levels = Levels::of(evidence);
     let requests = requests(&evidence.ops);
     let mut counts = Counts::default();
     let last = evidence.events.values().next_back();
     let last = last.map_or(0, |seen| time(&seen.event));
     for (circuit, events) in evidence.by_circuit() {
-        let mut setting: Option<Setting<'_>> = None;
+        // The current mode is the last one.
+        let mut settings: Vec<Setting<'_>> = Vec::new();
         for seen in events {
             let event = &*seen.event;
             let before = underneath.at(circuit, event.revision - 1);
@@ -61,13 +64,27 @@ pub(super) fn check(evidence: &Evidence, underneath: &Underneath) -> Findings {
                 (EventType::ModeChanged, Cause::Expiry) => {
                     counts
                         .late
-                        .extend(check_end(&evidence.faults, setting.take(), seen, &mut findings));
+                        .extend(check_end(&evidence.faults, settings.pop(), seen, &mut findings));
+                    settings.retain(|setting| setting.ends_at.is_none_or(|end| end > time(event)));
+                    let mode = |event: &Event| event.mode.map(|changed| (changed.mode, changed.ends_at));
+                    let expected = settings
+                        .last()
+                        .map_or(Some((Mode::Normal.wire(), None)), |setting| {
+                            mode(&setting.set.event)
+                        });
+                    findings.require(mode(event) == expected, "G13", || {
+                        format!("{}: the mode should be {expected:?} now", show(event))
+                    });
                 }
                 (EventType::ModeChanged, _) => {
                     counts.set += 1;
-                    setting = check_set(&requests, seen, &mut findings);
+                    let setting = check_set(&requests, seen, &mut findings);
+                    if setting.is_none() || levels.at(event.revision) < FeatureLevel::Seventh {
+                        settings.clear();
+                    }
+                    settings.extend(setting);
                 }
-                (EventType::ConnectionUnregistered | EventType::ConnectionRemoved, _) => setting = None,
+                (EventType::ConnectionUnregistered | EventType::ConnectionRemoved, _) => settings.clear(),
                 _ => counts.underneath += u32::from(event.shadow.is_some()),
             }
         }
@@ -75,7 +92,7 @@ pub(super) fn check(evidence: &Evidence, underneath: &Underneath) -> Findings {
             set,
             ends_at: Some(ends_at),
             ..
-        }) = setting
+        }) = settings.pop()
         {
             findings.require(ends_at + LATE >= last, "G5", || {
                 let late = show_ms(last - ends_at);
@@ -210,9 +227,8 @@ fn check_end(
     findings: &mut Findings,
 ) -> Option<Micros> {
     let event = &*seen.event;
-    let ended = event.mode.unwrap_or_default();
     let ends_at = setting.as_ref().and_then(|setting| setting.ends_at);
-    let (Some(setting), Some(ends_at), true) = (setting, ends_at, ended.mode == Mode::Normal.wire()) else {
+    let (Some(setting), Some(ends_at)) = (setting, ends_at) else {
         findings.broken("G13", format!("{}: no mode with an end was set", show(event)));
         return None;
     };

@@ -588,7 +588,7 @@ impl Product {
     fn answer_of(&mut self, reply: Reply, action: &Action) -> Answer {
         let at = self.machine.revision();
         match reply {
-            Reply::Registered { created, circuit } => Answer::Registered {
+            Reply::Registered { created, circuit, .. } => Answer::Registered {
                 created,
                 revision: circuit.revision,
                 circuit: self.shown(&circuit),

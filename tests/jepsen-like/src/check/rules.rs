@@ -138,8 +138,7 @@ fn class_threshold(rules: &AddedRules, class: Option<&str>) -> Option<f64> {
 fn minimum_calls(rules: &AddedRules) -> u64 {
     let calls = match rules.window {
         Window::Ms(_) => rules.minimum_calls,
-        // The window moves by a tenth of its calls.
-        Window::Calls(calls) => rules.minimum_calls.min(calls - calls / 10),
+        Window::Calls(calls) => rules.minimum_calls.min(calls),
     };
     calls.into()
 }

@@ -57,7 +57,10 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
                         findings.broken("G4", format!("{} belongs to no opening", show(event)));
                         continue;
                     };
-                    opening.change(event, &policies, index, &mut findings);
+                    match causes.item(event) {
+                        Some(item) => opening.extend(event, item, &mut findings),
+                        None => opening.change(event, &policies, index, &mut findings),
+                    }
                 }
                 EventType::CircuitHalfOpened => {
                     let Some(Opening { begun, length }) = opening.take() else {
@@ -103,6 +106,19 @@ struct Opening<'a> {
 }
 
 impl Opening<'_> {
+    /// Applies a longer `retry_after`. `linear` checks the exact length.
+    fn extend(&mut self, event: &Event, item: &Item, findings: &mut Findings) {
+        let is = length(&self.begun.event, event);
+        let asked = item.details.retry_after_ms.unwrap_or(0) * 1000;
+        findings.require(is > self.length && length(event, event) <= asked, "G4", || {
+            format!(
+                "{} extends the opening to {is} us, its item asked for {asked} us",
+                show(event)
+            )
+        });
+        self.length = is;
+    }
+
     /// Applies a changed policy: the opening lasts as long as the new policy says, counted from its
     /// beginning, but does not end before the change.
     fn change(&mut self, event: &Event, policies: &Policies, circuit: CircuitIndex, findings: &mut Findings) {

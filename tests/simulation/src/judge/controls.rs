@@ -48,13 +48,15 @@ impl ModeRequest {
 pub(super) fn modes(history: &History, nodes: &Nodes, broken: &mut Vec<Broken>) {
     let requests = mode_requests(history);
     let request = |event: &Event| requests.get(event.reason.as_deref()?).copied();
-    let mut periods: BTreeMap<&str, Period<'_>> = BTreeMap::new();
+    // The modes of each circuit that can return, and last the current one.
+    let mut periods: BTreeMap<&str, Vec<(Mode, Period<'_>)>> = BTreeMap::new();
     for seen in nodes.events().values() {
         let event = &*seen.event;
         let change = event.details.as_deref().and_then(|details| details.mode);
         let (Some(name), Some(change)) = (name(event), change) else {
             continue;
         };
+        let periods = periods.entry(name).or_default();
         if event.cause == Cause::Manual {
             let expected = request(event).map(|request| {
                 let ends_at = request.duration_ms.map(|ms| event.time.plus_ms(ms));
@@ -68,10 +70,20 @@ pub(super) fn modes(history: &History, nodes: &Nodes, broken: &mut Vec<Broken>) 
                 begun: seen,
                 ends_at: change.ends_at,
             };
-            periods.insert(name, period);
-        } else if let Some(period) = periods.remove(name) {
+            periods.push((change.mode, period));
+        } else if let Some((_, period)) = periods.pop() {
             let requested = request(&period.begun.event).and_then(ModeRequest::requested);
             period.check_end(seen, requested, broken);
+            periods.retain(|(_, period)| period.ends_at.is_none_or(|end| end > event.time));
+            let expected = periods
+                .last()
+                .map_or((Mode::Normal, None), |(mode, period)| (*mode, period.ends_at));
+            if expected != (change.mode, change.ends_at) {
+                broken.push(Broken::new(
+                    "G13",
+                    format!("{event:?} should return to {expected:?}"),
+                ));
+            }
         } else {
             broken.push(Broken::new("G9", format!("the circuit had no mode: {event:?}")));
         }

@@ -316,6 +316,7 @@ impl Clients {
             if_exists: IfExists::Keep,
             knows_added_options: true,
             caller: Default::default(),
+            is_restricted: false,
         }))
     }
 

@@ -113,6 +113,7 @@ impl Pair {
             if_exists: *if_exists,
             knows_added_options: *knows_added_options,
             caller: Default::default(),
+            is_restricted: false,
         }));
         let badly_set =
             matches!((policy.initial_expiry_ms, policy.max_expiry_ms), (Some(i), Some(m)) if i > m);
@@ -150,6 +151,7 @@ impl Pair {
         let expected = expected.map(|()| Reply::Registered {
             created,
             circuit: Box::new(self.model.status(&name).unwrap()),
+            kept: None,
         });
         (command, expected)
     }
@@ -194,6 +196,7 @@ impl Pair {
             clear_added: clear_added.clone(),
             caller: Default::default(),
             if_revision,
+            clear_configured_inactive_threshold: false,
         }));
         let badly_set = matches!((set.initial_expiry_ms, set.max_expiry_ms), (Some(i), Some(m)) if i > m);
         let expected = if badly_set {
@@ -206,7 +209,8 @@ impl Pair {
                 found: current,
             })
         } else if let Some(at) = at {
-            match self.configure_one(at, set, &clear, &clear_added, None) {
+            let changed = self.configure_one(at, set, &clear, &clear_added, None);
+            match changed.inspect(|_| self.model.set_active(at)) {
                 Some(changed) => Ok(Reply::Configured {
                     changed,
                     policy: Box::new(self.model.policy_at(at)),
@@ -233,7 +237,7 @@ impl Pair {
         let own = merged(&circuit.own, set, clear, clear_added);
         let profiles = model.profiles_for(&circuit.status.name, &circuit.status.metadata);
         let fits = model.fits(&profiles, &circuit.own, &own);
-        fits.then(|| model.configure(at, own, reason))
+        fits.then(|| model.configure(at, set, own, reason))
     }
 
     fn configure_all(
@@ -261,7 +265,7 @@ impl Pair {
         }
         let changed = before != (self.model.global.clone(), self.model.global_options);
         if changed {
-            self.model.record_configured();
+            self.model.record_configured(&before);
             self.model.global_revision = self.model.events.len() as u64;
             for at in 0..self.model.circuits.len() {
                 self.model.update_expiry(at);

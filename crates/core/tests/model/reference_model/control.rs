@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange, ShadowStates};
-use brama_core::mode::{Mode, ModeStatus, UnderlyingState};
+use brama_core::mode::{Mode, ModeStatus, ReplacedMode, UnderlyingState};
 use brama_core::name::Name;
 use brama_core::policy::{AddedOption, EffectivePolicy, InheritedOptions, Origin, Policy, PolicyOption};
 use brama_core::profile::{Profile, ProfileStatus};
@@ -57,6 +57,17 @@ impl Circuit {
             return status;
         };
         let is_open = mode.mode == Mode::ForcedOpen;
+        let mut replaced: Vec<ReplacedMode> = Vec::new();
+        for earlier in self.earlier_modes.iter().rev().map_while(Option::as_ref) {
+            let end = replaced.last().map_or(mode.ends_at, |last| last.ends_at);
+            if end.is_some_and(|end| earlier.ends_at.is_none_or(|later| later > end)) {
+                replaced.push(ReplacedMode {
+                    mode: earlier.mode,
+                    ends_at: earlier.ends_at,
+                    reason: earlier.reason.clone(),
+                });
+            }
+        }
         CircuitStatus {
             state: mode.state(),
             opened_at: is_open.then_some(mode.set_at),
@@ -74,6 +85,7 @@ impl Circuit {
                 ends_at: mode.ends_at,
                 reason: mode.reason.clone(),
                 caller: Default::default(),
+                replaced,
                 underlying: UnderlyingState {
                     state: status.state,
                     opened_at: status.opened_at,
@@ -157,6 +169,10 @@ impl ReferenceModel {
             _ => false,
         };
         if !same {
+            let circuit = &mut self.circuits[at];
+            circuit
+                .earlier_modes
+                .push(circuit.mode.clone().filter(|_| self.has_level_7));
             self.change_mode(at, new, Cause::Manual, reason);
         }
         !same
@@ -312,6 +328,7 @@ impl ReferenceModel {
         if !self.fits(&[], &before, &after) {
             return Err("policy.initial_expiry_ms");
         }
+        let before = self.options_of(name);
         self.profiles.retain(|known| known.name != *name);
         self.profiles.push(ProfileStatus {
             name: name.clone(),
@@ -319,7 +336,7 @@ impl ReferenceModel {
             revision: self.events.len() as u64 + 1,
             changed_at: self.now,
         });
-        self.profile_changed(name);
+        self.profile_changed(name, &before);
         Ok(true)
     }
 
@@ -332,8 +349,9 @@ impl ReferenceModel {
         {
             return false;
         }
+        let before = self.options_of(name);
         self.profiles.retain(|known| known.name != *name);
-        self.profile_changed(name);
+        self.profile_changed(name, &before);
         true
     }
 
@@ -345,7 +363,15 @@ impl ReferenceModel {
         }
     }
 
-    fn profile_changed(&mut self, name: &Name) {
+    fn options_of(&self, name: &Name) -> Policy {
+        let found = self.profiles.iter().find(|known| known.name == *name);
+        found
+            .map(|found| found.profile.policy.clone())
+            .unwrap_or_default()
+    }
+
+    fn profile_changed(&mut self, name: &Name, before: &Policy) {
+        let details = self.changed([before, &self.options_of(name)], Default::default());
         self.events.push(Event {
             revision: self.events.len() as u64 + 1,
             time: self.now,
@@ -353,7 +379,7 @@ impl ReferenceModel {
             subkind: Some(EventSubkind::ProfileChanged),
             details: Some(Box::new(EventDetails {
                 profile: Some(name.clone()),
-                ..EventDetails::default()
+                ..details
             })),
             ..Event::default()
         });

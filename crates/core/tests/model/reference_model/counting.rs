@@ -11,7 +11,7 @@ use brama_core::{Metadata, SharedMetadata};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::control::kind_without_mode;
-use super::rules::{Failures, failures_of, retry_after};
+use super::rules::{Failures, failures_of, longest_expiry, retry_after};
 use super::{Call, Circuit, ReferenceModel};
 
 impl ReferenceModel {
@@ -171,6 +171,7 @@ impl ReferenceModel {
         circuit.forget_reports();
         circuit.opening_reason.clone_from(&reason);
         circuit.opened_by_policy = expiry.is_none();
+        circuit.opened_by_retry_after = self.has_level_7 && expiry.is_some() && cause != Cause::Manual;
         let until = circuit.status.expires_at;
         self.record(at, EventKind::CircuitOpened, cause, |event| {
             event.previous_state = Some(previous);
@@ -188,6 +189,12 @@ impl ReferenceModel {
     pub(crate) fn update_expiry(&mut self, at: usize) {
         let policy = self.policy_at(at);
         let circuit = &mut self.circuits[at];
+        if let Some((end, _)) = &mut circuit.ramp
+            && *end > self.now
+            && self.has_level_7
+        {
+            *end = circuit.status.changed_at.plus_ms(policy.ramp_duration_ms);
+        }
         if circuit.status.state == StateName::HalfOpen {
             let timeout = policy.half_open_timeout_ms;
             let end = circuit.status.changed_at.plus_ms(timeout);
@@ -233,6 +240,9 @@ impl ReferenceModel {
         // The events of the outcomes come before those of the transitions, but their content
         // depends on them. So the transitions are moved behind them at the end.
         let first_later = self.events.len();
+        if before.state == StateName::Open && !ignores_failures {
+            self.extend_opening(at, call, &policy, &metadata);
+        }
         if !late {
             self.count(at, call, &policy, ignores_failures, &metadata);
         }
@@ -255,7 +265,10 @@ impl ReferenceModel {
         }
         // Without another event: what only some rules count.
         if let Some(details) = details
-            && (details.report.is_some() || call.slow > 0 || ignores_failures)
+            && (details.report.is_some()
+                || call.slow > 0
+                || ignores_failures
+                || (self.has_level_7 && details.summary.is_some()))
         {
             self.record(at, EventKind::Success, Cause::Request, |event| {
                 event.subkind = Some(EventSubkind::CallsReported);
@@ -278,6 +291,36 @@ impl ReferenceModel {
             state: shown,
             generation: circuit.status.generation,
             failure_count: if all_pass { 0 } else { circuit.longest_run() },
+        }
+    }
+
+    fn extend_opening(
+        &mut self,
+        at: usize,
+        call: &Call,
+        policy: &EffectivePolicy,
+        metadata: &SharedMetadata,
+    ) {
+        let Some(Expiry::Ms(ms)) = retry_after(call, call.outcomes, policy) else {
+            return;
+        };
+        let circuit = &mut self.circuits[at];
+        let status = &mut circuit.status;
+        let end = Some(
+            self.now
+                .plus_ms(ms)
+                .min(status.opened_at.unwrap().plus_ms(longest_expiry(policy))),
+        );
+        let is_recent =
+            [None, Some(status.generation), Some(status.generation - 1)].contains(&call.generation);
+        if circuit.opened_by_retry_after && is_recent && end > status.expires_at {
+            status.expires_at = end;
+            self.record(at, EventKind::Configured, Cause::Request, |event| {
+                event.subkind = Some(EventSubkind::ExpiryChanged);
+                event.expires_at = end;
+                event.reason.clone_from(&call.reason);
+                event.metadata = metadata.clone();
+            });
         }
     }
 
@@ -479,7 +522,7 @@ fn details_of(call: &Call, ignores_failures: bool, late: bool) -> Option<Box<Eve
     })
 }
 
-fn boxed(details: EventDetails) -> Option<Box<EventDetails>> {
+pub(super) fn boxed(details: EventDetails) -> Option<Box<EventDetails>> {
     (details != EventDetails::default()).then(|| Box::new(details))
 }
 

@@ -23,8 +23,10 @@ pub(crate) struct RunFailure {
 }
 
 /// A report item since the window began.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct CountedItem {
+    /// Earlier calls of unknown order. Their reporter counts from this item on.
+    unordered: Sample,
     time: ClusterTime,
     sample: Sample,
     failures: u64,
@@ -104,6 +106,16 @@ impl Circuit {
         let Some((window, _)) = self.window else {
             return Vec::new();
         };
+        if let Window::Calls(n) = window
+            && self.counts_each_call
+        {
+            let mut later = 0;
+            let last = self.items.iter().rev().take_while(|item| {
+                later += item.sample.calls;
+                later - item.sample.calls < n.into()
+            });
+            return last.collect();
+        }
         let mut calls = 0;
         let mut numbered = Vec::new();
         for item in &self.items {
@@ -163,6 +175,7 @@ impl Circuit {
     pub(crate) fn forget_reports(&mut self) {
         self.end_runs(self.run_length(None));
         self.items.clear();
+        self.check_at = None;
         self.window = None;
         self.suspects.clear();
         self.ramp = None;
@@ -171,7 +184,7 @@ impl Circuit {
 
 impl CountedItem {
     fn has_failures(&self) -> bool {
-        self.failures + self.slow + self.sample.failures + self.sample.slow > 0
+        self.failures + self.slow + self.sample.failures + self.sample.slow + self.unordered.calls > 0
     }
 }
 
@@ -188,19 +201,36 @@ impl ReferenceModel {
         let policy = self.policy_at(at);
         let failures_count = failures_of(call, &policy);
         let ignored = failures_count == Failures::Ignored;
+        let follows_probes = outcomes.len() < call.outcomes.len();
         let outcomes: Vec<_> = outcomes
             .iter()
             .copied()
             .filter(|outcome| *outcome != Outcome::Ignored && !(ignored && *outcome == Outcome::Failure))
             .collect();
-        self.keep_item(at, &outcomes, slow, call, &policy);
+        let mut used = outcomes.len();
+        if let Some(item) = self.new_item(at, &outcomes, slow, call, &policy) {
+            if self.has_level_7 && matches!(policy.window, Window::Calls(_)) {
+                let parts = if slow == 0 && call.sample.is_none() {
+                    parts_of(&outcomes, follows_probes)
+                } else {
+                    vec![item.sample]
+                };
+                used = self
+                    .keep_calls(at, item, &parts, call, &policy)
+                    .unwrap_or(used)
+                    .min(used);
+            } else {
+                self.circuits[at].items.push(item);
+            }
+        }
+        self.set_timer(at, &policy);
 
         let reporter = Some(call.reporter).filter(|_| policy.min_reporters > 1);
         let (class, max) = match &failures_count {
             Failures::OfClass(class, max) => (Some(class), *max),
             _ => (None, policy.max_attempts),
         };
-        for outcome in &outcomes {
+        for outcome in &outcomes[..used] {
             let circuit = &mut self.circuits[at];
             if *outcome == Outcome::Success {
                 circuit.end_runs(0);
@@ -222,15 +252,108 @@ impl ReferenceModel {
             }
         }
 
+        self.judge(at, (&outcomes, slow), class, call, metadata);
+    }
+
+    /// Sets the timer if more rules hold after the wait for reporters than now.
+    fn set_timer(&mut self, at: usize, policy: &EffectivePolicy) {
+        let (now, held) = (self.now, self.window_rules(at, policy).len());
+        let end = self.wait(at).map(|(since, ms)| since.plus_ms(ms));
+        self.now = end.map_or(now, |end| end.max(now));
+        self.circuits[at].check_at =
+            end.filter(|_| self.has_level_7 && self.window_rules(at, policy).len() > held);
+        self.now = now;
+    }
+
+    /// The wait for reporters has ended without a report.
+    pub(super) fn end_wait(&mut self, at: usize) {
+        let (policy, circuit) = (self.policy_at(at), &self.circuits[at]);
+        if circuit.shown_figures(&policy, self.now).is_some() && !self.window_rules(at, &policy).is_empty() {
+            let metadata = circuit.status.metadata.clone();
+            self.judge(at, (&[], 0), None, &Call::default(), &metadata);
+        }
+    }
+
+    fn window_rules(&self, at: usize, policy: &EffectivePolicy) -> Vec<Found> {
+        self.other_rules(at, &[], None, &Call::default(), policy)
+    }
+
+    /// Adds an item call by call, until a rule opens the circuit. Returns the number of these calls,
+    /// if their order is known.
+    fn keep_calls(
+        &mut self,
+        at: usize,
+        item: CountedItem,
+        parts: &[Sample],
+        call: &Call,
+        policy: &EffectivePolicy,
+    ) -> Option<usize> {
+        let empty = CountedItem {
+            reporter: item.reporter,
+            ..CountedItem::default()
+        };
+        let reported = u64::from(call.sample.is_none());
+        let mut used = call.sample.is_none().then_some(0);
+        for part in parts {
+            let calls = spread(part);
+            let is_ordered = calls.iter().all(|one| *one == calls[0]);
+            for (n, &sample) in calls.iter().enumerate() {
+                let items = &mut self.circuits[at].items;
+                items.push(CountedItem {
+                    sample,
+                    failures: sample.failures * reported,
+                    slow: sample.slow * reported,
+                    ..empty
+                });
+                used = used.filter(|_| is_ordered).map(|used| used + 1);
+                if !is_ordered {
+                    if n + 1 < calls.len() {
+                        continue;
+                    }
+                    items.push(CountedItem {
+                        unordered: *part,
+                        ..empty
+                    });
+                }
+                let min = policy.min_reporters as usize;
+                if self
+                    .window_rules(at, policy)
+                    .iter()
+                    .any(|(_, reporters)| min == 1 || reporters.len() >= min)
+                {
+                    return used;
+                }
+            }
+        }
+        let apart = 1 - reported;
+        self.circuits[at].items.push(CountedItem {
+            sample: Sample::default(),
+            failures: item.failures * apart,
+            slow: item.slow * apart,
+            ..item
+        });
+        None
+    }
+
+    /// Opens the circuit, or finds suspects, by all rules except `max_attempts`.
+    fn judge(
+        &mut self,
+        at: usize,
+        (outcomes, slow): (&[Outcome], u64),
+        class: Option<&Name>,
+        call: &Call,
+        metadata: &SharedMetadata,
+    ) {
+        let policy = self.policy_at(at);
         let mut suspicion = self.suspect_run(at, &policy);
-        for (rule, reporters) in self.other_rules(at, &outcomes, class, call, &policy) {
+        for (rule, reporters) in self.other_rules(at, outcomes, class, call, &policy) {
             if policy.min_reporters == 1 || reporters.len() >= policy.min_reporters as usize {
                 let circuit = &mut self.circuits[at];
                 circuit.end_runs(circuit.longest_run());
                 let mut reason = call.reason.clone();
                 let mut expiry = None;
                 if rule.kind == RuleKind::RetryAfter {
-                    expiry = retry_after(call, &outcomes, &policy);
+                    expiry = retry_after(call, outcomes, &policy);
                 } else if circuit.in_window(None).iter().any(|item| item.has_last_reason) {
                     reason = circuit.status.last_reason.clone();
                 }
@@ -245,15 +368,15 @@ impl ReferenceModel {
         self.suspect(at, suspicion, fails, call, &policy);
     }
 
-    /// Adds the item to those in the window, if the policy needs them.
-    fn keep_item(
+    /// The item for the window, if the policy needs one.
+    fn new_item(
         &mut self,
         at: usize,
         outcomes: &[Outcome],
         slow: u64,
         call: &Call,
         policy: &EffectivePolicy,
-    ) {
+    ) -> Option<CountedItem> {
         let now = self.now;
         let circuit = &mut self.circuits[at];
         if policy.min_reporters == 1 {
@@ -270,9 +393,7 @@ impl ReferenceModel {
             circuit.items.clear();
             circuit.window = window;
         }
-        if window.is_none() {
-            return;
-        }
+        window?;
         let failures = outcomes
             .iter()
             .filter(|outcome| **outcome == Outcome::Failure)
@@ -282,14 +403,15 @@ impl ReferenceModel {
             failures,
             slow,
         };
-        circuit.items.push(CountedItem {
+        Some(CountedItem {
+            unordered: Sample::default(),
             time: now,
             sample: call.sample.unwrap_or(sample),
             failures,
             slow,
             reporter: Some(call.reporter).filter(|_| policy.min_reporters > 1),
             has_last_reason: call.reason.is_some() && failures + slow > 0,
-        });
+        })
     }
 
     /// All rules that hold except `max_attempts`, in the order of their precedence.
@@ -323,8 +445,8 @@ impl ReferenceModel {
                 items
                     .iter()
                     .filter(|item| {
-                        let slow = item.slow + item.sample.slow > 0;
-                        let failed = item.failures + item.sample.failures > 0;
+                        let slow = item.slow + item.sample.slow + item.unordered.slow > 0;
+                        let failed = item.failures + item.sample.failures + item.unordered.failures > 0;
                         match kind {
                             RuleKind::SlowCallRate => slow,
                             _ => failed || (slow && policy.slow_as_failure),
@@ -361,8 +483,9 @@ impl ReferenceModel {
                 calls,
             );
         }
-        // A window of n calls moves by a tenth, so it does not always have n calls.
         let minimum = match policy.window {
+            Window::Calls(n) if self.has_level_7 => policy.minimum_calls.min(n),
+            // It moves by a tenth, so it does not always have n calls.
             Window::Calls(n) => policy.minimum_calls.min(n - n / 10),
             Window::Ms(_) => policy.minimum_calls,
         };
@@ -394,9 +517,15 @@ impl ReferenceModel {
     /// Whether 90 % of a report interval have passed since the first calls after a time without
     /// any.
     fn all_clients_have_reported(&self, at: usize) -> bool {
+        self.wait(at)
+            .is_none_or(|(since, ms)| self.now >= since.plus_ms(ms * 9 / 10))
+    }
+
+    /// The start of the wait for reporters, and its length in milliseconds.
+    fn wait(&self, at: usize) -> Option<(ClusterTime, u64)> {
         let circuit = &self.circuits[at];
         let Some((Window::Ms(ms), _)) = circuit.window else {
-            return true;
+            return None;
         };
         let number = |item: &CountedItem| item.time.as_micros() / (ms * 100);
         let with_calls = circuit.items.iter().filter(|item| item.sample.calls > 0);
@@ -407,7 +536,7 @@ impl ReferenceModel {
             }
             last = Some(item);
         }
-        first.is_none_or(|first| self.now >= first.time.plus_ms((ms / 10).min(1000) * 9 / 10))
+        first.map(|first| (first.time, (ms / 10).min(1000)))
     }
 
     fn open_by(
@@ -490,6 +619,40 @@ impl ReferenceModel {
     }
 }
 
+/// The first run, the calls after it, and the last failures. A summary does not say how many
+/// failures follow the probes.
+fn parts_of(outcomes: &[Outcome], follows_probes: bool) -> Vec<Sample> {
+    let is_failure = |outcome: &&Outcome| **outcome == Outcome::Failure;
+    let (others, last) =
+        outcomes.split_at(outcomes.len() - outcomes.iter().rev().take_while(is_failure).count());
+    let in_first = |outcome: &&Outcome| **outcome == others[0] && !(follows_probes && is_failure(outcome));
+    let (first, between) = others.split_at(others.iter().take_while(in_first).count());
+    let sample = |part: &[Outcome]| Sample {
+        calls: part.len() as u64,
+        failures: part.iter().filter(is_failure).count() as u64,
+        slow: 0,
+    };
+    [first, between, last].map(sample).into()
+}
+
+/// Each call of a part. A call fails when the share of failures so far allows it.
+fn spread(part: &Sample) -> Vec<Sample> {
+    let mut sum = Sample::default();
+    let next = |n| {
+        let fails = (sum.failures + 1) * part.calls <= part.failures * n;
+        let is_slow =
+            !fails && (sum.slow + 1) * (part.calls - part.failures) <= part.slow * (n - sum.failures);
+        let call = Sample {
+            calls: 1,
+            failures: fails.into(),
+            slow: is_slow.into(),
+        };
+        sum = sum.plus(&call);
+        call
+    };
+    (1..=part.calls).map(next).collect()
+}
+
 fn run_rule(class: Option<&Name>, length: u32, max: u32) -> DecidingRule {
     DecidingRule {
         kind: if class.is_some() {
@@ -504,7 +667,7 @@ fn run_rule(class: Option<&Name>, length: u32, max: u32) -> DecidingRule {
     }
 }
 
-fn longest_expiry(policy: &EffectivePolicy) -> u64 {
+pub(super) fn longest_expiry(policy: &EffectivePolicy) -> u64 {
     policy.max_expiry_ms.unwrap_or(30 * 24 * 3_600_000)
 }
 

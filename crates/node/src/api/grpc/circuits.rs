@@ -28,7 +28,14 @@ impl Circuits for Api {
     ) -> Result<Response<v1::RegisterResponse>, Status> {
         let (message, deadline) = open(request)?;
         match self.apply(convert::register(message), deadline).await? {
-            (Reply::Registered { created, circuit }, revision) => {
+            (
+                Reply::Registered {
+                    created,
+                    circuit,
+                    kept,
+                },
+                revision,
+            ) => {
                 let mut similar = self.similar_names.find(&circuit.name, deadline).await;
                 similar.retain(access::includes);
                 if created && !similar.is_empty() {
@@ -44,6 +51,7 @@ impl Circuits for Api {
                     circuit: Some((&*circuit).into()),
                     created,
                     look_alikes: similar.iter().map(Into::into).collect(),
+                    kept: kept.as_deref().map(Into::into),
                 }))
             }
             (reply, _) => Err(unexpected(&reply)),
@@ -340,7 +348,7 @@ impl Api {
         let share = ramp::share(status.changed_at, ends_at, status.policy.ramp_min, now);
         if rand::random::<f64>() >= share {
             admission.admitted = false;
-            admission.retry_after_ms = Some(now.ms_until(ends_at).max(1));
+            admission.retry_after_ms = Some(ramp::retry_after_ms(ends_at, now));
             admission.reason = Some(ramp::REASON.into());
         }
     }

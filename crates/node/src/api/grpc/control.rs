@@ -1,5 +1,7 @@
 //! The service `brama.v1.Control`.
 
+use std::time::Duration;
+
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
@@ -16,6 +18,9 @@ use v1::consistency::Level;
 use super::{open, pagination, read_frozen};
 use crate::access;
 use crate::api::{Api, errors, unexpected};
+
+/// How long a response waits until this node has the profile about which it may warn.
+const WAIT_FOR_WARNINGS: Duration = Duration::from_millis(200);
 
 #[tonic::async_trait]
 impl Control for Api {
@@ -92,12 +97,25 @@ impl Control for Api {
         request: Request<v1::PutProfileRequest>,
     ) -> Result<Response<v1::PutProfileResponse>, Status> {
         let (message, deadline) = open(request)?;
+        let name = message.profile.as_ref().map(|profile| profile.name.clone());
         match self.apply(convert::put_profile(message), deadline).await? {
-            (Reply::ProfilePut { changed, revision }, applied) => Ok(Response::new(v1::PutProfileResponse {
-                header: self.header(applied),
-                changed,
-                revision,
-            })),
+            (Reply::ProfilePut { changed, revision }, applied) => {
+                // A follower can get the reply before the entry. The change is made in any case.
+                let wait = deadline.min(Instant::now() + WAIT_FOR_WARNINGS);
+                let is_applied = self
+                    .ensure_consistency(None, Level::AtLeast(applied), wait)
+                    .await
+                    .is_ok();
+                let policy = name
+                    .filter(|_| is_applied)
+                    .and_then(|name| self.replica.read(|machine| machine.profile_policy(&name)));
+                Ok(Response::new(v1::PutProfileResponse {
+                    header: self.header(applied),
+                    changed,
+                    revision,
+                    warnings: policy.map(|policy| policy.warnings()).unwrap_or_default(),
+                }))
+            }
             (reply, _) => Err(unexpected(&reply)),
         }
     }

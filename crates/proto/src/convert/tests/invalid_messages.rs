@@ -207,6 +207,7 @@ fn invalid_registrations_and_configurations_are_rejected() {
             global: Some(v1::GlobalOptions {
                 inactive_threshold_ms: inactive,
                 cleanup_interval_ms: cleanup,
+                configured_inactive_threshold_ms: None,
             }),
             ..Default::default()
         };

@@ -95,6 +95,8 @@ fn item() -> v1::ReportItem {
             failures: 20,
             slow: 10,
         }),
+        order: Default::default(),
+        results: None,
     }
 }
 

@@ -176,6 +176,8 @@ fn reports_are_converted_with_all_fields() {
         }),
         classes: vec![("timeout".into(), 1)],
         retry_after_ms: Some(700),
+        order: Default::default(),
+        results: None,
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -244,6 +246,7 @@ fn single_outcomes_are_converted_to_reports() {
         permit_id: vec![7; 16],
         metadata: entries(1),
         session: None,
+        slow: false,
     };
     let Ok(Command::Report(batch)) = success(ok) else {
         panic!("a report");
@@ -275,6 +278,8 @@ fn single_outcomes_are_converted_to_reports() {
         sample: None,
         classes: vec![("503".into(), 1)],
         retry_after_ms: Some(5),
+        order: Default::default(),
+        results: None,
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }
@@ -332,6 +337,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         global: Some(v1::GlobalOptions {
             inactive_threshold_ms: Some(5),
             cleanup_interval_ms: Some(10),
+            configured_inactive_threshold_ms: None,
         }),
         actor: Some("alice".into()),
         origin: Some("deploy".into()),
@@ -348,6 +354,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
     let options = GlobalOptions {
         inactive_threshold_ms: Some(5),
         cleanup_interval_ms: Some(10),
+        configured_inactive_threshold_ms: None,
     };
     assert_eq!(all.global, options);
     assert_eq!(v1::GlobalOptions::from(options).cleanup_interval_ms, Some(10));

@@ -111,6 +111,9 @@ fn events_are_converted_with_all_fields() {
             new_state: v1::State::Open.into(),
         }),
         profile: Some("slow".into()),
+        by_registration: false,
+        policy_change: None,
+        results: None,
     };
     assert_eq!(v1::Event::from(&event), expected);
     assert_eq!(event_details(&expected).as_deref(), Some(&details()));
@@ -152,6 +155,8 @@ fn details() -> EventDetails {
             }),
             classes: vec![("503".into(), 12)],
             retry_after_ms: Some(13),
+            order: Default::default(),
+            results: None,
         })),
         late: true,
         reporters: 17,
@@ -182,6 +187,8 @@ fn details() -> EventDetails {
                 expires_at: None,
             },
         })),
+        by_registration: false,
+        policy_change: None,
     }
 }
 
@@ -354,7 +361,9 @@ fn circuits_are_converted_with_all_fields() {
                 expires_at: at(38),
                 changed_at: ClusterTime::from_micros(39_000_000),
             },
+            replaced: Vec::new(),
         })),
+        slow_failures: 0,
     };
     let expected = v1::Circuit {
         name: named(None, "i"),
@@ -415,7 +424,9 @@ fn circuits_are_converted_with_all_fields() {
             underlying_opened_at: shown_at(37),
             underlying_expires_at: shown_at(38),
             underlying_changed_at: shown_at(39),
+            replaced: Vec::new(),
         }),
+        slow_failures: 0,
     };
     assert_eq!(v1::Circuit::from(&status), expected);
     assert_eq!(window_figures(&figures.into()), figures);

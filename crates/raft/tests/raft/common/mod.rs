@@ -284,5 +284,6 @@ pub fn register(identifier: &str, policy: Policy) -> Command {
         if_exists: IfExists::Keep,
         knows_added_options: true,
         caller: Default::default(),
+        is_restricted: false,
     }))
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use brama_proto::v1::{Cause, Event, EventType};
+use brama_proto::v1::{Cause, Event, EventType, RuleKind};
 
 use super::lifetimes::Lifetimes;
 use super::{Evidence, policies, show};
@@ -84,7 +84,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
             | EventType::ModeChanged => {
                 if event.cause() == Cause::Manual {
                     requests.check_manual_event(event, circuit, &mut manual, &mut findings);
-                } else if event.cause() != Cause::Expiry {
+                } else if event.cause() != Cause::Expiry && !is_after_wait(event) {
                     let known = named_item(event).is_some_and(|(batch, item)| {
                         requests
                             .item(batch, item)
@@ -281,6 +281,15 @@ impl<'a> Requests<'a> {
         });
         manual.entry(reason).or_default().push(event.revision);
     }
+}
+
+/// Whether a rate has opened a circuit without a report, at the end of the wait for reporters.
+/// `linear` checks that it holds.
+pub(super) fn is_after_wait(event: &Event) -> bool {
+    let rule = event.rule.as_ref().map(|rule| rule.kind());
+    event.r#type() == EventType::CircuitOpened
+        && matches!(rule, Some(RuleKind::FailureRate | RuleKind::SlowCallRate))
+        && named_item(event).is_none()
 }
 
 /// The batch and the item in the metadata of an event.

@@ -233,6 +233,7 @@ fn show_input(input: &Input) -> String {
         } => format!("{change:?} for all of {selection:?}"),
         Input::Inherit(options) => format!("a profile changes to {options:?}"),
         Input::EndMode => "the mode ends".into(),
+        Input::EndWait => "the wait for reporters ends".into(),
         Input::Read => "read".into(),
         Input::RaiseLevel(level) => format!("raise the feature level to the {level:?}"),
     }

@@ -130,6 +130,8 @@ pub(super) enum Input {
     Inherit(Options),
     /// The mode ends, because its time is over.
     EndMode,
+    /// The wait for reporters ends, and a rate holds.
+    EndWait,
 }
 
 /// One item of a batch.
@@ -360,6 +362,14 @@ impl<'a> Entries<'a> {
         let ended = ended.map(|revision| (*revision, Input::EndMode));
         let others = raised.chain(inherited).chain(ended);
         entries.extend(others.map(|(revision, input)| self.at_event(revision, input)));
+        entries.extend(
+            self.event_hints
+                .after_waits(circuit)
+                .map(|(revision, told)| Entry {
+                    told: vec![told.clone()],
+                    ..self.at_event(revision, Input::EndWait)
+                }),
+        );
         entries
     }
 
@@ -517,6 +527,8 @@ impl<'a> Entries<'a> {
             ([first, ..], _) => ClusterTimes::exactly(first.time),
             // The last event of the circuit is that of the operation.
             (_, Output::Changed(view)) => self.event_hints.time_of(view.revision),
+            // The same, unless the circuit has no mode.
+            (_, Output::ModeSet(view)) if view.mode.is_some() => self.event_hints.time_of(view.revision),
             _ => {
                 let after = self.event_hints.times_after(position.least.max(op.floor));
                 let before = self.event_hints.times_before(position.most);

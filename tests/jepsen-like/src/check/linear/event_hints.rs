@@ -169,6 +169,16 @@ impl<'a> EventHints<'a> {
         self.ended_modes.get(&circuit).map_or(&[], Vec::as_slice)
     }
 
+    /// What was decided at the ends of waits for reporters, by revision.
+    pub(super) fn after_waits(&self, circuit: CircuitIndex) -> impl Iterator<Item = (u64, &Told)> {
+        let own = self
+            .told
+            .after_waits
+            .iter()
+            .filter(move |(of, ..)| *of == circuit);
+        own.map(|(_, revision, told)| (*revision, told))
+    }
+
     /// The events of bulk commands.
     pub(super) fn bulk(&self) -> &BulkEvents<'a> {
         &self.bulk

@@ -10,7 +10,8 @@
 //! - Closing a closed circuit changes nothing but its ramp. Resetting a closed circuit begins a new
 //!   generation only if it has failures, openings, calls in the window or a ramp to forget.
 //! - The outcomes of an item count one by one. Outcomes after a transition count in the new state,
-//!   unless the item names a generation. The rules of a window are checked after each item.
+//!   unless the item names a generation. A window of time is checked after each item, a window of
+//!   calls after each call.
 //!
 //! | file | content |
 //! | --- | --- |
@@ -27,6 +28,8 @@
 //!
 //! **Feature levels.** At the first level a failed probe does not change `failure_count`, and an
 //! opening keeps its end when its policy changes. Below the third level, events name no rules.
+//! Below the seventh, a replaced mode does not return. Circuits with other rules than
+//! `max_attempts` behave as at the newest level: runs with an upgrade have none.
 //!
 //! **Time.** No operation moves the clock. The event of the end of a mode says where it is in the
 //! log; the model checks that it is not early. The end of an opening, the end of a half-open state
@@ -108,7 +111,11 @@ pub(super) struct ModeSetting {
     pub(super) lasts_ms: Option<u64>,
     /// The mode does not end before this time.
     pub(super) until: Micros,
+    /// When it ends, by cluster time.
+    pub(super) ends_at: Option<Micros>,
     pub(super) reason: ReasonId,
+    /// The mode before this timed one.
+    pub(super) replaced: Option<Box<Self>>,
 }
 
 /// The three states.
@@ -122,6 +129,8 @@ pub(super) enum Phase {
         lasts: Option<Length>,
         /// Set if the policy determines the end, also after it changes: what it said last.
         by_policy: Option<Span>,
+        /// Set if a `retry_after` caused the opening: its start and its end, by cluster time.
+        asked: Option<(Micros, Micros)>,
     },
     HalfOpen {
         /// The state did not begin before this time. Only for circuits with a limit of this state.
@@ -236,6 +245,7 @@ impl State {
             began,
             lasts,
             by_policy: Some(before),
+            asked: _,
         } = &circuit.phase
         else {
             return None;
@@ -246,6 +256,7 @@ impl State {
                 began: *began,
                 lasts: Length::changed(*lasts, *before, now),
                 by_policy: Some(now),
+                asked: None,
             };
             let circuit = Circuit {
                 phase,
@@ -319,6 +330,7 @@ impl State {
             Phase::Open {
                 began,
                 lasts: Some(lasts),
+                asked: None,
                 ..
             } if *began + at_least(lasts.most) < low => *began = 0,
             Phase::HalfOpen { permits, .. } => {
@@ -365,7 +377,8 @@ impl State {
                 self.profile = (*options != Options::default()).then(|| Box::new(*options));
                 true
             }
-            (Input::EndMode, _) => self.end_mode(),
+            (Input::EndMode, _) => self.end_mode(at),
+            (Input::EndWait, _) => self.end_wait(known.told, at),
             (
                 Input::Bulk {
                     selection,
@@ -385,7 +398,7 @@ impl State {
                 )
             }
             (_, false) => output.is_none_or(|output| *output == Output::Absent),
-            (Input::Configure { set, clear }, true) => self.configure(set, clear, output),
+            (Input::Configure { set, clear }, true) => self.configure(set, clear, output, at),
             (Input::Acquire { permit }, true) => self.acquire(*permit, at, output),
             (Input::Open { lasts_ms, reason }, true) => {
                 self.open(lasts_ms.map(|ms| ms.map(Length::exactly)), at);
@@ -460,7 +473,7 @@ impl State {
                 mode: None,
             });
         } else if update {
-            self.change_policy(*policy);
+            self.change_policy(*policy, at);
         }
         match output {
             None => true,
@@ -475,12 +488,18 @@ impl State {
         }
     }
 
-    fn configure(&mut self, set: &Options, clear: &[OptionName], output: Option<&Output>) -> bool {
+    fn configure(
+        &mut self,
+        set: &Options,
+        clear: &[OptionName],
+        output: Option<&Output>,
+        at: Moment,
+    ) -> bool {
         let Some(before) = self.circuit.as_ref().map(|circuit| circuit.own) else {
             return false;
         };
         let own = before.configured(set, clear);
-        self.change_policy(own);
+        self.change_policy(own, at);
         let (changed, now) = (before != own, self.rules());
         output.is_none_or(|output| {
             matches!(output, Output::Configured { changed: answer, rules } if *answer == changed && Some(*rules) == now)
@@ -541,16 +560,24 @@ impl State {
                 began: at.low,
                 lasts: own.unwrap_or_else(|| span.length()),
                 by_policy: follows_policy.then_some(span),
+                asked: None,
             };
             circuit.generation += 1;
             circuit.end_closed();
         }
     }
 
-    /// Changes the circuit's own options, and adjusts the length of its opening at once.
-    fn change_policy(&mut self, own: Options) {
+    /// Changes the circuit's own options, and adjusts the length of its opening or ramp at once.
+    fn change_policy(&mut self, own: Options, at: Moment) {
         if let Some(circuit) = &mut self.circuit {
             circuit.own = own;
+        }
+        if let (Some(ramp), Some(rules), Some(circuit)) = (self.ramp(at), self.rules(), &mut self.circuit) {
+            let ms = rules.added.ramp_ms;
+            let ends_at = ramp.ends_at - ramp.ms * 1000 + ms * 1000;
+            circuit.remember(|memory| {
+                memory.ramp = (ends_at > at.cluster).then_some(Ramp { ms, ends_at, ..ramp })
+            });
         }
         if let Some(updated) = self.with_current_expiry() {
             *self = updated;
@@ -615,11 +642,17 @@ impl State {
         if mode == Mode::Normal && before.passes_all() {
             circuit.remember(|memory| memory.ramp = None);
         }
+        let replaced = circuit
+            .mode
+            .take()
+            .filter(|_| lasts_ms.is_some() && self.level >= FeatureLevel::Seventh);
         circuit.mode = (mode != Mode::Normal).then(|| {
             Box::new(ModeSetting {
                 mode,
                 lasts_ms,
                 until: lasts_ms.map_or(0, |ms| at.low + at_least(ms)),
+                ends_at: lasts_ms.map(|ms| at.cluster + ms * 1000),
+                replaced,
                 reason,
             })
         });
@@ -628,7 +661,7 @@ impl State {
     }
 
     /// Ends the mode because its time is over. False if there is none with an end.
-    fn end_mode(&mut self) -> bool {
+    fn end_mode(&mut self, at: Moment) -> bool {
         let circuit = self.circuit.as_ref();
         let Some(setting) = circuit.and_then(|circuit| circuit.mode.as_deref()) else {
             return false;
@@ -637,9 +670,18 @@ impl State {
         if setting.lasts_ms.is_none() {
             return false;
         }
+        let mut earlier = std::iter::successors(setting.replaced.as_ref(), |mode| mode.replaced.as_ref());
+        let returning = earlier
+            .find(|mode| mode.ends_at.is_none_or(|end| end > at.cluster))
+            .cloned();
         // The search refuses a state that is later than possible.
         self.now = self.now.max(until);
-        let at = Moment { low: 0, cluster: 0 };
+        if returning.is_some()
+            && let Some(circuit) = &mut self.circuit
+        {
+            circuit.mode = returning;
+            return true;
+        }
         self.set_mode(Mode::Normal, None, reason, at)
     }
 
@@ -675,7 +717,7 @@ impl State {
                     return false;
                 };
                 let own = before.configured(set, clear);
-                self.change_policy(own);
+                self.change_policy(own, at);
                 return before != own;
             }
         }
@@ -830,6 +872,10 @@ impl Circuit {
     /// manual operation. Then it lasts exactly so.
     fn lasts(&mut self, us: Option<Micros>) -> bool {
         let lasts = match &mut self.phase {
+            Phase::Open {
+                asked: Some((start, end)),
+                ..
+            } => return us == Some(*end - *start),
             Phase::Open { lasts, .. } => lasts,
             Phase::Closed | Phase::HalfOpen { .. } => return us.is_none(),
         };

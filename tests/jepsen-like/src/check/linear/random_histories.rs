@@ -521,7 +521,9 @@ fn possible(input: &Input, after: &State, most: u32, time: Micros) -> Vec<Output
                 view: view.clone(),
             })
             .into(),
-        Input::Unregister | Input::RaiseLevel(_) | Input::Inherit(_) | Input::EndMode => Vec::new(),
+        Input::Unregister | Input::RaiseLevel(_) | Input::Inherit(_) | Input::EndMode | Input::EndWait => {
+            Vec::new()
+        }
         Input::SetMode { .. } => vec![Output::ModeSet(view)],
         Input::Bulk { .. } => [true, false].map(|changed| Output::Bulk { changed }).into(),
         Input::Configure { .. } => configured(

@@ -9,7 +9,8 @@ use std::collections::HashMap;
 use brama_proto::v1::{DecidingRule, Event, EventType, RuleKind};
 
 use crate::check::Evidence;
-use crate::check::effects::named_item;
+use crate::check::effects::{is_after_wait, named_item};
+use crate::circuits::CircuitIndex;
 use crate::rules::{Class, Length};
 use crate::time::{Micros, of_timestamp};
 
@@ -33,6 +34,8 @@ pub(super) enum Change<L> {
         /// `None` until a manual operation.
         lasts: Option<L>,
     },
+    /// A `retry_after` has extended the opening to this cluster time.
+    Extended { until: Micros },
     /// The circuit closed.
     Closed {
         /// How long clients admit only a part of the calls.
@@ -61,17 +64,39 @@ pub(super) struct Decision {
 }
 
 /// All reported items with events, by batch and position.
-pub(super) struct ToldItems<'a>(HashMap<(&'a str, usize), Told>);
+pub(super) struct ToldItems<'a> {
+    items: HashMap<(&'a str, usize), Told>,
+    /// What was decided at the end of a wait for reporters, with circuit and revision.
+    pub(super) after_waits: Vec<(CircuitIndex, u64, Told)>,
+}
 
 impl<'a> ToldItems<'a> {
     pub(super) fn of(evidence: &'a Evidence) -> Self {
         let mut items: HashMap<(&str, usize), Told> = HashMap::new();
-        let mut previous = None;
+        let mut after_waits = Vec::new();
+        let mut previous: Option<&Event> = None;
         for event in evidence.events.values().map(|seen| &*seen.event) {
             let is_suspicion = event.r#type() == EventType::ReporterSuspect;
             // It does not name its item, but comes right after the item's other events.
-            let item = if is_suspicion { previous } else { position(event) };
-            previous = item;
+            let before = previous
+                .replace(event)
+                .filter(|before| before.name == event.name && before.time == event.time);
+            let item = if is_suspicion {
+                before.and_then(position)
+            } else {
+                position(event)
+            };
+            if item.is_none() && (is_suspicion || is_after_wait(event)) {
+                let told = Told {
+                    time: event.time.as_ref().map_or(0, of_timestamp),
+                    changes: Change::of(event).into_iter().collect(),
+                };
+                after_waits.extend(
+                    evidence
+                        .circuit_of(event)
+                        .map(|circuit| (circuit, event.revision, told)),
+                );
+            }
             let Some(item) = item else { continue };
             let told = items.entry(item).or_insert_with(|| Told {
                 time: event.time.as_ref().map_or(0, of_timestamp),
@@ -79,11 +104,11 @@ impl<'a> ToldItems<'a> {
             });
             told.changes.extend(Change::of(event));
         }
-        Self(items)
+        Self { items, after_waits }
     }
 
     pub(super) fn get<'b>(&'b self, batch: &'b str, position: usize) -> Option<&'b Told> {
-        self.0.get(&(batch, position))
+        self.items.get(&(batch, position))
     }
 }
 
@@ -108,6 +133,9 @@ impl Change<Micros> {
             EventType::CircuitOpened => Some(Self::Opened {
                 rule,
                 lasts: after(&event.expires_at),
+            }),
+            EventType::ExpiryChanged => Some(Self::Extended {
+                until: event.expires_at.as_ref().map_or(0, of_timestamp),
             }),
             EventType::CircuitClosed => Some(Self::Closed {
                 ramp: after(&event.ramp_ends_at),
@@ -144,6 +172,7 @@ impl Change<Length> {
                     lasts: us,
                 },
             ) => rule == told && within(lasts, us),
+            (Self::Extended { until }, Change::Extended { until: told }) => until == told,
             (Self::Closed { ramp }, Change::Closed { ramp: us }) => within(ramp, us),
             (
                 Self::Suspected {

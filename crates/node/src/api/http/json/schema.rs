@@ -14,7 +14,7 @@ use brama_core::limits::{
     MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
 };
 use brama_core::mode::Mode;
-use brama_core::policy::{AddedOption, PolicyOption};
+use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::state::StateName;
 use brama_proto::json::enum_name;
 
@@ -191,8 +191,16 @@ fn limits() -> BTreeMap<&'static str, Value> {
     let options = PolicyOption::ALL.iter().map(|option| option.name());
     let options: Vec<_> = options
         .chain(AddedOption::ALL.iter().map(|option| option.name()))
+        .chain([GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD])
         .collect();
-    let is_global = |name: &&str| ["inactive_threshold", "cleanup_interval"].contains(name);
+    let is_global = |name: &&str| {
+        [
+            "inactive_threshold",
+            "cleanup_interval",
+            GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD,
+        ]
+        .contains(name)
+    };
     let options_of_circuits: Vec<_> = options.iter().filter(|name| !is_global(name)).collect();
     let events: Vec<_> = EventName::names().collect();
     let optional_ms = json!({ "maximum": MAX_EXPIRY_MS });
@@ -274,6 +282,12 @@ fn limits() -> BTreeMap<&'static str, Value> {
             "GlobalOptions.cleanup_interval_ms",
             json!({ "minimum": MIN_CLEANUP_INTERVAL_MS, "maximum": MAX_EXPIRY_MS }),
         ),
+        (
+            "GlobalOptions.configured_inactive_threshold_ms",
+            json!({ "minimum": 1, "maximum": MAX_INACTIVE_THRESHOLD_MS }),
+        ),
+        ("ReportItem.order", json!({ "maxItems": MAX_LISTED_OUTCOMES })),
+        ("CallResults.order", json!({ "maxItems": MAX_LISTED_OUTCOMES })),
         ("ConfigureRequest.clear[]", json!({ "enum": options })),
         ("Selector.scope", pattern.clone()),
         ("Selector.identifier", pattern),
@@ -354,12 +368,8 @@ fn limits() -> BTreeMap<&'static str, Value> {
             json!({
                 "required": ["name"],
                 "anyOf": [
-                    { "required": ["summary"], "properties": { "outcomes": { "maxItems": 0 } } },
-                    {
-                        "required": ["outcomes"],
-                        "properties": { "outcomes": { "minItems": 1 } },
-                        "not": { "required": ["summary"] },
-                    },
+                    { "required": ["summary"], "properties": { "summary": { "type": "object" }, "outcomes": { "maxItems": 0 } } },
+                    { "required": ["outcomes"], "properties": { "outcomes": { "type": "array", "minItems": 1 }, "summary": { "type": "null" } } },
                 ],
             }),
         ),

@@ -1,8 +1,8 @@
 //! What a closed circuit remembers for the rules of its policy, and which of them holds.
 //!
-//! The window has ten parts. Each covers a tenth of the time, or of the calls. An item belongs to
-//! the part in which it was applied, and the window is that part with the nine before it. After the
-//! first calls in a time window, rates decide nothing until the other clients can have reported.
+//! A window of time has ten parts. An item belongs to the part in which it was applied, and the
+//! window is that part with the nine before it. After the first calls, rates decide nothing until
+//! the other clients can have reported. In a window of calls, each call is a part.
 //!
 //! The product remembers 16 sessions of a circuit. The workload has fewer clients.
 
@@ -55,7 +55,7 @@ struct Calls {
     parts: Vec<Part>,
 }
 
-/// A tenth of the window.
+/// A tenth of a window of time, or a call.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Part {
     number: u64,
@@ -174,23 +174,38 @@ impl Memory {
     /// Counts an item. `failures`: the current run without classes.
     pub(super) fn count(&mut self, counted: &Counted<'_>, failures: &mut u32) -> Verdict {
         self.ramp = self.ramp.filter(|ramp| counted.now < ramp.ends_at);
-        self.add_to_window(counted);
-        if let Some((rule, length)) = self.count_runs(counted, failures) {
+        let (used, by_call) = self.add_to_window(counted);
+        let outcomes = &counted.outcomes[..used];
+        if let Some((rule, length)) = self.count_runs(&Counted { outcomes, ..*counted }, failures) {
             return Verdict::Opens {
                 rule,
                 failures: length,
                 lasts: counted.asked_to_wait(),
             };
         }
+        let held = self
+            .asked_rule(counted)
+            .into_iter()
+            .chain(by_call)
+            .chain(self.window_rules(counted, counted.now));
+        self.judge(held.collect(), counted, *failures)
+    }
+
+    /// Checks the window as it was after the last item. A late timer still finds these calls.
+    pub(super) fn end_wait(&mut self, nothing: &Counted<'_>, failures: u32) -> Verdict {
+        self.judge(self.window_rules(nothing, 0), nothing, failures)
+    }
+
+    fn judge(&mut self, held: Vec<Held>, counted: &Counted<'_>, failures: u32) -> Verdict {
         let min = counted.rules.added.min_reporters as usize;
-        let mut suspicion = self.long_run(counted.rules, *failures);
-        for held in self.other_rules(counted) {
+        let mut suspicion = self.long_run(counted.rules, failures);
+        for held in held {
             if min <= 1 || held.sessions.len() >= min {
                 let asked = counted.asked_to_wait();
                 return Verdict::Opens {
                     lasts: asked.filter(|_| held.rule.kind == RuleKind::RetryAfter),
                     rule: held.rule,
-                    failures: self.longest_run().max(*failures),
+                    failures: self.longest_run().max(failures),
                 };
             }
             if suspicion.is_none() && !held.sessions.is_empty() {
@@ -201,7 +216,8 @@ impl Memory {
         suspects.map_or(Verdict::Nothing, Verdict::Suspects)
     }
 
-    fn add_to_window(&mut self, counted: &Counted<'_>) {
+    /// Returns how many outcomes count, and the rule with which a call opens the circuit.
+    fn add_to_window(&mut self, counted: &Counted<'_>) -> (usize, Option<Held>) {
         let rules = &counted.rules.added;
         if self.calls.as_ref().map(|calls| calls.options) != options(rules) {
             self.calls = options(rules).map(|options| Calls {
@@ -214,8 +230,46 @@ impl Memory {
         if rules.min_reporters <= 1 {
             self.forget_sessions();
         }
+        let all = counted.outcomes.len();
+        let sample = counted.details.sample;
+        if matches!(rules.window, Window::Ms(_)) {
+            self.add(
+                sample.unwrap_or_else(|| sample_of(counted.outcomes)),
+                counted.outcomes,
+                counted,
+            );
+            return (all, None);
+        }
+        let calls = sample.map_or_else(|| counted.outcomes.to_vec(), spread);
+        let is_ordered = sample.is_none() || calls.iter().all(|call| *call == calls[0]);
+        // Of unordered calls, the sessions belong to the last one.
+        for (n, call) in calls.chunks(1).enumerate() {
+            self.add(
+                sample_of(call),
+                if sample.is_none() { call } else { &[] },
+                counted,
+            );
+            if !is_ordered && n + 1 < calls.len() {
+                continue;
+            }
+            if !is_ordered && let Some(window) = &mut self.calls {
+                window.add_session(sample_of(&calls), counted);
+            }
+            let opens =
+                |held: &Held| rules.min_reporters <= 1 || held.sessions.len() >= rules.min_reporters as usize;
+            if let Some(held) = self.window_rules(counted, 0).into_iter().find(opens) {
+                return (if sample.is_none() { n + 1 } else { all }, Some(held));
+            }
+        }
+        if sample.is_some() {
+            self.add(sample_of(&[]), counted.outcomes, counted);
+        }
+        (all, None)
+    }
+
+    fn add(&mut self, sample: Sample, reported: &[Outcome], counted: &Counted<'_>) {
         if let Some(calls) = &mut self.calls {
-            calls.add(counted);
+            calls.add(sample, sample_of(reported), counted);
         }
     }
 
@@ -301,31 +355,36 @@ impl Memory {
         Some(Held::new(rule, sessions.clone()))
     }
 
-    /// The rules that hold, without those of runs, in the order in which they are checked.
-    fn other_rules(&self, counted: &Counted<'_>) -> Vec<Held> {
+    /// The rule `honor_retry_after`, if it holds.
+    fn asked_rule(&self, counted: &Counted<'_>) -> Option<Held> {
+        let rules = &counted.rules.added;
+        let asked_ms = counted.asked_ms()?;
+        let class = counted.class.map(|(class, _)| class);
+        let run = self.runs.iter().find(|run| Some(run.class) == class);
+        let mut sessions = run.map_or(&self.sessions, |run| &run.sessions).clone();
+        if rules.min_reporters > 1 {
+            insert(&mut sessions, counted.session);
+        }
+        let figures = [asked_ms, counted.rules.longest_ms()].map(|ms| billionths(ms as f64));
+        Some(Held::new(decision(RuleKind::RetryAfter, figures, 0), sessions))
+    }
+
+    /// The rules that hold for the window at this cluster time, in the order in which they are
+    /// checked. 0: at its last item.
+    fn window_rules(&self, counted: &Counted<'_>, time: Micros) -> Vec<Held> {
         let rules = &counted.rules.added;
         let mut held = Vec::new();
-        if let Some(asked_ms) = counted.asked_ms() {
-            let class = counted.class.map(|(class, _)| class);
-            let run = self.runs.iter().find(|run| Some(run.class) == class);
-            let mut sessions = run.map_or(&self.sessions, |run| &run.sessions).clone();
-            if rules.min_reporters > 1 {
-                insert(&mut sessions, counted.session);
-            }
-            let figures = [asked_ms, counted.rules.longest_ms()].map(|ms| billionths(ms as f64));
-            held.push(Held::new(decision(RuleKind::RetryAfter, figures, 0), sessions));
-        }
         let Some(calls) = &self.calls else { return held };
         let WindowFigures {
             calls: all,
             failures,
             slow,
             reported_failures,
-        } = calls.figures(counted.now);
+        } = calls.figures(time);
         let (_, slow_as_failure) = calls.options;
         let failed = failures + if slow_as_failure { slow } else { 0 };
         let mut hold = |kind, figures| {
-            let parts = calls.within(counted.now);
+            let parts = calls.within(time);
             let sessions = parts.flat_map(|part| {
                 let of_slow = kind == RuleKind::SlowCallRate;
                 let failed = part.failed.iter().filter(move |_| !of_slow);
@@ -394,25 +453,20 @@ impl Memory {
 }
 
 impl Calls {
-    fn add(&mut self, counted: &Counted<'_>) {
-        let failures = counted.number(Outcome::Failure);
-        let slow = counted.number(Outcome::Slow);
-        let sample = counted.details.sample.unwrap_or(Sample {
-            calls: counted.outcomes.len() as u32,
-            failures,
-            slow,
-        });
+    fn add(&mut self, sample: Sample, reported: Sample, counted: &Counted<'_>) {
+        let Sample { failures, slow, .. } = reported;
+        let span = self.span();
         let (window, slow_as_failure) = self.options;
         let number = match window {
             Window::Ms(ms) => counted.now / part_us(ms),
-            Window::Calls(calls) => self.counted * PARTS / u64::from(calls),
+            Window::Calls(_) => self.counted + u64::from(sample.calls),
         };
         if self.parts.last().is_none_or(|last| last.number < number) {
             self.parts.push(Part {
                 number,
                 ..Part::default()
             });
-            self.parts.retain(|part| part.number + PARTS > number);
+            self.parts.retain(|part| part.number + span > number);
         }
         self.counted += u64::from(sample.calls);
         if sample.calls > 0 && self.parts.iter().all(|part| part.figures.calls == 0) {
@@ -423,11 +477,27 @@ impl Calls {
         part.figures.failures += u64::from(sample.failures);
         part.figures.slow += u64::from(sample.slow);
         part.figures.reported_failures += u64::from(failures + if slow_as_failure { slow } else { 0 });
-        if counted.rules.added.min_reporters > 1 {
-            if failures + sample.failures > 0 {
+        self.add_session(sample, counted);
+        self.add_session(reported, counted);
+    }
+
+    /// The number of parts in the window.
+    fn span(&self) -> u64 {
+        match self.options.0 {
+            Window::Ms(_) => PARTS,
+            Window::Calls(calls) => calls.into(),
+        }
+    }
+
+    /// Remembers who has reported these calls, in the newest part.
+    fn add_session(&mut self, sample: Sample, counted: &Counted<'_>) {
+        if counted.rules.added.min_reporters > 1
+            && let Some(part) = self.parts.last_mut()
+        {
+            if sample.failures > 0 {
                 insert(&mut part.failed, counted.session);
             }
-            if slow + sample.slow > 0 {
+            if sample.slow > 0 {
                 insert(&mut part.slow, counted.session);
             }
         }
@@ -440,7 +510,9 @@ impl Calls {
             Window::Ms(ms) => last.max(now / part_us(ms)),
             Window::Calls(_) => last,
         };
-        self.parts.iter().filter(move |part| part.number + PARTS > newest)
+        self.parts
+            .iter()
+            .filter(move |part| part.number + self.span() > newest)
     }
 
     /// Whether all clients have reported since the first calls. They report at least once a second,
@@ -464,10 +536,6 @@ impl Calls {
 }
 
 impl Counted<'_> {
-    fn number(&self, of: Outcome) -> u32 {
-        self.outcomes.iter().filter(|outcome| **outcome == of).count() as u32
-    }
-
     /// The time after which the dependency asked to try again, if the policy honors that.
     fn asked_ms(&self) -> Option<u64> {
         let honored = self.rules.added.honor_retry_after && self.outcomes.contains(&Outcome::Failure);
@@ -479,6 +547,29 @@ impl Counted<'_> {
         let ms = self.asked_ms()?;
         Some(Length::exactly(ms.min(self.rules.longest_ms())))
     }
+}
+
+fn sample_of(calls: &[Outcome]) -> Sample {
+    let number = |of| calls.iter().filter(|call| **call == of).count() as u32;
+    Sample {
+        calls: calls.len() as u32,
+        failures: number(Outcome::Failure),
+        slow: number(Outcome::Slow),
+    }
+}
+
+/// The calls of a sample: the failures evenly among all, and the slow calls among the others.
+fn spread(sample: Sample) -> Vec<Outcome> {
+    let mut calls = vec![Outcome::Success; sample.calls as usize];
+    for (kind, number) in [(Outcome::Failure, sample.failures), (Outcome::Slow, sample.slow)] {
+        let free: Vec<usize> = (0..calls.len())
+            .filter(|at| calls[*at] == Outcome::Success)
+            .collect();
+        for n in 1..=number as usize {
+            calls[free[(n * free.len()).div_ceil(number as usize) - 1]] = kind;
+        }
+    }
+    calls
 }
 
 /// The times at which calls leave the window, for as long as it is.
@@ -504,11 +595,11 @@ fn part_us(ms: u64) -> u64 {
     ms * 1000 / PARTS
 }
 
-/// The calls that rates need. A window of calls never has less than nine tenths of its length.
+/// The calls that rates need. A full window of calls is enough.
 fn minimum_calls(rules: &AddedRules) -> u64 {
     let calls = match rules.window {
         Window::Ms(_) => rules.minimum_calls,
-        Window::Calls(calls) => rules.minimum_calls.min(calls - calls / 10),
+        Window::Calls(calls) => rules.minimum_calls.min(calls),
     };
     calls.max(1).into()
 }

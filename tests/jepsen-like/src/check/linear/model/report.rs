@@ -1,10 +1,10 @@
 //! The effect of reported outcomes.
 
-use super::memory::{Counted, Ramp, Verdict};
+use super::memory::{Counted, Memory, Ramp, Verdict};
 use super::{Circuit, FeatureLevel, Item, Known, Moment, Output, Phase, State};
 use crate::check::linear::entry::{APPLIED, LATE, Outcome};
 use crate::check::linear::told::{Change, Told};
-use crate::history::ItemAnswer;
+use crate::history::{Details, ItemAnswer};
 use crate::rules::{Class, ClassRule, ClassRules, Length, Rules};
 
 /// What the product says about one item.
@@ -118,11 +118,11 @@ impl State {
         };
         let mut changes = Vec::new();
         match circuit.phase {
+            Phase::Open { .. } => changes.extend(circuit.extend(&counted, item.generation)),
             _ if late => {}
-            Phase::Open { .. } => {}
             Phase::Closed => changes.extend(self.count_closed(&counted, at)),
             Phase::HalfOpen { .. } => {
-                let (change, rest) = self.count_probes(&counted, at);
+                let (change, rest) = self.count_half_open(&counted, at);
                 changes.extend(change);
                 // If the item names a generation, the outcomes after the transition are late.
                 if item.generation.is_none() && !rest.is_empty() {
@@ -174,12 +174,50 @@ impl State {
 
     /// Counts outcomes in a closed circuit, and opens it if a rule of its policy holds.
     fn count_closed(&mut self, counted: &Counted<'_>, at: Moment) -> Option<Change<Length>> {
+        self.decide(at, |memory, failures| memory.count(counted, failures))
+    }
+
+    /// Whether the rules decide as the event says, when the wait for reporters ends.
+    pub(super) fn end_wait(&mut self, told: &[Told], at: Moment) -> bool {
+        let (Some(rules), [told]) = (self.rules(), told) else {
+            return false;
+        };
+        let nothing = Counted {
+            outcomes: &[],
+            details: &Details::default(),
+            class: None,
+            session: 0,
+            rules: &rules,
+            now: at.cluster,
+        };
+        let change = self.decide(at, |memory, failures| memory.end_wait(&nothing, *failures));
+        self.explains(change.as_slice(), told)
+    }
+
+    /// Opens the circuit, for the time that a failure has asked for if there is one.
+    fn open_by_failure(&mut self, lasts: Option<Length>, at: Moment) {
+        self.open(lasts.map(Some), at);
+        if let Some(Circuit {
+            phase: Phase::Open { asked, .. },
+            ..
+        }) = &mut self.circuit
+        {
+            *asked = lasts.map(|lasts| (at.cluster, at.cluster + lasts.least * 1000));
+        }
+    }
+
+    /// Applies what the rules of a closed circuit say.
+    fn decide(
+        &mut self,
+        at: Moment,
+        judge: impl FnOnce(&mut Memory, &mut u32) -> Verdict,
+    ) -> Option<Change<Length>> {
         let circuit = self.circuit.as_mut()?;
         let mut memory = circuit
             .memory
             .take()
             .map_or_else(Default::default, |memory| *memory);
-        let verdict = memory.count(counted, &mut circuit.failures);
+        let verdict = judge(&mut memory, &mut circuit.failures);
         circuit.memory = memory.boxed();
         match verdict {
             Verdict::Nothing => None,
@@ -190,7 +228,7 @@ impl State {
                 lasts,
             } => {
                 circuit.failures = failures;
-                self.open(lasts.map(Some), at);
+                self.open_by_failure(lasts, at);
                 Some(Change::Opened {
                     rule: Some(rule).filter(|_| self.level >= FeatureLevel::Third),
                     lasts: self.opening(),
@@ -200,8 +238,29 @@ impl State {
     }
 
     /// Counts probes. Returns the change, and the outcomes after the circuit closed.
-    ///
-    /// The probe of a client has one outcome. If an item has several, the successes before the
+    fn count_half_open(
+        &mut self,
+        counted: &Counted<'_>,
+        at: Moment,
+    ) -> (Option<Change<Length>>, Vec<Outcome>) {
+        if self.level < FeatureLevel::Seventh || counted.details.sample.is_some() {
+            return self.count_probes(counted, at);
+        }
+        let mut runs = counted.outcomes.chunk_by(|a, b| a == b);
+        while let Some(outcomes) = runs.next() {
+            match self.count_probes(&Counted { outcomes, ..*counted }, at) {
+                (None, _) => {}
+                (closed @ Some(Change::Closed { .. }), mut rest) => {
+                    rest.extend(runs.flatten());
+                    return (closed, rest);
+                }
+                opened => return opened,
+            }
+        }
+        (None, Vec::new())
+    }
+
+    /// The same for outcomes whose order the cluster does not keep: the successes before the
     /// first failure count first, then all failures and slow calls, then the other successes.
     fn count_probes(&mut self, counted: &Counted<'_>, at: Moment) -> (Option<Change<Length>>, Vec<Outcome>) {
         let outcomes = counted.outcomes;
@@ -273,7 +332,7 @@ impl State {
         }
         let asked = counted.asked_to_wait();
         (failed == missing || asked.is_some()).then(|| {
-            self.open(asked.map(Some), at);
+            self.open_by_failure(asked, at);
             Change::Opened {
                 rule: None,
                 lasts: self.opening(),
@@ -303,6 +362,27 @@ impl State {
 }
 
 impl Circuit {
+    /// Extends an opening that a `retry_after` caused, if the item asks for more. Its calls were
+    /// admitted right before the opening at the earliest.
+    fn extend(&mut self, counted: &Counted<'_>, generation: Option<u64>) -> Option<Change<Length>> {
+        let Phase::Open {
+            asked: Some((start, end)),
+            lasts,
+            ..
+        } = &mut self.phase
+        else {
+            return None;
+        };
+        let until = (counted.now + counted.asked_to_wait()?.least * 1000)
+            .min(*start + counted.rules.longest_ms() * 1000);
+        let is_recent =
+            generation.is_none_or(|named| named == self.generation || named + 1 == self.generation);
+        (is_recent && until > *end).then(|| {
+            (*end, *lasts) = (until, Some(Length::exactly((until - *start) / 1000)));
+            Change::Extended { until }
+        })
+    }
+
     /// `counted`: the outcomes without ignored failures.
     fn add_to_totals(&mut self, item: &Item, counted: &[Outcome]) {
         self.totals.ignored += (item.outcomes.len() - counted.len()) as u64;

@@ -1,0 +1,175 @@
+//! A report item, as the rules see it.
+
+use std::borrow::Cow;
+
+use crate::classes::{FailuresCount, without_failures};
+use crate::command::ReportItem;
+use crate::feature_level::FeatureLevel;
+use crate::ids::Name;
+use crate::limits::MAX_EXPIRY_MS;
+use crate::policy::{EffectivePolicy, Expiry};
+use crate::report::{Order, Sample, Summary};
+
+/// What the rules need of a report item.
+#[derive(Clone, Debug)]
+pub(super) struct RuleInput<'a> {
+    /// Each call once: a slow call when it exceeds the limit.
+    pub(super) calls: Calls<'a>,
+    /// See [`CallResults`](crate::report::CallResults).
+    pub(super) results: Option<Box<Calls<'a>>>,
+    retry_after_ms: Option<u64>,
+    pub(super) reporter: u128,
+    pub(super) has_reason: bool,
+}
+
+/// Outcomes of calls. Failures of ignored classes are ignored outcomes here.
+#[derive(Clone, Debug)]
+pub(super) struct Calls<'a> {
+    pub(super) summary: Summary,
+    pub(super) failures_count: FailuresCount<'a>,
+    pub(super) classes: &'a [(Name, u64)],
+    pub(super) sample: Option<Sample>,
+    /// Of `sample`, or without one of `summary`.
+    order: Option<Cow<'a, Order>>,
+}
+
+impl<'a> Calls<'a> {
+    fn new(
+        summary: &Summary,
+        classes: &'a [(Name, u64)],
+        sample: Option<Sample>,
+        order: Option<&'a Order>,
+        policy: &EffectivePolicy,
+    ) -> Self {
+        let mut calls = Self {
+            summary: *summary,
+            failures_count: FailuresCount::of(summary, classes, &policy.classes),
+            classes,
+            sample,
+            order: order.filter(|order| !order.is_empty()).map(Cow::Borrowed),
+        };
+        if calls.ignores_failures() {
+            calls.summary = without_failures(summary);
+            if let Some(order) = calls.order_of_summary() {
+                calls.order = Some(Cow::Owned(order.runs().filter(|run| run.failures == 0).collect()));
+            }
+        }
+        calls
+    }
+
+    pub(super) fn ignores_failures(&self) -> bool {
+        self.failures_count == FailuresCount::NotAtAll
+    }
+
+    /// What the calls add to the rates.
+    pub(super) fn for_rates(&self) -> Sample {
+        self.sample.unwrap_or_else(|| self.summary.sample())
+    }
+
+    /// The same in consecutive parts, as far as the order is known.
+    pub(super) fn parts(&self) -> impl Iterator<Item = Sample> {
+        let runs = self.order.iter().flat_map(|order| order.runs());
+        let sample = self.sample.filter(|_| self.order.is_none());
+        let of_summary = (self.order.is_none() && self.sample.is_none()).then(|| self.summary.parts());
+        runs.chain(sample).chain(of_summary.into_iter().flatten())
+    }
+
+    pub(super) fn order_of_summary(&self) -> Option<&Order> {
+        self.order.as_deref().filter(|_| self.sample.is_none())
+    }
+
+    /// The summary of the first calls of the [parts](Self::parts). `None`: their order is not known.
+    pub(super) fn first(&self, mut calls: u64) -> Option<Summary> {
+        let mut first = Summary::default();
+        for part in self.parts() {
+            let taken = calls.min(part.calls);
+            if self.sample.is_some() || (taken > 0 && !part.is_run()) {
+                return None;
+            }
+            first = first.then(&Summary::of_calls(&part.first(taken)));
+            calls -= taken;
+        }
+        Some(first)
+    }
+}
+
+impl<'a> RuleInput<'a> {
+    pub(super) fn new(
+        item: &'a ReportItem,
+        reporter: u128,
+        policy: &EffectivePolicy,
+        level: FeatureLevel,
+    ) -> Self {
+        let details = item.details.as_deref();
+        let classes = details.map_or(&[][..], |details| &details.classes);
+        let sample = details.and_then(|details| details.sample);
+        let of_level_7 = details.filter(|_| level >= FeatureLevel::SEVENTH);
+        let order = of_level_7.map(|details| &details.order);
+        let results = of_level_7.and_then(|details| details.results.as_deref());
+        Self {
+            calls: Calls::new(&item.summary, classes, sample, order, policy),
+            results: results.map(|ended| {
+                Box::new(Calls::new(
+                    &ended.summary,
+                    &ended.classes,
+                    ended.sample,
+                    Some(&ended.order),
+                    policy,
+                ))
+            }),
+            retry_after_ms: details.and_then(|details| details.retry_after_ms),
+            reporter,
+            has_reason: item.reason.is_some(),
+        }
+    }
+
+    /// Keeps only these outcomes: the successes before them were probes that closed the circuit.
+    pub(super) fn keep_last(&mut self, rest: Summary) {
+        let probes = self
+            .calls
+            .summary
+            .sample()
+            .calls
+            .saturating_sub(rest.sample().calls);
+        if let Some(order) = self.calls.order_of_summary() {
+            self.calls.order = Some(Cow::Owned(order.skip(probes)));
+        }
+        self.calls.summary = rest;
+        if let Some(results) = &mut self.results {
+            let probes = probes.min(results.summary.leading_successes);
+            if let Some(order) = results.order_of_summary() {
+                results.order = Some(Cow::Owned(order.skip(probes)));
+            }
+            if probes > 0 {
+                results.summary = results.summary.after_successes(probes);
+            }
+        }
+    }
+
+    /// What the failure rules count.
+    pub(super) fn ended(&self) -> &Calls<'a> {
+        self.results.as_deref().unwrap_or(&self.calls)
+    }
+
+    /// Whether it reports failures or slow calls.
+    pub(super) fn has_failures(&self) -> bool {
+        self.ended().summary.failures > 0 || self.calls.summary.slow > 0
+    }
+
+    /// The open period that a failure asks for, if the policy honors that. In milliseconds.
+    pub(super) fn retry_after_ms(&self, policy: &EffectivePolicy) -> Option<u64> {
+        let is_honored = policy.honor_retry_after && self.ended().summary.failures > 0;
+        self.retry_after_ms.filter(|ms| is_honored && *ms > 0)
+    }
+
+    /// The same, limited by the policy.
+    pub(super) fn retry_after(&self, policy: &EffectivePolicy) -> Option<Expiry> {
+        let ms = self.retry_after_ms(policy)?;
+        Some(Expiry::Ms(ms.min(longest_expiry(policy))))
+    }
+}
+
+/// The longest open period that `retry_after` can cause, in milliseconds.
+pub(super) fn longest_expiry(policy: &EffectivePolicy) -> u64 {
+    policy.max_expiry_ms.unwrap_or(MAX_EXPIRY_MS)
+}

@@ -1,0 +1,340 @@
+//! Adds report items to the window of a circuit, and finds the rules that hold for it.
+//!
+//! A window of time is checked after each item, and when the wait for reporters ends. A window of
+//! calls is checked after each call whose place in the order is known.
+
+use super::rule_input::{Calls, RuleInput};
+use super::{Decision, Rules};
+use crate::event::{DecidingRule, RuleKind};
+use crate::feature_level::FeatureLevel;
+use crate::policy::Window;
+use crate::query::WindowFigures;
+use crate::report::{Sample, Summary};
+use crate::reporters::distinct;
+use crate::rule_state::RuleState;
+use crate::time::OptionalTime;
+use crate::window::{WindowCounts, WindowOptions};
+
+/// The rules for the calls in the window, in the order in which they are checked.
+const WINDOW_RULES: [RuleKind; 3] = [
+    RuleKind::FailureCount,
+    RuleKind::FailureRate,
+    RuleKind::SlowCallRate,
+];
+
+/// What a window counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Counted {
+    /// See [`RuleState::results`].
+    Results,
+    /// See [`RuleState::window`].
+    Calls,
+}
+
+/// A call within an item opens the circuit. The calls after it are not counted.
+pub(super) struct OpeningCall {
+    pub(super) decision: Decision,
+    /// The outcomes up to this call. `None`: they are not known.
+    pub(super) counted: Option<Summary>,
+}
+
+impl RuleState {
+    /// Adds an item to the window if a rule needs it, and remembers its reporter.
+    pub(super) fn count_window(
+        &mut self,
+        input: &RuleInput<'_>,
+        rules: Rules<'_>,
+    ) -> Option<Box<OpeningCall>> {
+        if rules.policy.min_reporters > 1 {
+            if input.has_failures()
+                || input.ended().for_rates().failures > 0
+                || input.calls.for_rates().slow > 0
+            {
+                self.reporters.get_or_insert_default();
+            }
+        } else if self.reporters.is_some() {
+            self.forget_reporters();
+        }
+        let needed = rules.rule_set.window;
+        if self.window.as_ref().map(|window| window.options()) != needed {
+            self.begin_window(needed);
+        }
+        let is_exact = needed?.has_calls && rules.level >= FeatureLevel::SEVENTH;
+        if is_exact
+            && let Some(convert) = self.window.as_mut()?.keep_last_calls()
+            && let Some(reporters) = &mut self.reporters
+        {
+            reporters.failed.renumber(&convert);
+            reporters.slow.renumber(&convert);
+        }
+        if input.results.is_some() && self.results.is_none() {
+            self.results.clone_from(&self.window);
+        }
+        for (counted, calls) in [(Counted::Results, input.ended()), (Counted::Calls, &input.calls)] {
+            let Some(window) = self.counts_mut(counted) else {
+                continue;
+            };
+            if !is_exact {
+                let (sample, reported) = (calls.for_rates(), calls.summary.sample());
+                window.add(&sample, failures_in(&reported, rules), rules.now);
+                self.add_reporter(counted, &sample.plus(&reported), input.reporter);
+            } else if let Some((decision, added)) = self.add_in_order(counted, calls, input.reporter, rules) {
+                let has_runs = counted == Counted::Results || input.results.is_none();
+                let counted = calls.first(added).filter(|_| has_runs);
+                return Some(Box::new(OpeningCall { decision, counted }));
+            }
+        }
+        if input.has_reason {
+            self.window.as_mut()?.set_reason_of_newest(input.has_failures());
+        }
+        None
+    }
+
+    /// Adds calls to a window of calls until a rule opens the circuit. Returns that rule, and the
+    /// number of calls that it took.
+    fn add_in_order(
+        &mut self,
+        counted: Counted,
+        calls: &Calls<'_>,
+        reporter: u128,
+        rules: Rules<'_>,
+    ) -> Option<(Decision, u64)> {
+        let has_sample = calls.sample.is_some();
+        let reported = |part: &Sample| if has_sample { 0 } else { failures_in(part, rules) };
+        let mut before = 0;
+        for part in calls.parts() {
+            let mut added = 0;
+            while added < part.calls {
+                let window = self.counts_mut(counted)?;
+                let step = match added {
+                    _ if !part.is_run() => part,
+                    0 => part.first(1),
+                    // The window has only calls of this run, so more of them change nothing.
+                    _ if added >= window.span() => part.first(part.calls - added),
+                    _ => until_next_rule(window, &part.first(part.calls - added), reported, rules),
+                };
+                window.push(&step, reported(&step));
+                self.add_reporter(counted, &step, reporter);
+                added += step.calls;
+                let mut held = WINDOW_RULES
+                    .into_iter()
+                    .filter_map(|kind| self.decision(kind, counted, rules));
+                if let Some(decision) = held.find(|decision| decision.opens(rules.policy)) {
+                    return Some((decision, before + added));
+                }
+            }
+            before += part.calls;
+        }
+        if has_sample {
+            let reported = calls.summary.sample();
+            self.counts_mut(counted)?
+                .push(&Sample::default(), failures_in(&reported, rules));
+            self.add_reporter(counted, &reported, reporter);
+        }
+        None
+    }
+
+    /// Remembers the reporter of calls that were added to a window.
+    fn add_reporter(&mut self, counted: Counted, calls: &Sample, reporter: u128) {
+        let newest = self.counts(counted).map_or(0, WindowCounts::newest);
+        let Some(reporters) = &mut self.reporters else {
+            return;
+        };
+        if calls.failures > 0 && (counted == Counted::Results || self.results.is_none()) {
+            reporters.failed.add(reporter, newest);
+        }
+        if calls.slow > 0 && counted == Counted::Calls {
+            reporters.slow.add(reporter, newest);
+        }
+    }
+
+    /// Whether a rule of the window holds. For a rate that only waits for reporters, it sets the
+    /// timer. Almost every report ends with this check.
+    pub(super) fn check_window(&mut self, rules: Rules<'_>) -> bool {
+        let (mut holds, mut check_at) = (false, None);
+        for counted in [Counted::Results, Counted::Calls] {
+            let Some(window) = self.counts(counted).filter(|window| window.has_failures()) else {
+                continue;
+            };
+            for kind in WINDOW_RULES {
+                if window_rule(kind, &window.figures(), rules).is_none()
+                    || !self.applies(kind, counted, rules)
+                {
+                    continue;
+                }
+                if !waits(kind, window, rules) {
+                    holds = true;
+                } else if rules.level >= FeatureLevel::SEVENTH {
+                    check_at = check_at.into_iter().chain([window.wait_ends_at()]).min();
+                }
+            }
+        }
+        self.check_at = check_at.map_or(OptionalTime::NONE, Into::into);
+        holds
+    }
+
+    /// The rules of the window that hold, in the order in which they are checked.
+    pub(super) fn window_decisions(&self, rules: Rules<'_>) -> impl Iterator<Item = Decision> {
+        let all = WINDOW_RULES
+            .into_iter()
+            .flat_map(|kind| [(kind, Counted::Results), (kind, Counted::Calls)]);
+        all.filter_map(move |(kind, counted)| self.decision(kind, counted, rules))
+    }
+
+    /// `None`: the rule does not hold for this window.
+    fn decision(&self, kind: RuleKind, counted: Counted, rules: Rules<'_>) -> Option<Decision> {
+        let window = self.counts(counted)?;
+        let figures = window.figures();
+        let (figure, threshold) = window_rule(kind, &figures, rules)?;
+        (self.applies(kind, counted, rules) && !waits(kind, window, rules)).then(|| Decision {
+            reporters: self.window_reporters(kind, rules),
+            rule: DecidingRule {
+                kind,
+                class: None,
+                figure,
+                threshold,
+                calls: figures.calls,
+            },
+        })
+    }
+
+    /// Whether a rule reads this window. With `slow_as_failure`, the failure rules read both: a
+    /// call counts as soon as it is slow.
+    fn applies(&self, kind: RuleKind, counted: Counted, rules: Rules<'_>) -> bool {
+        match counted {
+            Counted::Results => kind != RuleKind::SlowCallRate,
+            Counted::Calls => {
+                kind == RuleKind::SlowCallRate || self.results.is_none() || rules.policy.slow_as_failure
+            }
+        }
+    }
+
+    /// The reporters of what this rule counts in the window.
+    fn window_reporters(&self, kind: RuleKind, rules: Rules<'_>) -> Vec<u128> {
+        let (Some(reporters), Some(window)) = (&self.reporters, &self.window) else {
+            return Vec::new();
+        };
+        let results = self.results.as_ref().unwrap_or(window);
+        let of_slow = kind == RuleKind::SlowCallRate;
+        let failed = reporters
+            .failed
+            .within(|bucket| !of_slow && results.contains(bucket));
+        let with_slow = of_slow || rules.policy.slow_as_failure;
+        let slow = reporters
+            .slow
+            .within(|bucket| with_slow && window.contains(bucket));
+        distinct(failed.chain(slow))
+    }
+
+    fn counts(&self, counted: Counted) -> Option<&WindowCounts> {
+        match counted {
+            Counted::Results => self.results.as_deref(),
+            Counted::Calls => self.window.as_deref(),
+        }
+    }
+
+    fn counts_mut(&mut self, counted: Counted) -> Option<&mut WindowCounts> {
+        match counted {
+            Counted::Results => self.results.as_deref_mut(),
+            Counted::Calls => self.window.as_deref_mut(),
+        }
+    }
+
+    /// The policy has no `min_reporters` any more.
+    #[cold]
+    fn forget_reporters(&mut self) {
+        self.reporters = None;
+        self.forget_class_reporters();
+    }
+
+    /// Replaces the window by an empty one, or by none.
+    #[cold]
+    fn begin_window(&mut self, options: Option<WindowOptions>) {
+        self.window = options.map(|options| Box::new(WindowCounts::new(options)));
+        self.results = None;
+        self.forget_window_reporters();
+    }
+}
+
+/// The first calls of a run. Only with the last of them can a rule begin to hold. So a run takes
+/// the same time whatever its length.
+fn until_next_rule(
+    window: &WindowCounts,
+    run: &Sample,
+    reported: impl Fn(&Sample) -> u64,
+    rules: Rules<'_>,
+) -> Sample {
+    let now = window.figures();
+    let begins_to_hold = |calls| {
+        let first = run.first(calls);
+        let after = window.figures_after(&first, reported(&first));
+        let begins =
+            |kind| window_rule(kind, &after, rules).is_some() && window_rule(kind, &now, rules).is_none();
+        WINDOW_RULES.into_iter().any(begins)
+    };
+    let (mut low, mut high) = (1, run.calls.min(window.stride()));
+    if now.calls < minimum_calls(rules) {
+        high = high.min(minimum_calls(rules) - now.calls);
+    }
+    if high > 1 && begins_to_hold(high) {
+        while low < high {
+            let middle = low.midpoint(high);
+            if begins_to_hold(middle) {
+                high = middle;
+            } else {
+                low = middle + 1;
+            }
+        }
+    }
+    run.first(high)
+}
+
+/// What `failure_count_threshold` counts of these calls.
+fn failures_in(calls: &Sample, rules: Rules<'_>) -> u64 {
+    let slow = if rules.policy.slow_as_failure {
+        calls.slow
+    } else {
+        0
+    };
+    calls.failures.saturating_add(slow)
+}
+
+/// Whether the rule decides nothing yet, because some clients have not reported.
+fn waits(kind: RuleKind, window: &WindowCounts, rules: Rules<'_>) -> bool {
+    kind != RuleKind::FailureCount && !window.has_reports_of_all(rules.now)
+}
+
+/// What a rule of the window found, and its threshold. `None`: the threshold is not reached.
+#[inline]
+fn window_rule(kind: RuleKind, figures: &WindowFigures, rules: Rules<'_>) -> Option<(f64, f64)> {
+    let policy = rules.policy;
+    let slow = if policy.slow_as_failure { figures.slow } else { 0 };
+    let (counted, threshold) = match kind {
+        RuleKind::FailureCount => (
+            figures.reported_failures,
+            f64::from(policy.failure_count_threshold),
+        ),
+        RuleKind::FailureRate => (figures.failures + slow, policy.failure_rate_threshold),
+        _ if policy.slow_call_duration_ms == 0 => return None,
+        _ => (figures.slow, policy.slow_call_rate_threshold),
+    };
+    let is_rate = kind != RuleKind::FailureCount;
+    if threshold == 0.0 || (is_rate && figures.calls < minimum_calls(rules)) {
+        return None;
+    }
+    // The result of a division is the double that is closest to the exact value. So 7 of 100 calls
+    // reach the threshold 0.07, on every platform.
+    let figure = counted as f64 / if is_rate { figures.calls as f64 } else { 1.0 };
+    (figure >= threshold).then_some((figure, threshold))
+}
+
+/// The calls that rates need. A full window of calls is always enough. With buckets, it can have as
+/// few as nine tenths of its length.
+fn minimum_calls(rules: Rules<'_>) -> u64 {
+    let full = match rules.policy.window {
+        Window::Calls(calls) if rules.level >= FeatureLevel::SEVENTH => calls,
+        Window::Calls(calls) => calls - calls / 10,
+        Window::Ms(_) => u32::MAX,
+    };
+    rules.policy.minimum_calls.min(full).max(1).into()
+}

@@ -1,0 +1,135 @@
+//! Registers circuits, and updates those that are registered again.
+
+use super::Machine;
+use crate::circuit::{Circuit, State};
+use crate::command::{IfExists, Register};
+use crate::event::{Cause, Event, EventDetails, EventKind};
+use crate::feature_level::FeatureLevel;
+use crate::ids::CircuitId;
+use crate::policy::{OptionSet, Policy, PolicyChange};
+use crate::reply::{Answer, Kept, Refusal, Reply};
+use crate::report::Totals;
+use crate::time::OptionalTime;
+
+impl Machine {
+    pub(super) fn register(&mut self, register: &Register) -> Answer {
+        if let Some(id) = self.circuits.id(&register.name) {
+            return self.register_again(id, register);
+        }
+        self.check_circuit_limit()?;
+        let profile = self.state.profiles.find(&register.name, &register.metadata);
+        self.check_overrides(profile, &Policy::default(), &register.policy)?;
+        let now = self.state.time;
+        if self.circuits.is_empty() {
+            self.state.sweeps.oldest_circuit_activity = now;
+        }
+        let mut circuit = Circuit {
+            name: register.name.clone(),
+            state: State::Closed,
+            generation: self.circuits.generation_floor().max(1),
+            failure_count: 0,
+            openings_in_a_row: 0,
+            policy_source: self.policies.intern(&register.policy),
+            metadata: register.metadata.clone().into(),
+            totals: Totals::default(),
+            last_success_at: OptionalTime::NONE,
+            last_failure_at: OptionalTime::NONE,
+            last_reason: None,
+            registered_at: now,
+            changed_at: now,
+            active_at: now,
+            revision: 0,
+            rule_state: None,
+            controls: None,
+        };
+        let event = Event {
+            previous_state: None,
+            details: self.details_of(&register.caller).boxed(),
+            ..circuit.event(EventKind::Registration, Cause::Request)
+        };
+        self.events().record(event, Some(&mut circuit));
+        let id = self.circuits.insert(circuit);
+        self.changed.push(id);
+        Ok(Reply::Registered {
+            created: true,
+            kept: None,
+            circuit: Box::new(self.status_of(id)?),
+        })
+    }
+
+    fn register_again(&mut self, id: CircuitId, register: &Register) -> Answer {
+        let kept = match register.if_exists {
+            IfExists::Refuse => {
+                return Err(Refusal::AlreadyRegistered {
+                    circuit: Box::new(self.status_of(id)?),
+                });
+            }
+            IfExists::Keep => Kept::default(),
+            IfExists::Update => self.update_registration(id, register)?,
+        };
+        let now = self.state.time;
+        self.change(id, |circuit, _| circuit.active_at = now);
+        Ok(Reply::Registered {
+            created: false,
+            circuit: Box::new(self.status_of(id)?),
+            kept: (kept != Kept::default()).then(|| Box::new(kept)),
+        })
+    }
+
+    /// Replaces the options and the metadata of a circuit.
+    fn update_registration(&mut self, id: CircuitId, register: &Register) -> Result<Kept, Refusal> {
+        let level = self.state.feature_level;
+        let is_restricted = register.is_restricted && level >= FeatureLevel::SEVENTH;
+        let before = self.overrides(id);
+        let requested = if register.knows_added_options {
+            register.policy.clone()
+        } else {
+            before.with_first_options_of(&register.policy)
+        };
+        let configured = self.circuits.get(id).and_then(|circuit| circuit.configured());
+        let protected = configured.filter(|_| is_restricted).unwrap_or_default();
+        let mut after = requested.with(protected, &before);
+        let profile = self.state.profiles.find(&register.name, &register.metadata);
+        if self.check_overrides(profile, &before, &after).is_err() {
+            self.check_overrides(profile, &before, &requested)?;
+            // The requested range of the expiry conflicts only with the end that an operator has set.
+            (after.initial_expiry_ms, after.max_expiry_ms) = (before.initial_expiry_ms, before.max_expiry_ms);
+        }
+        let source = self.policies.intern(&after);
+        let details = EventDetails {
+            by_registration: level >= FeatureLevel::SEVENTH,
+            ..self.details_of_change(&register.caller, PolicyChange::of(&before, &after))
+        };
+        let updated = self.change(id, |circuit, events| {
+            let differs = before != after || *circuit.metadata != register.metadata;
+            if differs {
+                circuit.policy_source = source;
+                circuit.metadata = register.metadata.clone().into();
+                let event = Event {
+                    details: details.boxed(),
+                    ..circuit.event(EventKind::Configured, Cause::Request)
+                };
+                events.record(event, Some(circuit));
+            }
+            if before != after && level >= FeatureLevel::FOURTH {
+                circuit.set_policy_revision(circuit.revision);
+                let left = configured.map(|options| options.without(OptionSet::differing(&before, &after)));
+                circuit.set_configured(left.filter(|options| !options.is_empty()));
+            }
+            if !is_restricted && before.expiry_differs(&after) {
+                circuit.follow_policy_again();
+            }
+            differs
+        });
+        let opening = is_restricted
+            && self.change_by_rules(id, |circuit, rules, _| circuit.keep_manual_opening(rules.policy))
+                == Some(true);
+        if updated == Some(true) {
+            self.update_expiry(id);
+        }
+        Ok(Kept {
+            options: PolicyChange::of(&requested, &after).after,
+            opening,
+        })
+    }
+}

@@ -1,0 +1,53 @@
+//! Finds rules that can never hold. Such a policy is valid: its options can come from different
+//! places, and change one after the other.
+
+use super::{AddedOption, EffectivePolicy, Window, built_in};
+use crate::relevance::{failure_matters, has_rate_rules};
+
+impl EffectivePolicy {
+    /// A sentence for each rule that can never hold as it is written. The texts can change.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let has_rates = has_rate_rules(self);
+        if let Window::Calls(calls) = self.window {
+            let (count, minimum, reporters) = (
+                self.failure_count_threshold,
+                self.minimum_calls,
+                self.min_reporters,
+            );
+            if count > calls {
+                warnings.push(format!(
+                    "failure_count_threshold {count} is never reached in a window of {calls} calls"
+                ));
+            }
+            if reporters > calls && (has_rates || count > 0) {
+                warnings.push(format!(
+                    "min_reporters {reporters} is never reached in a window of {calls} calls"
+                ));
+            }
+            let is_set =
+                minimum != built_in::MINIMUM_CALLS || self.own_added.contains(&AddedOption::MinimumCalls);
+            if minimum > calls && has_rates && is_set {
+                warnings.push(format!("minimum_calls {minimum} is never reached in a window of {calls} calls: rates decide when it is full"));
+            }
+        }
+        if self.slow_call_duration_ms == 0 {
+            if self.slow_call_rate_threshold < built_in::SLOW_CALL_RATE_THRESHOLD
+                || self.own_added.contains(&AddedOption::SlowCallRateThreshold)
+            {
+                warnings
+                    .push("slow_call_rate_threshold is never reached without slow_call_duration".to_owned());
+            }
+            if self.slow_as_failure {
+                warnings
+                    .push("slow_as_failure needs slow_call_duration: without it, no call is slow".to_owned());
+            }
+        }
+        if !failure_matters(self) && !has_rates {
+            warnings.push(
+                "max_attempts is off and no other rule is set: failures never open the circuit".to_owned(),
+            );
+        }
+        warnings
+    }
+}
