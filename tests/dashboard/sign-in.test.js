@@ -83,7 +83,7 @@ test("people sign in with a token, which scripts cannot read", async () => {
 
   // Another node accepts the session, too.
   await page.goto(`https://127.0.0.1:${PORTS[1]}/cluster`);
-  await page.getByRole("heading", { name: "Access and members" }).waitFor();
+  await page.getByRole("heading", { name: "Audit" }).waitFor();
   await page.getByText("created: admin").waitFor();
   await keepPicture(page, "audit");
   await page.getByRole("button", { name: "Sign out" }).click();

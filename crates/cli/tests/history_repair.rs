@@ -258,6 +258,11 @@ fn a_node_without_history_answers_from_others_and_says_why_it_has_none() {
         assert_eq!(types, ["registration", "circuit_opened"], "{endpoint}");
         assert_eq!(history["periods"][0]["failures"], 2, "{endpoint}");
     }
+    json(&["reset", "a"], &endpoints[0]);
+    json(&["audit"], &endpoints[0]);
+    // This node has the reset after this read.
+    json(&["status", "a"], &endpoints[1]);
+    assert_eq!(json(&["audit"], &endpoints[1])["type"], "circuit_reset");
     cluster.stop_node(0);
     let mut command = brama();
     command.args(["history", "a", "--timeout", "2s", "--endpoints", &endpoints[1]]);
@@ -268,4 +273,43 @@ fn a_node_without_history_answers_from_others_and_says_why_it_has_none() {
         "{}",
         output.err
     );
+}
+
+#[test]
+fn history_is_read_right_after_a_start_and_at_its_size_limit() {
+    // The limit stops the recording only within one day.
+    let seconds = || {
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .expect("after 1970")
+            .as_secs()
+    };
+    while seconds() % 86_400 > 86_400 - 60 {
+        thread::sleep(Duration::from_secs(1));
+    }
+    let cluster = Cluster::start(&Options {
+        binary: env!("CARGO_BIN_EXE_brama").into(),
+        nodes: 1,
+        file: "history.max_bytes = 16777216".to_owned(),
+        join: Vec::new(),
+    });
+    let endpoint = &cluster.endpoints()[0];
+    json(&["register", "a"], endpoint);
+    json(&["failure", "a"], endpoint);
+    cluster.stop_node(0);
+    let today = Day::from_number((seconds() / 86_400) as u32);
+    let filler = cluster.node(0).data_dir().join(format!("history/{today}/filler"));
+    fs::File::create(filler)
+        .and_then(|file| file.set_len(20_000_000))
+        .expect("a large file");
+    cluster.start_node(0);
+    cluster.wait_until_listening(0);
+    assert_eq!(json(&["history", "a"], endpoint)["periods"][0]["failures"], 1);
+
+    cluster.wait_for_log(0, "has reached history.max_bytes");
+    json(&["open", "a"], endpoint);
+    let history = json(&["history", "a"], endpoint);
+    assert_eq!(history["periods"][0]["failures"], 1);
+    assert_eq!(history["gaps"][0]["to"], history["to"]);
+    assert_eq!(json(&["audit"], endpoint)["type"], "circuit_opened");
 }

@@ -9,6 +9,7 @@ use imbl::Vector;
 use crate::event::Event;
 use crate::limits::Limits;
 use crate::query::Compacted;
+use crate::recent_changes::RecentChanges;
 
 /// Events in a chunk, which fills a page of memory. If events were allocated one by one, the memory
 /// of the log would become fragmented, and grow although the number of events does not
@@ -27,6 +28,8 @@ pub(crate) struct EventLog {
     /// The revision of the newest event. 0 before the first event.
     revision: u64,
     bytes: u64,
+    /// Not replicated.
+    pub(crate) changes: RecentChanges,
 }
 
 impl EventLog {
@@ -85,6 +88,9 @@ impl EventLog {
     }
 
     fn append(&mut self, event: Event) {
+        if event.is_audited() {
+            self.changes.push(&event);
+        }
         self.len += 1;
         self.bytes += event.cost_bytes();
         if let Some(last) = self.chunks.back_mut()

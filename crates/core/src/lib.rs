@@ -44,6 +44,7 @@ pub mod profile;
 mod profiles;
 pub mod query;
 pub mod ramp;
+mod recent_changes;
 pub mod relevance;
 mod renamed;
 pub mod reply;

@@ -344,11 +344,8 @@ impl DayStore {
         last: u32,
     ) -> Result<CircuitRecords, StoreError> {
         let mut events = Vec::new();
-        let (from, to) = (event_key(number, first, 0), event_key(number, last, u64::MAX));
-        self.database.range(&from, &to, &mut |key, value| {
-            if let Some((minute, revision)) = read_event_key(key) {
-                events.push((self.day.first_minute() + minute, revision, value.to_vec()));
-            }
+        self.events(number, first, last, &mut |minute, revision, event| {
+            events.push((minute, revision, event.to_vec()))
         })?;
         let headers = self.headers.read();
         events.retain(|(minute, ..)| headers.contains_key(minute));
@@ -362,6 +359,28 @@ impl DayStore {
         })
     }
 
+    /// Calls `visit` with minute, revision and content of a circuit's events in these minutes.
+    pub(crate) fn events(
+        &self,
+        number: u32,
+        first: u32,
+        last: u32,
+        visit: &mut dyn FnMut(u32, u64, &[u8]),
+    ) -> Result<(), StoreError> {
+        let (first, last) = (first.max(self.day.first_minute()), last.min(self.day.end() - 1));
+        let (from, to) = (event_key(number, first, 0), event_key(number, last, u64::MAX));
+        self.database.range(&from, &to, &mut |key, value| {
+            if let Some((minute, revision)) = read_event_key(key) {
+                visit(self.day.first_minute() + minute, revision, value);
+            }
+        })
+    }
+
+    /// The numbers and keys of all circuits.
+    pub(crate) fn circuits(&self) -> Result<Vec<(u32, String)>, StoreError> {
+        circuits(&*self.database)
+    }
+
     /// Calls `visit` with what is stored of each circuit in an hour.
     pub(crate) fn read_hour(
         &self,
@@ -369,16 +388,8 @@ impl DayStore {
         visit: &mut dyn FnMut(CircuitRecords),
     ) -> Result<(), StoreError> {
         let mut groups: BTreeMap<u32, Vec<(u32, String)>> = BTreeMap::new();
-        let mut is_damaged = false;
-        self.database.range(b"n", b"o", &mut |key, value| {
-            let name = String::from_utf8(key[1..].to_vec()).ok();
-            match decode::<u32>(value).zip(name) {
-                Some((number, name)) => groups.entry(number / GROUP).or_default().push((number, name)),
-                None => is_damaged = true,
-            }
-        })?;
-        if is_damaged {
-            return Err(damaged("the name of a circuit cannot be read"));
+        for (number, key) in self.circuits()? {
+            groups.entry(number / GROUP).or_default().push((number, key));
         }
         let (first, last) = (self.day.hour(hour), self.day.hour(hour) + 59);
         for (group, circuits) in groups {
@@ -534,19 +545,8 @@ impl MinuteCopy {
 impl Writer {
     fn load(&mut self, database: &dyn Database) -> Result<&mut FxHashMap<String, u32>, StoreError> {
         if self.numbers.is_none() {
-            let mut numbers = FxHashMap::default();
-            let mut is_damaged = false;
-            database.range(b"n", b"o", &mut |key, value| {
-                let name = String::from_utf8(key[1..].to_vec()).ok();
-                match name.zip(decode(value)) {
-                    Some((name, number)) => drop(numbers.insert(name, number)),
-                    None => is_damaged = true,
-                }
-            })?;
-            if is_damaged {
-                return Err(damaged("the name of a circuit cannot be read"));
-            }
-            self.numbers = Some(numbers);
+            let circuits = circuits(database)?.into_iter();
+            self.numbers = Some(circuits.map(|(number, key)| (key, number)).collect());
         }
         Ok(self.numbers.get_or_insert_default())
     }
@@ -568,6 +568,15 @@ impl Writer {
         writes.push((name_key(key), Some(encoded(&number))));
         Ok(number)
     }
+}
+
+fn circuits(database: &dyn Database) -> Result<Vec<(u32, String)>, StoreError> {
+    let mut circuits = Vec::new();
+    database.range(b"n", b"o", &mut |key, value| {
+        circuits.push(decode(value).zip(String::from_utf8(key[1..].to_vec()).ok()));
+    })?;
+    let circuits: Option<_> = circuits.into_iter().collect();
+    circuits.ok_or_else(|| damaged("the name of a circuit cannot be read"))
 }
 
 fn add_hashes(records: &CircuitRecords, hashes: &mut FxHashMap<u32, u64>) {

@@ -3,23 +3,27 @@
 //! | file | purpose |
 //! | --- | --- |
 //! | [`recording`] | writes minutes, and ends days |
-//! | [`days`] | opens the databases of days, and replaces damaged ones |
+//! | [`days`] | opens the databases of days |
+//! | [`rescue`] | replaces damaged days |
+//! | [`auditing`] | records and finds the changes that people made |
 //! | [`maintenance`] | keeps the limits, and finds damage |
 //! | [`exchange`] | copies minutes from and to other nodes |
 //! | [`reading`] | answers questions about a circuit |
 //! | [`answers`] | the last answers |
 //!
-//! If the database of a day fails, the day is set aside and begins anew with the minutes that are
-//! intact; the others are copied from other nodes. Nothing here stops the node.
+//! If the database of a day is damaged, the day is set aside and begins anew with its intact
+//! minutes; the others are copied from other nodes. Nothing here stops the node.
 
 mod answers;
+mod auditing;
 mod days;
 mod exchange;
 mod maintenance;
 mod reading;
 mod recording;
+mod rescue;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,15 +38,13 @@ use self::days::{Slot, SlotState};
 pub use self::exchange::Copying;
 pub use self::reading::StoredHistory;
 use self::recording::Recording;
+use crate::audit_files::AuditFiles;
 use crate::day_index::DayIndex;
 use crate::minute::MinuteRecord;
 use crate::recorder::Recorder;
 use crate::sled_store::SledStore;
 use crate::store::{Store, StoreError};
 use crate::time::Day;
-
-/// The prefix of folders of damaged days.
-const DAMAGED: &str = "damaged-";
 
 /// The history of a node.
 pub struct History {
@@ -54,6 +56,13 @@ pub struct History {
     /// Days before this one are not copied, because there is no space for them.
     oldest_allowed: Mutex<Day>,
     answers: Mutex<Answers>,
+    audit_files: AuditFiles,
+    /// The newest revision in the audit files.
+    audit_position: AtomicU64,
+    /// The last day whose audit file had no space for an event.
+    full_audit_day: Mutex<Option<Day>>,
+    /// Locked while a damaged day is moved or read.
+    rescuing: Mutex<()>,
     counters: Counters,
     is_closed: AtomicBool,
 }
@@ -98,14 +107,19 @@ impl History {
             let state = Mutex::new(state);
             days.insert(day, Arc::new(Slot { state }));
         }
+        let audit_files = AuditFiles::new(folder, cluster);
         let history = Self {
+            audit_position: AtomicU64::new(audit_files.last_revision()?),
+            audit_files,
+            full_audit_day: Mutex::default(),
+            rescuing: Mutex::default(),
             folder: folder.to_owned(),
             cluster,
             store: Box::new(store),
             days: Mutex::new(days),
             recording: Mutex::new(Recording {
                 recorder: Recorder::after(0),
-                pending: None,
+                pending: VecDeque::new(),
                 day: None,
                 checkpoint: 0,
             }),
@@ -114,7 +128,7 @@ impl History {
             counters: Counters::default(),
             is_closed: AtomicBool::new(false),
         };
-        let recorder = history.last_recorder();
+        let recorder = history.last_recorder()?;
         let mut recording = history.recording.lock();
         recording.checkpoint = recorder.position();
         recording.recorder = recorder;
@@ -123,25 +137,28 @@ impl History {
     }
 
     /// Continues where the last process stopped.
-    fn last_recorder(&self) -> Recorder {
+    fn last_recorder(&self) -> Result<Recorder, StoreError> {
         let newest: Vec<Day> = self.days.lock().keys().rev().copied().collect();
         for day in newest {
             // A damaged day is replaced, and can be empty then.
             let last = self.with_day(day, false, |store| Ok((store.last(), store.read_checkpoint()?)));
-            let Ok(Some((last, checkpoint))) = last else {
-                continue;
+            let (last, checkpoint) = match last {
+                Ok(Some(found)) => found,
+                // On a full disk, history must open, so that it can remove old days.
+                Err(error) if !error.means_damage() && !error.is_disk_full() => return Err(error),
+                _ => continue,
             };
             let is_newer = |record: &MinuteRecord| last.is_none_or(|last| record.header.minute > last.minute);
             let resumed = checkpoint
                 .filter(is_newer)
                 .and_then(|record| Recorder::resume(&record));
             match (resumed, last) {
-                (Some(recorder), _) => return recorder,
-                (None, Some(last)) => return Recorder::after(last.last),
+                (Some(recorder), _) => return Ok(recorder),
+                (None, Some(last)) => return Ok(Recorder::after(last.last)),
                 (None, None) => {}
             }
         }
-        Recorder::after(0)
+        Ok(Recorder::after(0))
     }
 
     /// Closes all days. Everything fails from then on.

@@ -14,12 +14,16 @@
 //! # Invariants
 //! - **A minute is complete or absent.** Its outcomes and events are those of consecutive
 //!   revisions, and cluster time decides to which minute an event belongs. So complete minutes are
-//!   equal on all nodes, and can be copied from one to another.
+//!   equal on all nodes of one version, and can be copied between all nodes.
 //! - **A gap is never zeros.** Each minute names the revision before its first event. If that is
 //!   not the last one of the minute before, something is missing between them.
 //! - **sled is not trusted.** Each minute has a hash, because a damaged database can lack records
 //!   without an error. A damaged day is set aside, and begins anew with its intact minutes.
+//! - **An error of the system is no damage.** Nothing is removed because it cannot be read now.
+//! - **Traffic removes no change that people made**: `audit_files` keeps them beside the minutes.
 
+mod audit;
+mod audit_files;
 mod day_index;
 mod day_store;
 mod history;
@@ -28,16 +32,19 @@ mod outcomes;
 mod recorder;
 mod records;
 mod sled_store;
+mod slices;
 mod store;
 mod time;
 mod timeline;
 pub mod trial;
 
+pub use audit::{AuditPage, AuditQuery};
 pub use history::{Copying, Counters, History, StoredHistory, Usage};
 pub use minute::{CircuitMinute, CircuitRecord, MinuteRecord, circuit_key, circuit_name};
 pub use outcomes::{LateOutcomes, Outcomes};
 pub use recorder::Recorder;
 pub use records::{CircuitRecords, MinuteHeader};
+pub use slices::Slices;
 pub use store::StoreError;
 pub use time::{Day, MINUTE_MS, minute_of, start_of};
 pub use timeline::{Gap, Timeline};

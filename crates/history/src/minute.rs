@@ -7,10 +7,12 @@ use brama_core::CircuitName;
 
 use crate::outcomes::Outcomes;
 use crate::records::MinuteHeader;
+use crate::slices::Slices;
 
 /// Separates scope and identifier in a key. Names have no control characters.
 const SEPARATOR: char = '\0';
-/// The largest encoding of a minute of one circuit. sled stores larger values as files.
+/// The largest encoding of a minute of one circuit, without its slices. sled stores large values
+/// as files.
 const MAX_CELL_BYTES: usize = 6 * 1024;
 
 /// What happened to one circuit in a minute, apart from its events.
@@ -80,7 +82,7 @@ impl CircuitMinute {
         }
         let bytes = encoded(self);
         if bytes.len() <= MAX_CELL_BYTES {
-            return bytes;
+            return self.with_slices(bytes);
         }
         // Many transitions, each with many classes.
         let mut outcomes = self.outcomes.iter();
@@ -90,10 +92,26 @@ impl CircuitMinute {
                 merged
             })
         });
-        encoded(&Self {
+        let merged = Self {
             outcomes: merged.into_iter().collect(),
             events_left_out: self.events_left_out,
-        })
+        };
+        merged.with_slices(encoded(&merged))
+    }
+
+    /// The slices come last, where version 0.6 ignores them.
+    fn with_slices(&self, mut bytes: Vec<u8>) -> Vec<u8> {
+        for outcomes in &self.outcomes {
+            bytes.extend(encoded(&outcomes.slices.to_bytes()));
+        }
+        bytes
+    }
+
+    /// No further report belongs to the minute.
+    pub(crate) fn end(&mut self) {
+        if let Some(last) = self.outcomes.last_mut() {
+            last.slices.end_tenth(last.first_ms);
+        }
     }
 
     /// `None`: the bytes are damaged.
@@ -101,7 +119,15 @@ impl CircuitMinute {
         if bytes.is_empty() {
             return Some(Self::default());
         }
-        postcard::from_bytes(bytes).ok()
+        let (mut minute, mut rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        if !rest.is_empty() {
+            for outcomes in &mut minute.outcomes {
+                let slices;
+                (slices, rest) = postcard::take_from_bytes(rest).ok()?;
+                outcomes.slices = Slices::from_bytes(slices);
+            }
+        }
+        Some(minute)
     }
 }
 

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use brama_core::event::{Event, EventKind};
 use brama_core::limits::MAX_CLASSES;
-use brama_core::report::{Sample, Summary};
+use brama_core::report::{CallResults, Sample, Summary};
 use brama_core::state::StateName;
 use brama_core::{ClusterTime, Name};
 
+use crate::slices::{Slice, Slices};
 use crate::time::ms_in_minute;
 
 /// Consecutive outcomes of a circuit within a minute.
@@ -37,8 +38,11 @@ pub struct Outcomes {
     pub retry_after_ms: Option<u64>,
     /// Outcomes that did not count, because their calls began before a transition.
     pub late: LateOutcomes,
-    /// Failures of different classes are merged, so that their order is lost.
+    /// Outcomes of different states, or failures of different classes, are merged.
     pub is_mixed: bool,
+    /// When the calls were reported. [`CircuitMinute`](crate::CircuitMinute) stores them.
+    #[serde(skip)]
+    pub slices: Slices,
 }
 
 /// Counts of late outcomes.
@@ -62,6 +66,7 @@ pub(crate) struct Report<'a> {
     sample: Sample,
     classes: &'a [(Name, u64)],
     retry_after_ms: Option<u64>,
+    results: Option<&'a CallResults>,
     late: bool,
 }
 
@@ -97,8 +102,65 @@ impl<'a> Report<'a> {
                 .unwrap_or(summary.sample()),
             classes: report.map_or(&[], |report| &report.classes),
             retry_after_ms: report.and_then(|report| report.retry_after_ms),
+            results: report.and_then(|report| report.results.as_deref()),
             late: details.is_some_and(|details| details.late),
         })
+    }
+
+    fn slice(&self) -> Slice {
+        let empty = Slice {
+            first_ms: self.at_ms,
+            last_ms: self.at_ms,
+            retry_after_ms: self.retry_after_ms.unwrap_or_default(),
+            ..Slice::default()
+        };
+        let (ended, ended_sample) = self.results.map_or((self.summary, self.sample), |results| {
+            (
+                results.summary,
+                results.sample.unwrap_or(results.summary.sample()),
+            )
+        });
+        let (calls, calls_sample) = (self.summary.sample(), self.sample);
+        if !self.late {
+            return Slice {
+                ended,
+                ended_sample,
+                calls,
+                calls_sample,
+                ..empty
+            };
+        }
+        // Of each kind, the most that a rule could count.
+        let most = |of: fn(&Sample) -> u64| {
+            [ended.sample(), ended_sample, calls, calls_sample]
+                .iter()
+                .map(of)
+                .fold(0, u64::max)
+        };
+        let late = LateOutcomes {
+            successes: most(|all| all.calls.saturating_sub(all.failures).saturating_sub(all.slow)),
+            failures: most(|all| all.failures),
+            slow: most(|all| all.slow),
+        };
+        Slice {
+            late: late.sample(),
+            ..empty
+        }
+    }
+}
+
+impl LateOutcomes {
+    fn sample(self) -> Sample {
+        let Self {
+            successes,
+            failures,
+            slow,
+        } = self;
+        Sample {
+            calls: successes.saturating_add(failures).saturating_add(slow),
+            failures,
+            slow,
+        }
     }
 }
 
@@ -115,8 +177,10 @@ impl Outcomes {
             retry_after_ms: None,
             late: LateOutcomes::default(),
             is_mixed: false,
+            slices: Slices::default(),
         };
-        outcomes.add(report);
+        outcomes.slices.push(report.slice(), report.at_ms);
+        outcomes.count(report);
         outcomes
     }
 
@@ -145,6 +209,50 @@ impl Outcomes {
     }
 
     pub(crate) fn add(&mut self, report: &Report<'_>) {
+        self.add_slice(report.slice());
+        self.count(report);
+    }
+
+    fn add_slice(&mut self, slice: Slice) {
+        if self.slices.is_empty() {
+            // Version 0.6 began this minute.
+            self.slices.push(self.as_one_slice(), self.first_ms);
+        }
+        self.slices.push(slice, self.first_ms);
+    }
+
+    /// The calls in their order, as exactly as they are stored.
+    pub(crate) fn each_slice(&self) -> impl Iterator<Item = Slice> {
+        let slices = self
+            .slices
+            .iter()
+            .chain(self.slices.is_empty().then(|| self.as_one_slice()));
+        slices.map(|slice| {
+            let first_ms = slice.first_ms.max(self.first_ms);
+            Slice {
+                first_ms,
+                last_ms: slice.last_ms.min(self.last_ms).max(first_ms),
+                ..slice
+            }
+        })
+    }
+
+    fn as_one_slice(&self) -> Slice {
+        Slice {
+            first_ms: self.first_ms,
+            last_ms: self.last_ms,
+            is_rounded: false,
+            is_merged: true,
+            ended: self.summary,
+            ended_sample: self.sample,
+            calls: self.summary.sample(),
+            calls_sample: self.sample,
+            late: self.late.sample(),
+            retry_after_ms: self.retry_after_ms.unwrap_or_default(),
+        }
+    }
+
+    fn count(&mut self, report: &Report<'_>) {
         self.last_ms = report.at_ms;
         let Summary {
             successes,
@@ -169,9 +277,12 @@ impl Outcomes {
         self.retry_after_ms = report.retry_after_ms.or(self.retry_after_ms);
     }
 
-    /// Adds what follows although the order of the failures is lost.
+    /// Adds what follows although it has another state or other classes.
     pub(crate) fn add_inexactly(&mut self, next: &Self) {
-        self.is_mixed |= self.summary.failures > 0 && next.summary.failures > 0;
+        next.each_slice().for_each(|slice| self.add_slice(slice));
+        self.is_mixed |= next.is_mixed
+            || self.state != next.state
+            || (self.summary.failures > 0 && next.summary.failures > 0);
         self.generation = next.generation;
         self.state = next.state;
         self.last_ms = next.last_ms;
@@ -207,7 +318,7 @@ impl Outcomes {
 }
 
 /// The classes, if every failure has one. Otherwise no rule of a class applies.
-fn named_classes(classes: &[(Name, u64)], failures: u64) -> Option<&[(Name, u64)]> {
+pub(crate) fn named_classes(classes: &[(Name, u64)], failures: u64) -> Option<&[(Name, u64)]> {
     let named = classes
         .iter()
         .map(|(_, count)| *count)

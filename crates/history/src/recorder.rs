@@ -11,6 +11,7 @@ use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 use prost::Message as _;
 
+use crate::audit::Source;
 use crate::minute::{CircuitMinute, CircuitRecord, MinuteRecord, circuit_key, circuit_name};
 use crate::outcomes::{Outcomes, Report};
 use crate::records::MinuteHeader;
@@ -18,8 +19,10 @@ use crate::time::minute_of;
 
 /// Outcomes of one circuit and minute that are stored apart. Each transition begins new ones.
 const MAX_OUTCOMES: usize = 24;
-/// Events of one circuit and minute that are stored.
-const MAX_EVENTS: usize = 60;
+/// Events of one circuit and minute that are stored, for each [`Source`].
+const MAX_EVENTS: [u16; 3] = [60, 60, 1000];
+/// The same for events of the whole cluster.
+const MAX_CLUSTER_EVENTS: u16 = 10_000;
 /// A larger event is stored without its metadata.
 const MAX_EVENT_BYTES: usize = 4 * 1024;
 
@@ -57,6 +60,8 @@ struct Running {
 struct RunningCircuit {
     minute: CircuitMinute,
     events: Vec<(u64, Vec<u8>)>,
+    /// The number of `events` of each [`Source`].
+    stored: [u16; 3],
 }
 
 /// A report item with successes and failures has two events, and the first one says everything.
@@ -86,7 +91,12 @@ impl Recorder {
         } = record.header;
         let mut running = Running::new(minute, after);
         for circuit in &record.circuits {
+            let mut stored = [0_u16; 3];
+            for (_, event) in &circuit.events {
+                stored[Source::of(event) as usize] += 1;
+            }
             let content = RunningCircuit {
+                stored,
                 minute: CircuitMinute::decode(&circuit.cell)?,
                 events: circuit.events.clone(),
             };
@@ -163,6 +173,12 @@ impl Recorder {
         if !has_ended {
             return None;
         }
+        if let Current::Minute(running) = &mut self.current {
+            running
+                .circuits
+                .values_mut()
+                .for_each(|circuit| circuit.minute.end());
+        }
         let record = self.checkpoint();
         self.current = Current::Nothing;
         self.repetition = None;
@@ -171,12 +187,22 @@ impl Recorder {
 
     /// The current minute as far as it is known, for [`Recorder::resume`].
     pub fn checkpoint(&self) -> Option<MinuteRecord> {
+        self.record_of(|_| true)
+    }
+
+    /// The current minute of the cluster, and of the circuits with audited events.
+    pub(crate) fn audited(&self) -> Option<MinuteRecord> {
+        self.record_of(|circuit| circuit.stored[Source::Operator as usize] > 0)
+    }
+
+    fn record_of(&self, selects: impl Fn(&RunningCircuit) -> bool) -> Option<MinuteRecord> {
         let Current::Minute(running) = &self.current else {
             return None;
         };
         let of_circuits = running
             .circuits
             .iter()
+            .filter(|(_, content)| selects(content))
             .map(|(name, content)| content.record(circuit_key(Some(name))));
         let of_cluster = running.cluster.record(circuit_key(None));
         let circuits: Vec<_> = of_circuits
@@ -271,18 +297,19 @@ impl RunningCircuit {
     }
 
     fn add_event(&mut self, event: &Event) {
-        if self.events.len() >= MAX_EVENTS {
+        let bytes = stored_event(event).encode_to_vec();
+        let source = Source::of(&bytes) as usize;
+        let limit = if event.name.is_some() {
+            MAX_EVENTS[source]
+        } else {
+            MAX_CLUSTER_EVENTS
+        };
+        if self.stored[source] >= limit {
             self.minute.events_left_out += 1;
             return;
         }
-        let mut message = v1::Event {
-            name: None,
-            ..event.into()
-        };
-        if message.encoded_len() > MAX_EVENT_BYTES {
-            message.metadata.clear();
-        }
-        self.events.push((event.revision, message.encode_to_vec()));
+        self.stored[source] += 1;
+        self.events.push((event.revision, bytes));
     }
 
     fn record(&self, key: String) -> CircuitRecord {
@@ -292,6 +319,18 @@ impl RunningCircuit {
             events: self.events.clone(),
         }
     }
+}
+
+/// An event as it is stored, without its name.
+pub(crate) fn stored_event(event: &Event) -> v1::Event {
+    let mut message = v1::Event {
+        name: None,
+        ..event.into()
+    };
+    if message.encoded_len() > MAX_EVENT_BYTES {
+        message.metadata.clear();
+    }
+    message
 }
 
 impl Repetition {

@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::store::{Database, Store, StoreError, Write};
+use crate::store::{Database, Store, StoreError, Write, days_in};
 use crate::time::Day;
 
 /// A day opens in a fraction of a second.
@@ -64,15 +64,7 @@ impl Store for SledStore {
     }
 
     fn days(&self) -> Result<Vec<Day>, StoreError> {
-        let entries = match fs::read_dir(&self.folder) {
-            Ok(entries) => entries,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(StoreError::io("list", &self.folder)(error)),
-        };
-        let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-        let mut days: Vec<Day> = names.filter_map(|name| name.parse().ok()).collect();
-        days.sort_unstable();
-        Ok(days)
+        days_in(&self.folder)
     }
 
     fn drop_day(&self, day: Day) -> Result<(), StoreError> {

@@ -2,8 +2,9 @@
 //!
 //! Nothing else in this crate knows sled, so another store can replace it.
 
-use std::io;
-use std::path::PathBuf;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::time::Day;
@@ -34,6 +35,31 @@ pub(crate) trait Database: Send + Sync {
 
 /// A key and its new value.
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);
+
+/// The days by which the entries of a folder are named, in their order.
+pub(crate) fn days_in(folder: &Path) -> Result<Vec<Day>, StoreError> {
+    let entries = match fs::read_dir(folder).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        entries => entries.map_err(StoreError::io("list", folder))?,
+    };
+    let days = entries
+        .iter()
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let mut days: Vec<Day> = days.collect();
+    days.sort_unstable();
+    Ok(days)
+}
+
+/// Errors of the system that the content of a day's folder causes. Others, such as a lack of file
+/// descriptors, memory or rights, say nothing about the data.
+const DAMAGE: [ErrorKind; 6] = [
+    ErrorKind::UnexpectedEof,
+    ErrorKind::InvalidData,
+    ErrorKind::InvalidInput,
+    ErrorKind::NotFound,
+    ErrorKind::IsADirectory,
+    ErrorKind::NotADirectory,
+];
 
 /// Why history cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -70,25 +96,32 @@ pub enum StoreError {
 impl StoreError {
     /// Whether a write failed for lack of space. Then the data is not damaged.
     pub fn is_disk_full(&self) -> bool {
-        let source = match self {
-            Self::Io { source, .. } => Some(source),
-            Self::Database(source) => match source.downcast_ref::<sled::Error>() {
-                Some(sled::Error::Io(source)) => Some(source),
-                _ => None,
-            },
-            _ => None,
-        };
-        source.is_some_and(|source| {
-            matches!(
-                source.kind(),
-                io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-            )
-        })
+        matches!(
+            self.io_kind(),
+            Some(ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+        )
     }
 
-    /// Whether the database must not be used again.
+    fn io_kind(&self) -> Option<ErrorKind> {
+        match self {
+            Self::Io { source, .. } => Some(source.kind()),
+            Self::Database(source) => match source.downcast_ref::<sled::Error>()? {
+                sled::Error::Io(source) => Some(source.kind()),
+                _ => None,
+            },
+            // sled unwraps some results of the system.
+            Self::Panicked(message) => {
+                let (code, _) = message.split_once("Os { code: ")?.1.split_once(',')?;
+                Some(io::Error::from_raw_os_error(code.parse().ok()?).kind())
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the files are not what was written. Otherwise a later attempt can succeed.
     pub(crate) fn means_damage(&self) -> bool {
-        !self.is_disk_full() && !matches!(self, Self::Closed)
+        !matches!(self, Self::Closed | Self::TimedOut)
+            && self.io_kind().is_none_or(|kind| DAMAGE.contains(&kind))
     }
 
     pub(crate) fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use brama_core::ClusterTime;
+use brama_proto::{convert, v1};
 use chrono::{Datelike as _, NaiveDate};
 
 /// The length of a minute in milliseconds.
@@ -23,6 +24,11 @@ pub fn minute_of(time: ClusterTime) -> u32 {
 /// When a minute begins.
 pub fn start_of(minute: u32) -> ClusterTime {
     ClusterTime::from_micros(u64::from(minute) * MINUTE_MICROS)
+}
+
+/// The time of an event.
+pub(crate) fn time_of(event: &v1::Event) -> ClusterTime {
+    event.time.as_ref().map(convert::cluster_time).unwrap_or_default()
 }
 
 /// Milliseconds since the start of the minute.

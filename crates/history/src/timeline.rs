@@ -1,19 +1,21 @@
 //! What happened to one circuit in a period, and what is not known of it.
 
 use brama_core::{CircuitName, ClusterTime};
-use brama_proto::{convert, v1};
+use brama_proto::v1;
 use prost::Message as _;
 
+use crate::audit::is_about_tokens;
 use crate::history::StoredHistory;
 use crate::minute::CircuitMinute;
-use crate::time::{minute_of, start_of};
+use crate::time::{minute_of, start_of, time_of};
 
 /// The history of a circuit.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Timeline {
     /// The minutes in which something was reported, in their order.
     pub minutes: Vec<(u32, CircuitMinute)>,
-    /// The events of the circuit and of the whole cluster, by revision, without reports and probes.
+    /// The events of the circuit and of the whole cluster, by revision. Without those of reports,
+    /// probes and tokens.
     pub events: Vec<v1::Event>,
     /// Periods of which something is missing, on every node that was asked.
     pub gaps: Vec<Gap>,
@@ -53,8 +55,7 @@ impl Timeline {
                 let Ok(event) = v1::Event::decode(&bytes[..]) else {
                     continue;
                 };
-                let at = event.time.as_ref().map(convert::cluster_time).unwrap_or_default();
-                if (from..=to).contains(&at) {
+                if (from..=to).contains(&time_of(&event)) && !is_about_tokens(&event) {
                     events.push(v1::Event {
                         name: name.clone(),
                         ..event
@@ -73,7 +74,7 @@ impl Timeline {
 }
 
 /// The periods between spans.
-fn gaps(stored: &StoredHistory, (from, to): (ClusterTime, ClusterTime), newest: u64) -> Vec<Gap> {
+pub(crate) fn gaps(stored: &StoredHistory, (from, to): (ClusterTime, ClusterTime), newest: u64) -> Vec<Gap> {
     let mut gaps = Vec::new();
     let mut add = |start: ClusterTime, end: ClusterTime| {
         let (start, end) = (start.max(from), end.min(to));
@@ -90,6 +91,10 @@ fn gaps(stored: &StoredHistory, (from, to): (ClusterTime, ClusterTime), newest: 
         (known_until, last) = (start_of(last_minute + 1), *until);
     }
     if last < newest {
+        if let Some((_, last_minute, ..)) = stored.spans.last().filter(|_| stored.position == last) {
+            // Recording can have stopped within that minute.
+            known_until = start_of(*last_minute);
+        }
         // Also if the last known minute is the current one: it lacks its newest events.
         add(known_until.min(start_of(minute_of(to))), to);
     }

@@ -38,7 +38,7 @@ pub(crate) struct Events {
     /// Only events of the circuit with this name; may be repeated
     #[arg(long = "name", value_name = "NAME")]
     names: Vec<String>,
-    /// Scope of the circuits in --name
+    /// Scope of the circuits in --name, by default each --scope
     #[arg(long, value_name = "SCOPE", requires = "names")]
     name_scope: Option<String>,
     /// Only events of circuits with this scope, or "" for circuits without one; may be repeated
@@ -101,12 +101,22 @@ fn parse_event_selector(text: &str) -> Result<v1::Selector, String> {
 }
 
 pub(crate) async fn events(args: Events) -> CommandResult {
-    let name = |identifier| v1::CircuitName {
-        scope: args.name_scope.clone(),
-        identifier,
+    let scopes: Vec<_> = if args.name_scope.is_some() || args.scopes.is_empty() {
+        vec![args.name_scope]
+    } else {
+        let scopes = args.scopes.iter();
+        scopes
+            .map(|scope| (!scope.is_empty()).then(|| scope.clone()))
+            .collect()
     };
+    let names = args.names.iter().flat_map(|identifier| {
+        scopes.iter().map(|scope| v1::CircuitName {
+            scope: scope.clone(),
+            identifier: identifier.clone(),
+        })
+    });
     let request = v1::SubscribeRequest {
-        names: args.names.into_iter().map(name).collect(),
+        names: names.collect(),
         scopes: args.scopes,
         events: args.events,
         filter: args.filter,

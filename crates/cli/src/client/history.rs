@@ -1,17 +1,18 @@
 //! The commands about the past: `history`, and `try-policy`.
 
 use std::io::Write;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use brama_proto::v1;
 use clap::Args;
 use prost_types::Timestamp;
 
-use super::args::{NameArg, PolicyArgs, parse_duration, parse_milliseconds};
+use super::args::{NameArg, PolicyArgs, parse_milliseconds};
 use super::connection::{Connection, Idempotency, client};
 use super::format::{self, count, event_time, pad, percent, system_time};
+use super::period::PeriodArgs;
 use super::{event_line, print_json};
-use crate::exit::{CommandError, CommandResult};
+use crate::exit::CommandResult;
 
 const MINUTE_MS: u64 = 60_000;
 /// Periods that are printed, unless --step sets their length.
@@ -19,17 +20,6 @@ const PERIODS: u64 = 48;
 /// The lengths from which one is chosen, in minutes.
 const STEPS: [u64; 14] = [1, 2, 5, 10, 15, 30, 60, 120, 240, 480, 720, 1440, 2880, 10_080];
 const MAX_EVENTS: u32 = 10_000;
-
-/// The period of a command.
-#[derive(Args, Debug)]
-struct PeriodArgs {
-    /// Where to begin: how long ago, e.g. 7d, or a time in UTC, e.g. "2026-12-17 14:00"
-    #[arg(long, value_name = "TIME", default_value = "1d", value_parser = parse_past)]
-    since: Past,
-    /// Where to end, by default now
-    #[arg(long, value_name = "TIME", value_parser = parse_past)]
-    until: Option<Past>,
-}
 
 /// `brama history ..`
 #[derive(Args, Debug)]
@@ -56,56 +46,6 @@ pub(crate) struct TryPolicy {
     policy: PolicyArgs,
     #[command(flatten)]
     connection: Connection,
-}
-
-/// A point in the past.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Past {
-    Ago(Duration),
-    At(SystemTime),
-}
-
-/// Parses `7d`, `2026-12-17`, `2026-12-17 14:00` or `2026-12-17 14:00:30`.
-fn parse_past(text: &str) -> Result<Past, String> {
-    if let Some(ago) = parse_duration(text).filter(|ago| !ago.is_zero()) {
-        return Ok(Past::Ago(ago));
-    }
-    let mut complete = ["", ":00", " 00:00:00"]
-        .into_iter()
-        .map(|rest| format!("{text}{rest}"));
-    let time = complete.find_map(|text| humantime::parse_rfc3339_weak(&text).ok());
-    time.map(Past::At).ok_or_else(|| {
-        "expected a duration such as 7d, or a time in UTC such as \"2026-12-17 14:00\"".to_owned()
-    })
-}
-
-impl Past {
-    /// How long ago it was, in milliseconds.
-    fn ago_ms(self, now: SystemTime) -> u64 {
-        let ago = match self {
-            Self::Ago(ago) => ago,
-            Self::At(time) => now.duration_since(time).unwrap_or_default(),
-        };
-        u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)
-    }
-}
-
-impl PeriodArgs {
-    /// How far back the period begins, and how long it is. 0: up to now.
-    fn to_ms(&self) -> Result<(u64, u64), CommandError> {
-        let now = SystemTime::now();
-        let since = self.since.ago_ms(now);
-        let length = match self.until {
-            None => 0,
-            Some(until) => since.saturating_sub(until.ago_ms(now)),
-        };
-        if since == 0 || (length == 0 && self.until.is_some()) {
-            return Err(CommandError::usage(
-                "--since must be in the past, and before --until",
-            ));
-        }
-        Ok((since, length))
-    }
 }
 
 pub(crate) async fn history(args: History) -> CommandResult {
@@ -165,7 +105,7 @@ fn lines(name: &v1::CircuitName, response: &v1::ReadHistoryResponse) -> Vec<Stri
     let mut lines: Vec<String> = all.into_iter().map(|(_, line)| line).collect();
     if response.events_left_out > 0 {
         lines.push(format!(
-            "{} left out: a shorter period shows them",
+            "{} left out: too many in one minute, or in the period",
             count(response.events_left_out, "event")
         ));
     }
@@ -256,6 +196,15 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
         let [from, to] = [&gap.from, &gap.to].map(|time| time.as_ref().map(event_time).unwrap_or_default());
         writeln!(out, "{from}  not known     no node has the history up to {to}")?;
     }
+    if let Some(cut_at) = &response.cut_at {
+        let text = "the trial reached its limit here; --since with this time tries the rest";
+        writeln!(out, "{}  cut           {text}", event_time(cut_at))?;
+    }
+    let extent = match (&response.cut_at, response.gaps.is_empty()) {
+        (Some(_), _) => " before the answer is cut",
+        (None, false) => " in the time that is known",
+        (None, true) => "",
+    };
     let times = |verdict: v1::Verdict| {
         let openings = response.openings.iter();
         openings.filter(|opening| opening.verdict() == verdict).count() as u64
@@ -272,7 +221,7 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
     };
     writeln!(
         out,
-        "{}: {result} ({} in {}, really opened {})",
+        "{}: {result}{extent} ({} in {}, really opened {})",
         format::circuit_name(Some(&name)),
         count(response.calls, "call"),
         length(response.from.as_ref(), response.to.as_ref()),
@@ -293,7 +242,18 @@ fn opening_line(opening: &v1::TriedOpening) -> String {
             };
             ("opens", event_line::why_opened(&event))
         }
-        v1::Verdict::MayOpen => ("may open", "the history does not say enough".to_owned()),
+        v1::Verdict::MayOpen => {
+            let is_later =
+                |until: &Timestamp| opening.time.is_some_and(|time| until.seconds > time.seconds + 60);
+            let until = opening
+                .until
+                .filter(is_later)
+                .map(|until| format!(" up to {}", event_time(&until)));
+            (
+                "may open",
+                format!("the history does not say enough{}", until.unwrap_or_default()),
+            )
+        }
         v1::Verdict::StaysClosed => ("stays closed", "no rule of this policy holds".to_owned()),
         _ => ("-", "a verdict of a newer version".to_owned()),
     };
@@ -303,24 +263,4 @@ fn opening_line(opening: &v1::TriedOpening) -> String {
         ""
     };
     format!("{time}  {verdict:<12}  {why}{recorded}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_period_begins_some_time_ago_or_at_a_time() {
-        assert_eq!(parse_past("7d"), Ok(Past::Ago(Duration::from_secs(7 * 86_400))));
-        let at = |text| match parse_past(text) {
-            Ok(Past::At(time)) => humantime::format_rfc3339_seconds(time).to_string(),
-            other => panic!("{text}: {other:?}"),
-        };
-        assert_eq!(at("2026-12-17"), "2026-12-17T00:00:00Z");
-        assert_eq!(at("2026-12-17 14:03"), "2026-12-17T14:03:00Z");
-        assert_eq!(at("2026-12-17T14:03:22Z"), "2026-12-17T14:03:22Z");
-        for wrong in ["", "yesterday", "0s", "5M"] {
-            assert!(parse_past(wrong).is_err(), "{wrong}");
-        }
-    }
 }

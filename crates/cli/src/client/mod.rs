@@ -2,6 +2,7 @@
 
 mod admission;
 mod args;
+mod audit;
 mod bulk;
 mod caller;
 mod circuits;
@@ -13,6 +14,7 @@ mod events;
 mod format;
 mod history;
 mod modes;
+mod period;
 mod policy_notes;
 mod profiles;
 mod queries;
@@ -69,6 +71,8 @@ pub(crate) enum ClientCommand {
     History(history::History),
     /// Show when another policy would have opened a circuit
     TryPolicy(history::TryPolicy),
+    /// Show who changed circuits, policies, tokens and members
+    Audit(audit::Audit),
     /// Show circuits, then print their events as they occur
     Watch(events::Watch),
     /// Print events as they occur, or from an earlier point on
@@ -111,6 +115,7 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Profile(command) => profiles::run(command).await,
             ClientCommand::History(args) => history::history(args).await,
             ClientCommand::TryPolicy(args) => history::try_policy(args).await,
+            ClientCommand::Audit(args) => audit::audit(args).await,
             ClientCommand::Watch(args) => events::watch(args).await,
             ClientCommand::Events(args) => events::events(args).await,
             ClientCommand::Top(args) => top::top(args).await,

@@ -49,6 +49,7 @@ use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
 use crate::circuit_table::{CircuitTable, Circuits};
 use crate::cluster_state::ClusterState;
+use crate::event::Event;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, ClusterId};
 use crate::policy_interner::PolicyInterner;
@@ -139,6 +140,12 @@ impl Machine {
     /// Counters of what this machine has applied, and the machines that it replaced.
     pub fn apply_counters(&self) -> &ApplyCounters {
         &self.counters
+    }
+
+    /// At most `max` [audited](Event::is_audited) events after a revision, also those that reports
+    /// have pushed out of the event log. Nodes can differ in how far back they have them.
+    pub fn audited_after(&self, revision: u64, max: usize) -> Vec<Arc<Event>> {
+        self.state.events.changes.after(revision, max)
     }
 
     /// Continues the counters of the machine that this one replaces.

@@ -1,4 +1,4 @@
-//! Opens and closes the databases of days, and replaces damaged ones.
+//! Opens and closes the databases of days.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,12 +8,11 @@ use std::time::{Instant, SystemTime};
 
 use parking_lot::Mutex;
 
-use super::{DAMAGED, History};
+use super::History;
 use crate::day_index::DayIndex;
 use crate::day_store::DayStore;
-use crate::sled_store::SledStore;
-use crate::store::{Store as _, StoreError};
-use crate::time::{Day, HOURS};
+use crate::store::StoreError;
+use crate::time::Day;
 
 /// Past days whose databases stay open for the next question. Each takes tens of megabytes.
 const MAX_OPEN_DAYS: usize = 3;
@@ -48,7 +47,7 @@ impl History {
     }
 
     /// Uses the database of a day. `None`: there is none, and `create` is not set. After an error
-    /// the day has begun anew, unless the disk is full.
+    /// that means damage, the day has begun anew.
     pub(super) fn with_day<T>(
         &self,
         day: Day,
@@ -109,7 +108,7 @@ impl History {
         days.iter().map(|(day, slot)| (*day, slot.clone())).collect()
     }
 
-    fn open_day(&self, day: Day, slot: &Slot) -> Result<Arc<DayStore>, StoreError> {
+    pub(super) fn open_day(&self, day: Day, slot: &Slot) -> Result<Arc<DayStore>, StoreError> {
         let mut state = slot.state.lock();
         state.used_at = Some(Instant::now());
         if let Some(store) = &state.store {
@@ -128,66 +127,9 @@ impl History {
         state.files = files(&self.path(day));
         Ok(store)
     }
-
-    /// Sets a damaged day aside, and begins it anew with its intact minutes.
-    fn replace(&self, day: Day, error: &StoreError) {
-        self.counters.damaged.fetch_add(1, Relaxed);
-        tracing::warn!(
-            %day,
-            %error,
-            "a day of history is damaged: its intact minutes are kept, and the others are copied from other nodes"
-        );
-        let (path, aside) = (self.path(day), self.folder.join(format!("{DAMAGED}{day}")));
-        let moved = fs::remove_dir_all(&aside)
-            .or_else(ignore_missing)
-            .and_then(|()| fs::rename(&path, &aside).or_else(ignore_missing));
-        if let Err(error) = moved {
-            tracing::warn!(%day, %error, "the damaged day cannot be renamed, so it is removed");
-            if let Err(error) = self.store.drop_day(day) {
-                tracing::warn!(%day, %error, "nor can it be removed");
-            }
-        }
-        let slot = Arc::new(Slot::default());
-        self.days.lock().insert(day, slot.clone());
-        if let Err(error) = self.keep_intact(day, &aside, &slot) {
-            tracing::info!(%day, %error, "no minute of the damaged day could be kept");
-            slot.state.lock().store = None;
-        }
-    }
-
-    /// Copies the intact minutes of a damaged day.
-    fn keep_intact(&self, day: Day, aside: &Path, slot: &Slot) -> Result<(), StoreError> {
-        // The store names databases by day, so the damaged one is in a folder of its own.
-        let parent = aside.with_extension("open");
-        let inner = parent.join(day.to_string());
-        fs::create_dir_all(&parent).map_err(StoreError::io("create", &parent))?;
-        fs::rename(aside, &inner).map_err(StoreError::io("rename", aside))?;
-        let copy = || {
-            let damaged = DayStore::new(day, SledStore::new(&parent).open(day)?, self.cluster)?;
-            let target = self.open_day(day, slot)?;
-            for hour in 0..HOURS {
-                let mut copy = target.copy(damaged.headers(hour));
-                let mut added = Ok(());
-                damaged.read_hour(hour, &mut |records| {
-                    if added.is_ok() {
-                        added = copy.add(records);
-                    }
-                })?;
-                added?;
-                copy.finish()?;
-            }
-            Ok(())
-        };
-        let copied = copy();
-        // What is intact was copied.
-        if let Err(error) = fs::remove_dir_all(&parent) {
-            tracing::warn!(folder = %parent.display(), %error, "a damaged day cannot be removed");
-        }
-        copied
-    }
 }
 
-/// `None`: the folder does not exist.
+/// `None`: the folder cannot be read.
 pub(super) fn files(folder: &Path) -> Option<Files> {
     let mut found = (0, None);
     let mut folders = vec![folder.to_owned()];
@@ -208,11 +150,4 @@ pub(super) fn files(folder: &Path) -> Option<Files> {
         }
     }
     Some(found)
-}
-
-fn ignore_missing(error: std::io::Error) -> std::io::Result<()> {
-    match error.kind() {
-        std::io::ErrorKind::NotFound => Ok(()),
-        _ => Err(error),
-    }
 }

@@ -33,7 +33,7 @@ impl History {
         let (recorded_until, oldest) = {
             let recording = self.recording.lock();
             let current = recording.recorder.minute();
-            let pending = recording.pending.as_ref().map(|record| record.header.minute);
+            let pending = recording.pending.front().map(|record| record.header.minute);
             let until = pending.or(current).unwrap_or_else(|| minute_of(now));
             (until, *self.oldest_allowed.lock())
         };
@@ -89,7 +89,7 @@ impl History {
     }
 
     /// A closed day changes, until [`History::maintain`] closes it again.
-    fn reopen(&self, day: Day) -> Result<(), StoreError> {
+    pub(super) fn reopen(&self, day: Day) -> Result<(), StoreError> {
         if let Some(slot) = self.slot(day) {
             slot.state.lock().index = None;
         }

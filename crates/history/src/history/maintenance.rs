@@ -1,6 +1,5 @@
 //! Keeps the limits of the history, and finds damage.
 
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -8,7 +7,7 @@ use std::time::{Duration, Instant};
 use brama_core::ClusterTime;
 
 use super::days::{Slot, files};
-use super::{DAMAGED, History, Usage};
+use super::{History, Usage};
 use crate::store::StoreError;
 use crate::time::{Day, minute_of};
 
@@ -26,6 +25,11 @@ impl History {
         let keep_micros = u64::try_from(keep.as_micros()).unwrap_or(u64::MAX);
         let oldest = ClusterTime::from_micros(now.as_micros().saturating_sub(keep_micros));
         let oldest = Day::of(minute_of(oldest));
+        let allowed = *self.oldest_allowed.lock();
+        self.rescue_remaining(oldest.max(allowed));
+        if let Err(error) = self.audit_files.remove_before(oldest) {
+            tracing::debug!(%error, "old audit files cannot be removed now");
+        }
         let days = self.all_days();
         let mut sizes = Vec::new();
         for (day, slot) in days {
@@ -35,7 +39,8 @@ impl History {
             }
             let found = files(&self.path(day));
             let mut state = slot.state.lock();
-            if found.is_none() && (state.store.is_some() || state.index.is_some()) {
+            let is_removed = matches!(self.path(day).try_exists(), Ok(false));
+            if is_removed && (state.store.is_some() || state.index.is_some()) {
                 drop(state);
                 self.counters.damaged.fetch_add(1, Relaxed);
                 tracing::warn!(%day, "a day of history was removed: it is copied from other nodes");
@@ -44,7 +49,7 @@ impl History {
             }
             if state.index.is_some() {
                 let is_idle = state.used_at.is_none_or(|used| used.elapsed() > IDLE_TIMEOUT);
-                if state.files.is_some() && state.files != found {
+                if state.files.is_some() && found.is_some() && state.files != found {
                     // Somebody else has changed it.
                     state.checked_at = None;
                     state.store = None;
@@ -59,31 +64,17 @@ impl History {
             }
             sizes.push((day, found.map_or(0, |(bytes, _)| bytes)));
         }
-        self.remove_old_damage(oldest);
         let mut total: u64 = sizes.iter().map(|(_, bytes)| bytes).sum();
         for (day, bytes) in sizes {
             if total <= max_bytes || day >= today {
                 break;
             }
             total -= bytes;
+            tracing::warn!(%day, max_bytes, "history.max_bytes is reached: fewer days are kept than history.keep says");
             self.remove_day(day);
             self.disallow_until(day);
         }
         total <= max_bytes
-    }
-
-    /// Removes what is left of damaged days that are no longer kept.
-    fn remove_old_damage(&self, oldest: Day) {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
-        for entry in entries {
-            let name = entry.file_name();
-            let day = name.to_str().and_then(|name| name.strip_prefix(DAMAGED));
-            let day = day.and_then(|day| day.trim_end_matches(".open").parse::<Day>().ok());
-            if day.is_some_and(|day| day < oldest) {
-                // It is tried again next time.
-                let _ = fs::remove_dir_all(entry.path());
-            }
-        }
     }
 
     fn remove_day(&self, day: Day) {
@@ -91,6 +82,7 @@ impl History {
         if let Some(slot) = slot {
             slot.state.lock().store = None;
         }
+        self.remove_aside(day);
         match self.store.drop_day(day) {
             Ok(()) => tracing::info!(%day, "removed the oldest day of history"),
             Err(error) => tracing::warn!(%day, %error, "cannot remove the oldest day of history"),
@@ -131,7 +123,7 @@ impl History {
         });
         match checked {
             Ok(_) => slot.state.lock().files = files(&self.path(day)),
-            Err(error) => tracing::debug!(%day, %error, "a check found damage"),
+            Err(error) => tracing::debug!(%day, %error, "a day failed its check"),
         }
         true
     }

@@ -6,9 +6,10 @@ use brama_core::CircuitName;
 
 use super::History;
 use super::answers::Answer;
+use crate::audit::AuditPage;
 use crate::day_index::{DayIndex, Span, add_to_spans};
 use crate::minute::{CircuitRecord, circuit_key};
-use crate::records::CircuitRecords;
+use crate::records::{CircuitRecords, MinuteHeader};
 use crate::store::StoreError;
 use crate::time::Day;
 
@@ -16,7 +17,7 @@ use crate::time::Day;
 const READERS: usize = 2;
 
 /// What is stored of a circuit, and which minutes are complete.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct StoredHistory {
     /// Minutes between which no event is missing: first and last minute, the last revision before
     /// them, and their last revision.
@@ -27,6 +28,8 @@ pub struct StoredHistory {
     pub circuit: Vec<CircuitRecords>,
     /// Events of the whole cluster.
     pub cluster: Vec<CircuitRecords>,
+    /// Only in the answer of [`History::audit`], which has no records.
+    pub audit: AuditPage,
 }
 
 impl History {
@@ -58,6 +61,21 @@ impl History {
         let stored = indexes.iter().flat_map(|(_, index)| index.spans.iter().copied());
         stored.for_each(|span| add_to_spans(&mut spans, span));
         spans
+    }
+
+    /// See [`StoredHistory::spans`]. The unwritten minutes can have been written since.
+    pub(super) fn spans_with(
+        &self,
+        unwritten: impl Iterator<Item = MinuteHeader>,
+    ) -> Vec<(u32, u32, u64, u64)> {
+        let mut spans = self.spans();
+        for header in unwritten {
+            if spans.last().is_none_or(|span| span.last_minute < header.minute) {
+                add_to_spans(&mut spans, Span::from(&header));
+            }
+        }
+        let numbers = |span: &Span| (span.first_minute, span.last_minute, span.after, span.last);
+        spans.iter().map(numbers).collect()
     }
 
     /// What is stored of a circuit and of the cluster on a day. `None`: there is no such day.
@@ -99,7 +117,7 @@ impl History {
     /// What is stored of a circuit from the first to the last minute, and what is not yet on disk.
     ///
     /// # Errors
-    /// If a day cannot be read. It has begun anew then, so the next call succeeds.
+    /// If a day cannot be read now.
     pub fn read(&self, name: &CircuitName, first: u32, last: u32) -> Result<StoredHistory, StoreError> {
         // Before the disk: what is written meanwhile is there twice, and not missing.
         let (position, unwritten) = {
@@ -138,21 +156,13 @@ impl History {
                 history.cluster.extend(cluster);
             }
         }
-        let mut spans = self.spans();
+        history.spans = self.spans_with(unwritten.iter().map(|(header, ..)| *header));
         for (header, circuit, cluster) in unwritten {
-            // It can have been written since.
-            if spans.last().is_none_or(|span| span.last_minute < header.minute) {
-                add_to_spans(&mut spans, Span::from(&header));
-                if (first..=last).contains(&header.minute) {
-                    history.circuit.push(of_minute(header.minute, circuit));
-                    history.cluster.push(of_minute(header.minute, cluster));
-                }
+            if (first..=last).contains(&header.minute) {
+                history.circuit.push(of_minute(header.minute, circuit));
+                history.cluster.push(of_minute(header.minute, cluster));
             }
         }
-        history.spans = spans
-            .iter()
-            .map(|span| (span.first_minute, span.last_minute, span.after, span.last))
-            .collect();
         Ok(history)
     }
 }

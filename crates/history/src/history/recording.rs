@@ -1,5 +1,6 @@
 //! Writes the minutes that the recorder completes, and ends each day.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,11 +15,14 @@ use crate::records::MinuteHeader;
 use crate::store::StoreError;
 use crate::time::{Day, HOURS, hour_of};
 
+/// Minutes that wait in memory while writing fails.
+const MAX_PENDING: usize = 10;
+
 /// What is not on disk yet.
 pub(super) struct Recording {
     pub(super) recorder: Recorder,
-    /// A minute that has ended and is being written.
-    pub(super) pending: Option<Arc<MinuteRecord>>,
+    /// Minutes that have ended and are not written yet, in their order.
+    pub(super) pending: VecDeque<Arc<MinuteRecord>>,
     /// The day of the last minute that was written.
     pub(super) day: Option<Day>,
     /// The revision of the last checkpoint.
@@ -39,16 +43,15 @@ impl History {
     /// Adds the next events, and writes the minutes that they complete.
     ///
     /// # Errors
-    /// If a minute cannot be written. It is lost then, and can be copied from another node.
+    /// If a minute cannot be written. The next call tries it again.
     pub fn record<'a>(&self, events: impl IntoIterator<Item = &'a Event>) -> Result<(), StoreError> {
         let mut events = events.into_iter().peekable();
         while events.peek().is_some() {
-            let complete = {
-                let mut recording = self.recording.lock();
-                let complete = events.by_ref().find_map(|event| recording.recorder.add(event));
-                recording.begin_write(complete)
-            };
-            self.write(complete)?;
+            let mut recording = self.recording.lock();
+            let complete = events.by_ref().find_map(|event| recording.recorder.add(event));
+            recording.begin_write(complete);
+            drop(recording);
+            self.write_pending()?;
         }
         Ok(())
     }
@@ -58,12 +61,11 @@ impl History {
     /// # Errors
     /// See [`History::record`].
     pub fn advance(&self, time: ClusterTime) -> Result<(), StoreError> {
-        let complete = {
-            let mut recording = self.recording.lock();
-            let complete = recording.recorder.advance(time);
-            recording.begin_write(complete)
-        };
-        self.write(complete)
+        let mut recording = self.recording.lock();
+        let complete = recording.recorder.advance(time);
+        recording.begin_write(complete);
+        drop(recording);
+        self.write_pending()
     }
 
     /// Stores the current minute, if that many revisions were added since the last time. Without
@@ -72,6 +74,7 @@ impl History {
     /// # Errors
     /// If it cannot be written.
     pub fn checkpoint(&self, revisions: u64) -> Result<(), StoreError> {
+        self.write_pending()?;
         let record = {
             let mut recording = self.recording.lock();
             let position = recording.recorder.position();
@@ -88,21 +91,32 @@ impl History {
             .map(drop)
     }
 
-    fn write(&self, complete: Option<Arc<MinuteRecord>>) -> Result<(), StoreError> {
-        let Some(record) = complete else { return Ok(()) };
+    fn write_pending(&self) -> Result<(), StoreError> {
+        loop {
+            let Some(oldest) = self.recording.lock().pending.front().cloned() else {
+                return Ok(());
+            };
+            self.write(&oldest)?;
+            self.recording
+                .lock()
+                .pending
+                .retain(|minute| minute.header != oldest.header);
+        }
+    }
+
+    fn write(&self, record: &MinuteRecord) -> Result<(), StoreError> {
         let minute = record.header.minute;
         let day = Day::of(minute);
         self.end_day_before(day);
         let write = |store: &Arc<DayStore>| {
             store.pack_before(hour_of(minute))?;
-            store.write_minute(&record)
+            store.write_minute(record)
         };
         let mut written = self.with_day(day, true, write);
         if written.as_ref().is_err_and(StoreError::means_damage) {
             // The day has begun anew.
             written = self.with_day(day, true, write);
         }
-        self.recording.lock().pending = None;
         written?;
         self.counters.recorded.fetch_add(1, Relaxed);
         Ok(())
@@ -139,17 +153,17 @@ impl History {
 
 impl Recording {
     /// Keeps a complete minute readable until it is written.
-    fn begin_write(&mut self, complete: Option<MinuteRecord>) -> Option<Arc<MinuteRecord>> {
-        let complete = complete.map(Arc::new);
-        if complete.is_some() {
-            self.pending.clone_from(&complete);
+    fn begin_write(&mut self, complete: Option<MinuteRecord>) {
+        self.pending.extend(complete.map(Arc::new));
+        if self.pending.len() > MAX_PENDING {
+            // It is a gap, until it is copied from another node.
+            self.pending.pop_front();
         }
-        complete
     }
 
     /// What is not on disk of a circuit and of the cluster, by minute.
     pub(super) fn unwritten(&self, name: &CircuitName) -> Vec<(MinuteHeader, CircuitRecord, CircuitRecord)> {
-        let of_pending = self.pending.as_deref().map(|record| {
+        let of_pending = self.pending.iter().map(|record| {
             let of = |key: String| {
                 let found = record.circuits.iter().find(|circuit| circuit.key == key);
                 found.cloned().unwrap_or(CircuitRecord {
@@ -165,6 +179,6 @@ impl Recording {
             .current(Some(name))
             .zip(self.recorder.current(None))
             .map(|((header, circuit), (_, cluster))| (header, circuit, cluster));
-        of_pending.into_iter().chain(of_current).collect()
+        of_pending.chain(of_current).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! A state machine that fires its timers, and nodes that record its events.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use brama_core::command::{
     Bootstrap, Caller, ClusterId, IfExists, PermitId, Register, ReportBatch, ReportItem,
@@ -11,7 +11,8 @@ use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 use brama_core::state::StateName;
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata, Summary};
-use brama_history::{CircuitRecords, History, StoredHistory, Timeline, minute_of};
+use brama_history::trial::{Answer, CurrentCircuit, Trial};
+use brama_history::{CircuitRecords, History, Recorder, StoredHistory, Timeline, minute_of};
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 /// 2026-12-17, 23:50.
@@ -22,6 +23,7 @@ const TERM: u64 = 1;
 pub(crate) struct Cluster {
     pub(crate) machine: Machine,
     pub(crate) now: ClusterTime,
+    pub(crate) timer_delay_ms: u64,
     permits: u128,
 }
 
@@ -31,7 +33,12 @@ pub(crate) fn name(identifier: &str) -> CircuitName {
 
 impl Cluster {
     pub(crate) fn new(max_events: u64) -> Self {
+        Self::at_level(max_events, FeatureLevel::NEWEST)
+    }
+
+    pub(crate) fn at_level(max_events: u64, feature_level: FeatureLevel) -> Self {
         let mut cluster = Self {
+            timer_delay_ms: 3,
             machine: Machine::new(),
             now: START,
             permits: 0,
@@ -42,7 +49,7 @@ impl Cluster {
                 max_events,
                 ..Limits::default()
             },
-            feature_level: FeatureLevel::NEWEST,
+            feature_level,
             ..Bootstrap::default()
         })));
         cluster
@@ -66,6 +73,7 @@ impl Cluster {
             metadata: Metadata::new(),
             if_exists: IfExists::Keep,
             knows_added_options: true,
+            is_restricted: false,
             caller: Caller::default(),
             is_restricted: false,
         })));
@@ -74,8 +82,12 @@ impl Cluster {
     /// Lets time pass, and fires each timer a moment after its deadline.
     pub(crate) fn pass(&mut self, ms: u64) {
         let end = self.now.plus_ms(ms);
-        while let Some(next) = self.machine.next_due().filter(|next| next.plus_ms(3) <= end) {
-            self.now = self.now.max(next.plus_ms(3));
+        while let Some(next) = self
+            .machine
+            .next_due()
+            .filter(|next| next.plus_ms(self.timer_delay_ms) <= end)
+        {
+            self.now = self.now.max(next.plus_ms(self.timer_delay_ms));
             let due = self.machine.due(self.now, 100);
             self.apply(Command::Fire { term: TERM, due });
         }
@@ -119,6 +131,8 @@ impl Cluster {
 
     /// Lets a node record what it has not seen yet.
     pub(crate) fn record(&self, node: &History) {
+        node.record_audited(&self.machine.audited_after(node.audit_position(), usize::MAX))
+            .expect("written");
         loop {
             match self.machine.events_after(node.position(), 100) {
                 Ok(events) if events.is_empty() => break,
@@ -138,6 +152,44 @@ impl Cluster {
             (START, self.now),
             self.machine.revision(),
         )
+    }
+
+    /// The same without files. The event log must have all events.
+    pub(crate) fn timeline_in_memory(&self, circuit: &str) -> Timeline {
+        let name = name(circuit);
+        let mut recorder = Recorder::after(0);
+        let events = self.machine.events_after(0, usize::MAX).expect("all events");
+        let events = events.iter().filter(|event| event.name.as_ref() == Some(&name));
+        let mut minutes: Vec<_> = events.filter_map(|event| recorder.add(event)).collect();
+        minutes.extend(recorder.checkpoint());
+        let mut stored = StoredHistory::default();
+        for record in minutes {
+            let minute = record.header.minute;
+            stored.circuit.extend(record.circuits.into_iter().map(|circuit| {
+                CircuitRecords {
+                    key: circuit.key,
+                    cells: vec![(minute, circuit.cell)],
+                    events: circuit
+                        .events
+                        .into_iter()
+                        .map(|(revision, event)| (minute, revision, event))
+                        .collect(),
+                }
+            }));
+        }
+        Timeline::new(&stored, &name, (START, self.now), 0)
+    }
+
+    /// Tries a policy on all the time since the start.
+    pub(crate) fn try_policy(&self, circuit: &str, policy: &Policy, timeline: &Timeline) -> Answer {
+        let trial = Trial {
+            current: &CurrentCircuit::of(&self.machine, &name(circuit)),
+            policy,
+            from: START,
+            to: self.now,
+            deadline: Instant::now() + Duration::from_secs(600),
+        };
+        trial.run(timeline).expect("a valid policy")
     }
 
     fn read(&self, node: &History, circuit: &str) -> StoredHistory {

@@ -3,12 +3,16 @@
 use std::fs::{self, OpenOptions};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::Ordering::Relaxed;
+
+use nix::sys::resource::{Resource, setrlimit};
 
 use brama_core::policy::{Expiry, Policy};
 use brama_core::report::Outcome::{Failure, Success};
-use brama_history::{History, Timeline};
+use brama_history::{History, Timeline, minute_of};
 
-use crate::cluster::{Cluster, KEEP, copy, open};
+use crate::cluster::{Cluster, KEEP, START, copy, name, open};
 
 const CIRCUITS: [&str; 3] = ["steady", "flapping", "quiet"];
 
@@ -112,13 +116,7 @@ fn nodes_that_start_again_have_the_same_history_as_others() {
     assert!(opened(&expected[1]) > 5, "{:?}", expected[1].events);
     assert_equal(&timelines(&cluster, &restarted), &expected, "after restarts");
     assert_eq!(restarted.minutes(), steady.minutes());
-    assert_eq!(
-        restarted
-            .counters()
-            .damaged
-            .load(std::sync::atomic::Ordering::Relaxed),
-        0
-    );
+    assert_eq!(restarted.counters().damaged.load(Relaxed), 0);
     let successes = expected[0]
         .minutes
         .iter()
@@ -255,4 +253,72 @@ fn a_day_of_another_cluster_begins_anew() {
     assert_eq!(other.position(), 0);
     let timeline = cluster.timeline(&other, "steady");
     assert_eq!((timeline.minutes.len(), timeline.gaps.len()), (0, 1));
+}
+
+#[test]
+fn a_lack_of_file_descriptors_loses_nothing() {
+    // The limit holds for the whole process, so the test runs in one of its own.
+    if std::env::var_os("BRAMA_TEST_ALONE").is_none() {
+        let mut alone = Command::new(std::env::current_exe().unwrap());
+        let output = alone
+            .arg("a_lack_of_file_descriptors")
+            .env("BRAMA_TEST_ALONE", "1")
+            .output()
+            .unwrap();
+        return assert!(
+            String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"),
+            "{output:?}"
+        );
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = cluster();
+    let node = open(folder.path());
+    run(&mut cluster, |cluster, _| cluster.record(&node));
+    node.close();
+    let node = open(folder.path());
+    // The first minute of the next day needs new files.
+    for pause in [(23 * 60 + 40) * 60_000, 60_000] {
+        cluster.record(&node);
+        cluster.pass(pause);
+        cluster.report("steady", &[Success]);
+    }
+
+    let allow = |files| setrlimit(Resource::RLIMIT_NOFILE, files, 256).unwrap();
+    allow(0);
+    let read = || node.read(&name("steady"), minute_of(START), minute_of(cluster.now));
+    assert!(read().is_err());
+    assert!(node.advance(cluster.now).is_err());
+    // With each further descriptor, another step fails.
+    let recovers = (1..=256).any(|files| {
+        allow(files);
+        node.maintain(cluster.now, KEEP, u64::MAX);
+        read().is_ok()
+    });
+    assert!(recovers);
+    allow(256);
+    cluster.record(&node);
+    assert_equal(
+        &[cluster.timeline(&node, "steady")],
+        &[cluster.timeline_in_memory("steady")],
+        "afterwards",
+    );
+    assert_eq!(node.counters().damaged.load(Relaxed), 0);
+}
+
+#[test]
+fn a_day_that_was_set_aside_and_never_read_returns() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = cluster();
+    let node = open(folder.path());
+    run(&mut cluster, |cluster, _| cluster.record(&node));
+    let expected = timelines(&cluster, &node);
+    node.close();
+    let aside = folder.path().join("damaged-2026-12-17.open");
+    fs::create_dir(&aside).unwrap();
+    fs::rename(folder.path().join("2026-12-17"), aside.join("2026-12-17")).unwrap();
+    let node = open(folder.path());
+    cluster.record(&node);
+    node.maintain(cluster.now, KEEP, u64::MAX);
+    assert_equal(&timelines(&cluster, &node), &expected, "returned");
+    assert!(!aside.exists());
 }

@@ -2,7 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod audit;
 mod cluster;
 mod days;
 mod speed;
+mod traffic;
 mod trial;
+mod twins;

@@ -1,11 +1,12 @@
 //! Policies on what was recorded.
 
+use std::time::Instant;
+
 use brama_core::ClusterTime;
-use brama_core::FeatureLevel;
 use brama_core::policy::{Expiry, ExpiryStrategy, Policy, Window};
 use brama_core::report::Outcome::{self, Failure, Success};
-use brama_history::trial::{Opening, Trial, Verdict, policy_in_force};
-use brama_history::{Timeline, start_of};
+use brama_history::trial::{CurrentCircuit, Opening, Trial, Verdict, policy_in_force};
+use brama_history::{Slices, Timeline};
 use brama_proto::{convert, v1};
 use proptest::prelude::*;
 
@@ -13,16 +14,14 @@ use crate::cluster::{Cluster, START, name, open};
 
 /// Reports the outcomes of each step, ten seconds apart or less, and returns the timeline.
 fn recorded(policy: &Policy, steps: &[(u64, Vec<Outcome>)]) -> (Cluster, Timeline) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let node = open(folder.path());
     let mut cluster = Cluster::new(10_000);
     cluster.register("a", policy);
     for (ms, outcomes) in steps {
         cluster.pass(*ms);
         cluster.report("a", outcomes);
-        cluster.record(&node);
     }
-    let timeline = cluster.timeline(&node, "a");
+    cluster.pass(2000);
+    let timeline = cluster.timeline_in_memory("a");
     (cluster, timeline)
 }
 
@@ -34,14 +33,13 @@ fn openings(timeline: &Timeline) -> Vec<ClusterTime> {
         .collect()
 }
 
-fn try_policy(policy: &Policy, timeline: &Timeline, in_force_since: Option<ClusterTime>) -> Vec<Opening> {
-    let trial = Trial {
-        name: &name("a"),
-        policy,
-        level: FeatureLevel::NEWEST,
-        in_force_since,
+/// Decides from the outcomes, also for the recorded policy: an option without an effect differs.
+fn try_policy(cluster: &Cluster, policy: &Policy, timeline: &Timeline) -> Vec<Opening> {
+    let policy = Policy {
+        probe_timeout_ms: Some(12_345),
+        ..policy.clone()
     };
-    trial.run(timeline, START).expect("a valid policy")
+    cluster.try_policy("a", &policy, timeline).openings
 }
 
 fn verdicts(openings: &[Opening]) -> Vec<Verdict> {
@@ -100,8 +98,8 @@ proptest! {
     /// Without knowing that the policy was in force: only from the outcomes.
     #[test]
     fn the_rules_for_failures_in_a_row_find_every_opening_again(policy in consecutive(), steps in steps()) {
-        let (_, timeline) = recorded(&policy, &steps);
-        let found = try_policy(&policy, &timeline, None);
+        let (cluster, timeline) = recorded(&policy, &steps);
+        let found = try_policy(&cluster, &policy, &timeline);
         let recorded = openings(&timeline);
         for at in &recorded {
             let named = found.iter().any(|opening| opening.verdict == Verdict::Opens && is_near(opening.at, *at));
@@ -115,13 +113,13 @@ proptest! {
         let (cluster, timeline) = recorded(&policy, &steps);
         let in_force = policy_in_force(&cluster.machine, &name("a"));
         prop_assert_eq!(&in_force, &policy);
-        let found = try_policy(&in_force, &timeline, Some(START));
+        let found = cluster.try_policy("a", &in_force, &timeline).openings;
         for at in openings(&timeline) {
             let named = found.iter().any(|opening| opening.verdict == Verdict::Opens && is_near(opening.at, at));
             prop_assert!(named, "{at} is not in {found:?}");
         }
         // Also if only the outcomes are known, none of them is said to be impossible.
-        let found = try_policy(&policy, &timeline, None);
+        let found = try_policy(&cluster, &policy, &timeline);
         prop_assert!(!verdicts(&found).contains(&Verdict::StaysClosed), "{found:?}");
     }
 }
@@ -145,15 +143,15 @@ fn a_stricter_policy_opens_earlier_and_a_weaker_one_may_open() {
         minute(&[Success]),
         minute(&[Success]),
     ];
-    let (_, timeline) = recorded(&limited(5), &steps);
+    let (cluster, timeline) = recorded(&limited(5), &steps);
     assert_eq!(openings(&timeline).len(), 1);
 
-    let strict = try_policy(&limited(2), &timeline, None);
+    let strict = try_policy(&cluster, &limited(2), &timeline);
     assert_eq!(verdicts(&strict), [Verdict::Opens, Verdict::Opens]);
     assert!(is_near(strict[0].at, START.plus_ms(120_000)) && !strict[0].recorded);
     assert!(is_near(strict[1].at, START.plus_ms(240_000)) && strict[1].recorded);
 
-    let weak = try_policy(&limited(6), &timeline, None);
+    let weak = try_policy(&cluster, &limited(6), &timeline);
     assert_eq!(
         verdicts(&weak),
         [Verdict::MayOpen],
@@ -161,31 +159,37 @@ fn a_stricter_policy_opens_earlier_and_a_weaker_one_may_open() {
     );
     assert!(weak[0].recorded);
 
-    let off = try_policy(&limited(u32::MAX), &timeline, None);
+    let off = try_policy(&cluster, &limited(u32::MAX), &timeline);
     assert_eq!(verdicts(&off), [Verdict::StaysClosed]);
     assert!(off[0].recorded);
 }
 
 #[test]
-fn a_minute_can_be_too_long_to_decide() {
+fn a_minute_of_version_0_6_can_be_too_long_to_decide() {
     // 12 failures in two minutes. Whether 6 of them were within 10 seconds is not known.
     let steps: Vec<_> = (0..24)
         .map(|step| (5_000, vec![if step % 2 == 0 { Failure } else { Success }; 1]))
         .collect();
-    let (_, timeline) = recorded(&limited(u32::MAX), &steps);
+    let (cluster, mut timeline) = recorded(&limited(u32::MAX), &steps);
     let with_count = |count| Policy {
         max_attempts: Some(u32::MAX),
         failure_count_threshold: Some(count),
         window: Some(Window::Ms(10_000)),
         ..Policy::default()
     };
+    assert_eq!(try_policy(&cluster, &with_count(5), &timeline), []);
+    let outcomes = timeline
+        .minutes
+        .iter_mut()
+        .flat_map(|(_, minute)| &mut minute.outcomes);
+    outcomes.for_each(|outcomes| outcomes.slices = Slices::default());
     assert_eq!(
-        verdicts(&try_policy(&with_count(5), &timeline, None)),
+        verdicts(&try_policy(&cluster, &with_count(5), &timeline)),
         [Verdict::MayOpen]
     );
-    assert_eq!(try_policy(&with_count(20), &timeline, None), []);
+    assert_eq!(try_policy(&cluster, &with_count(20), &timeline), []);
     assert_eq!(
-        verdicts(&try_policy(&with_count(1), &timeline, None))[0],
+        verdicts(&try_policy(&cluster, &with_count(1), &timeline))[0],
         Verdict::Opens
     );
 }
@@ -212,19 +216,93 @@ fn manual_commands_stay() {
     cluster.report("a", &[Failure; 2]);
     cluster.record(&node);
     let timeline = cluster.timeline(&node, "a");
-    let found = try_policy(&limited(2), &timeline, None);
+    let found = try_policy(&cluster, &limited(2), &timeline);
     assert_eq!(verdicts(&found), [Verdict::Opens, Verdict::Opens]);
-    assert_eq!(found[0].event.cause(), v1::Cause::Manual);
+    assert_eq!(found[0].cause, v1::Cause::Manual);
     assert_eq!(found[0].expires_at, None);
     let invalid = Policy {
         max_attempts: Some(0),
         ..Policy::default()
     };
     let trial = Trial {
-        name: &name("a"),
+        current: &CurrentCircuit::of(&cluster.machine, &name("a")),
         policy: &invalid,
-        level: FeatureLevel::NEWEST,
-        in_force_since: None,
+        from: START,
+        to: cluster.now,
+        deadline: Instant::now(),
     };
-    assert!(trial.run(&timeline, start_of(0)).is_err());
+    assert!(trial.run(&timeline).is_err());
+}
+
+fn half_fail(window: Window) -> Policy {
+    Policy {
+        window: Some(window),
+        failure_rate_threshold: Some(0.5),
+        ..limited(u32::MAX)
+    }
+}
+
+#[test]
+fn successes_of_the_same_minute_hide_no_outage() {
+    let burst = vec![
+        (5000, vec![Failure; 30]),
+        (1500, vec![Failure; 30]),
+        (20, vec![Success; 100]),
+    ];
+    // Two calls a second, which fail from 1:35 to 2:25.
+    let steady = (0..400).map(|i| (500, vec![if (190..290).contains(&i) { Failure } else { Success }]));
+    for steps in [burst, steady.collect()] {
+        let (cluster, timeline) = recorded(&limited(u32::MAX), &steps);
+        for window in [
+            Window::Ms(60_000),
+            Window::Ms(10_000),
+            Window::Calls(4),
+            Window::Calls(50),
+        ] {
+            assert_eq!(
+                verdicts(&try_policy(&cluster, &half_fail(window), &timeline)),
+                [Verdict::Opens],
+                "{window:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn calls_that_nobody_timed_may_be_slow() {
+    let (cluster, timeline) = recorded(&limited(5), &[(1000, vec![Success; 100])]);
+    let policy = Policy {
+        slow_call_duration_ms: Some(1),
+        ..limited(5)
+    };
+    assert_eq!(
+        verdicts(&try_policy(&cluster, &policy, &timeline)),
+        [Verdict::MayOpen]
+    );
+}
+
+#[test]
+fn an_answer_says_where_it_is_cut() {
+    let (cluster, timeline) = recorded(
+        &limited(5),
+        &[(1000, vec![Failure]), (20 * 3_600_000, vec![Success])],
+    );
+    let policy = Policy {
+        expiry: Some(Expiry::Ms(1)),
+        half_open_timeout_ms: Some(1),
+        ..limited(1)
+    };
+    let answer = cluster.try_policy("a", &policy, &timeline);
+    assert_eq!(answer.openings.len(), 2000);
+    assert!(is_near(answer.cut_at.unwrap(), answer.openings[1999].at));
+
+    let late = Trial {
+        current: &CurrentCircuit::of(&cluster.machine, &name("a")),
+        policy: &policy,
+        from: START,
+        to: cluster.now,
+        deadline: Instant::now(),
+    };
+    let answer = late.run(&timeline).unwrap();
+    assert_eq!((answer.openings.len(), answer.cut_at), (0, Some(START)));
 }

@@ -152,7 +152,9 @@ function Result({ trial }) {
   const length = duration(Math.round((Date.parse(trial.to) - Date.parse(trial.from)) / 60_000) * 60_000);
   return html`
     <div class="found" role="status">
-      <p><strong>The circuit ${text}.</strong></p>
+      <p><strong>The circuit ${text}${trial.cut_at ? ` up to ${clock(trial.cut_at)}` : ""}.</strong></p>
+      ${trial.cut_at && html`<p>The trial reached its limit there, and says nothing about the time after that.</p>`}
+      ${trial.gaps.map((gap) => html`<p>No node has the history from ${clock(gap.from)} to ${clock(gap.to)}.</p>`)}
       <p>${counted(trial.calls, "call")} in ${length}. It really opened ${counted(trial.recorded_openings, "time")}.</p>
       <ul>
         ${trial.openings.map((opening) => html`<li><time datetime=${opening.time}>${clock(opening.time)}</time> ${verdictText(opening)}</li>`)}
@@ -162,10 +164,11 @@ function Result({ trial }) {
 }
 
 /** @param {TriedOpening} opening */
-function verdictText({ verdict, cause, rule, recorded }) {
+function verdictText({ verdict, cause, rule, recorded, time, until }) {
   const really = recorded ? " It really opened." : "";
   if (verdict === "stays_closed") return `Stays closed.${really}`;
-  if (verdict === "may_open") return `May open: the history does not say enough.${really}`;
+  const upTo = until && Date.parse(until) > Date.parse(time) + 60_000 ? ` up to ${clock(until)}` : "";
+  if (verdict === "may_open") return `May open${upTo}: the history does not say enough.${really}`;
   const event = { type: "circuit_opened", cause, rule, openings_in_a_row: 1, failure_count: 0 };
   return `${happened(/** @type {CircuitEvent} */ (event))}.${really}`;
 }

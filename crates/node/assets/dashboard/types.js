@@ -96,10 +96,10 @@
  * @property {HistoryGap[]} gaps What no node has.
  *
  * @typedef {{ verdict: "opens" | "may_open" | "stays_closed", time: string, expires_at?: string,
- *   cause: string, rule?: DecidingRule, recorded: boolean }} TriedOpening
+ *   cause: string, rule?: DecidingRule, recorded: boolean, until?: string }} TriedOpening
  *
  * @typedef {{ from: string, to: string, openings: TriedOpening[], recorded_openings: number,
- *   calls: number, gaps: HistoryGap[] }} Trial
+ *   calls: number, gaps: HistoryGap[], cut_at?: string }} Trial
  *
  * @typedef {{ name: string, base?: string, policy: Policy, bindings: Selector[], priority: number }} Profile
  *

@@ -79,6 +79,7 @@ const METHODS: &[(&str, Role, bool)] = &[
     ("brama.v1.Cluster.TransferLeader", Role::Admin, false),
     ("brama.v1.Cluster.Upgrade", Role::Admin, false),
     ("brama.v1.Nodes.List", Role::Observe, true),
+    ("brama.v1.History.Audit", Role::Observe, true),
     ("brama.v1.History.Read", Role::Observe, true),
     ("brama.v1.History.TryPolicy", Role::Observe, true),
     ("brama.v1.Access.CreateToken", Role::Admin, true),

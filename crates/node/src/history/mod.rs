@@ -5,7 +5,8 @@
 //! | [`recorder`] | a thread that reads the event log, behind the subscribers |
 //! | [`copier`] | copies from other nodes what this one lacks |
 //! | [`peers`] | lets other nodes copy |
-//! | [`reader`] | reads a circuit, here or on another node |
+//! | [`reader`] | reads a circuit or the audit, here or on another node |
+//! | [`question`] | what a reader asks |
 //! | [`background`] | threads with a low priority |
 //!
 //! A node works without its history. So nothing here fails the node, and when the disk is almost
@@ -14,12 +15,13 @@
 mod background;
 mod copier;
 mod peers;
+mod question;
 mod reader;
 mod recorder;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::thread::{JoinHandle, Thread};
 
@@ -31,13 +33,15 @@ use tokio_util::sync::CancellationToken;
 use brama_history::{History, Usage};
 use brama_raft::Replica;
 
-pub(crate) use self::reader::ReadProblem;
+pub(crate) use self::reader::{ReadProblem, part_of};
 use crate::config::{Config, HistoryConfig};
 
 /// The folder in the data directory.
 const FOLDER: &str = "history";
 /// Questions that are answered at the same time. Others wait.
 const MAX_READERS: usize = 4;
+/// Policies that are tried at the same time. Others wait.
+const MAX_TRIALS: usize = 2;
 
 /// What a node does with its history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +93,10 @@ struct Shared {
     /// Set when the folder is open.
     history: OnceLock<Arc<History>>,
     usage: Mutex<Usage>,
-    readers: Semaphore,
+    readers: Arc<Semaphore>,
+    trials: Arc<Semaphore>,
+    /// The revision up to which the thread that records has looked for audited events.
+    audited: AtomicU64,
     stopping: AtomicBool,
     /// The thread that records.
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -113,7 +120,9 @@ impl NodeHistory {
                 state: Arc::new(Mutex::new(state)),
                 history: OnceLock::new(),
                 usage: Mutex::default(),
-                readers: Semaphore::new(MAX_READERS),
+                readers: Arc::new(Semaphore::new(MAX_READERS)),
+                trials: Arc::new(Semaphore::new(MAX_TRIALS)),
+                audited: AtomicU64::new(0),
                 stopping: AtomicBool::new(false),
                 thread: Mutex::new(None),
             }),

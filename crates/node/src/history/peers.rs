@@ -3,16 +3,19 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use prost::Message as _;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use brama_history::{CircuitRecords, Day, History, MinuteHeader, StoreError, StoredHistory, circuit_name};
+use brama_history::{AuditPage, CircuitRecords, Day, History, MinuteHeader, StoreError, StoredHistory};
 use brama_proto::internal as pb;
 use brama_proto::internal::history_server;
+use brama_proto::v1;
 use brama_raft::HistoryStream;
 
 use super::HistoryState;
+use super::question::Question;
 
 /// Other nodes that are answered at the same time.
 const MAX_REQUESTS: usize = 2;
@@ -20,6 +23,8 @@ const MAX_REQUESTS: usize = 2;
 const MAX_WAITING: usize = 4;
 /// The approximate size of a response.
 const RESPONSE_BYTES: usize = 256 * 1024;
+/// Events of a circuit in one message. Each can have some kilobytes.
+const MESSAGE_EVENTS: usize = 200;
 
 /// Answers the requests of other nodes. It must not hold the replica, which holds this.
 pub(super) struct PeerHistory {
@@ -89,12 +94,13 @@ impl history_server::History for PeerHistory {
             };
             let (mut size, mut is_open) = (0, true);
             history.read_hour(day, hour, &mut |records| {
-                let circuit = records_message(records);
-                size += prost::Message::encoded_len(&circuit);
-                response.circuits.push(circuit);
-                if size >= RESPONSE_BYTES && is_open {
-                    size = 0;
-                    is_open = send.blocking_send(Ok(std::mem::take(&mut response))).is_ok();
+                for circuit in parts(records).map(records_message) {
+                    size += circuit.encoded_len();
+                    response.circuits.push(circuit);
+                    if size >= RESPONSE_BYTES && is_open {
+                        size = 0;
+                        is_open = send.blocking_send(Ok(std::mem::take(&mut response))).is_ok();
+                    }
                 }
             })?;
             // The receiver may have given up.
@@ -110,14 +116,16 @@ impl history_server::History for PeerHistory {
         &self,
         request: Request<pb::CircuitHistoryRequest>,
     ) -> Result<Response<Self::CircuitStream>, Status> {
-        if *self.state.lock() != HistoryState::Recording {
-            // The asking node would take it for complete.
-            return Err(Status::unimplemented("this node records no history now"));
-        }
-        let request = request.into_inner();
-        let name = circuit_name(&request.key).ok_or_else(|| Status::invalid_argument("the key is empty"))?;
+        let is_recording = *self.state.lock() == HistoryState::Recording;
+        let question = Question::from_request(request.into_inner());
+        let question = question.ok_or_else(|| Status::invalid_argument("the key or the period is empty"))?;
         self.stream(move |history, send| {
-            let stored = history.read(&name, request.first_minute, request.last_minute)?;
+            let stored = question.answer(history)?;
+            if !is_recording && history.minutes().is_empty() && stored.audit == AuditPage::default() {
+                // Nobody may be there to read it.
+                let _ = send.blocking_send(Err(Status::unimplemented("this node has no history now")));
+                return Ok(());
+            }
             for response in stored_messages(stored) {
                 if send.blocking_send(Ok(response)).is_err() {
                     break;
@@ -136,6 +144,18 @@ fn header_message(header: MinuteHeader) -> pb::MinuteHeader {
         last: header.last,
         hash: header.hash,
     }
+}
+
+/// Splits records, so that no message is large.
+fn parts(records: CircuitRecords) -> impl Iterator<Item = CircuitRecords> {
+    let (mut cells, mut events) = (Some(records.cells), records.events.into_iter());
+    std::iter::from_fn(move || {
+        (cells.is_some() || events.len() > 0).then(|| CircuitRecords {
+            key: records.key.clone(),
+            cells: cells.take().unwrap_or_default(),
+            events: events.by_ref().take(MESSAGE_EVENTS).collect(),
+        })
+    })
 }
 
 fn records_message(records: CircuitRecords) -> pb::CircuitRecords {
@@ -196,7 +216,7 @@ pub(super) fn day_minutes(answer: &pb::MinutesResponse) -> Vec<(Day, [u64; 24])>
     .collect()
 }
 
-/// One message for each day, so that none is large.
+/// At least one message for each day, so that none is large.
 fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHistoryResponse> {
     let spans = stored.spans.into_iter();
     let first = pb::CircuitHistoryResponse {
@@ -209,11 +229,21 @@ fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHis
             })
             .collect(),
         position: stored.position,
+        audit: Some(pb::AuditPage {
+            next_before_revision: stored.audit.next_before_revision(),
+            overfull_minutes: stored.audit.overfull_minutes.iter().copied().collect(),
+            events: stored
+                .audit
+                .into_events()
+                .map(|event| event.encode_to_vec().into())
+                .collect(),
+        }),
         ..Default::default()
     };
     let circuit = stored
         .circuit
         .into_iter()
+        .flat_map(parts)
         .map(|records| pb::CircuitHistoryResponse {
             circuit: Some(records_message(records)),
             ..Default::default()
@@ -221,6 +251,7 @@ fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHis
     let cluster = stored
         .cluster
         .into_iter()
+        .flat_map(parts)
         .map(|records| pb::CircuitHistoryResponse {
             cluster: Some(records_message(records)),
             ..Default::default()
@@ -229,7 +260,18 @@ fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHis
 }
 
 /// Adds a message of another node to what was received before.
-pub(super) fn add_response(stored: &mut StoredHistory, response: pb::CircuitHistoryResponse) {
+pub(super) fn add_response(
+    stored: &mut StoredHistory,
+    question: &Question,
+    response: pb::CircuitHistoryResponse,
+) {
+    if let (Question::Audit(query), Some(page)) = (question, response.audit) {
+        stored.audit.begin_at(page.next_before_revision);
+        stored.audit.overfull_minutes.extend(page.overfull_minutes);
+        for event in page.events.into_iter().flat_map(v1::Event::decode) {
+            stored.audit.add(query, event);
+        }
+    }
     let spans = response.spans.into_iter();
     stored
         .spans

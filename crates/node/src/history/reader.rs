@@ -1,34 +1,42 @@
-//! Reads the history of a circuit: here, or on another node if this one has none.
+//! Reads the history: here, and on other nodes if this one does not have all of it.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
+use tonic::Status;
 
 use brama_core::{CircuitName, ClusterTime};
-use brama_history::{StoredHistory, Timeline, circuit_key, minute_of};
-use brama_proto::internal as pb;
+use brama_history::{AuditPage, AuditQuery, Gap, StoredHistory, Timeline, minute_of};
 
 use super::peers::add_response;
-use super::{HistoryState, NodeHistory};
+use super::question::Question;
+use super::{HistoryState, NodeHistory, background};
 
-/// How long an answer waits for the newest events.
-const MAX_CATCH_UP: Duration = Duration::from_secs(1);
+/// How long an answer waits for the files to open, and for the newest events.
+const MAX_CATCH_UP: Duration = Duration::from_secs(3);
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(5);
-/// How long a node may take to answer, before this one asks the next.
+/// How long other nodes may take to answer.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why there is no answer.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadProblem {
-    /// No node has history.
-    #[error("{0}")]
-    NoHistory(String),
-    /// The files of this node cannot be read now.
-    #[error("the history of this node cannot be read: {0}")]
+    #[error("this node has no history, and no other one answers for it: history is off (history.keep)")]
+    Off,
+    #[error("this node is opening its history: try again")]
+    Starting,
+    #[error("the history of this node cannot be read now: {0}")]
     Failed(String),
-    /// It took too long.
-    #[error("the history was not read in time")]
+    #[error("the history was not read in time: try again, or ask for a shorter period")]
     TimedOut,
+}
+
+/// A part of a request ends after `limit`, and leaves a third of the time to the other parts.
+pub(crate) fn part_of(deadline: Instant, limit: Duration) -> Instant {
+    let now = Instant::now();
+    now + limit.min(deadline.saturating_duration_since(now) * 2 / 3)
 }
 
 impl NodeHistory {
@@ -40,101 +48,163 @@ impl NodeHistory {
         to: ClusterTime,
         deadline: Instant,
     ) -> Result<Timeline, ReadProblem> {
-        let newest = self.shared.replica.read(|machine| machine.revision());
-        let minutes = (minute_of(from), minute_of(to));
-        let stored = match self.state() {
-            HistoryState::Recording => {
-                self.catch_up(newest, deadline).await;
-                self.read_here(name, minutes, deadline).await?
-            }
-            state => self.read_elsewhere(name, minutes, state, deadline).await?,
-        };
-        Ok(Timeline::new(&stored, name, (from, to), newest))
+        let newest = self.catch_up(deadline).await;
+        let question = Question::Circuit(name.clone(), minute_of(from), minute_of(to));
+        let is_enough = |stored: &StoredHistory| stored.position >= newest;
+        let (stored, _) = self.ask(&question, is_enough, deadline).await?;
+        let name = name.clone();
+        self.blocking(deadline, move || {
+            Timeline::new(&stored, &name, (from, to), newest)
+        })
+        .await
     }
 
-    /// Waits until the thread that records has read this revision.
-    async fn catch_up(&self, revision: u64, deadline: Instant) {
-        let end = deadline.min(Instant::now() + MAX_CATCH_UP);
-        let Some(history) = self.shared.history.get() else {
-            return;
+    /// A page of the audit, and the times in which changes may be missing.
+    pub(crate) async fn audit(
+        &self,
+        query: &AuditQuery,
+        deadline: Instant,
+    ) -> Result<(AuditPage, Vec<Gap>), ReadProblem> {
+        let newest = self.catch_up(deadline).await;
+        // In a gap, each node has only the changes that it applied itself.
+        let is_enough = |stored: &StoredHistory| stored.audit_gaps(query, newest).is_empty();
+        let (mut stored, others) = self
+            .ask(&Question::Audit(query.clone()), is_enough, deadline)
+            .await?;
+        let gaps = stored.audit_gaps(query, newest);
+        for other in others {
+            stored.audit.merge(query, other.audit);
+        }
+        Ok((stored.audit, gaps))
+    }
+
+    /// Runs a trial with a low priority. `prepare` runs when it is its turn, so trials that wait
+    /// hold no history in memory. The work that it returns must end by the deadline.
+    pub(crate) async fn trial<T, E, W>(
+        &self,
+        deadline: Instant,
+        prepare: impl Future<Output = Result<W, E>>,
+    ) -> Result<T, E>
+    where
+        T: Send + 'static,
+        E: From<ReadProblem>,
+        W: FnOnce() -> T + Send + 'static,
+    {
+        let turn = timeout_at(deadline, self.shared.trials.clone().acquire_owned()).await;
+        let turn = turn.map_err(|_| ReadProblem::TimedOut)?;
+        let work = prepare.await?;
+        let running = background::run(move || {
+            let _turn = turn;
+            work()
+        });
+        let done = timeout_at(deadline, running)
+            .await
+            .map_err(|_| ReadProblem::TimedOut)?;
+        Ok(done.map_err(ReadProblem::Failed)?)
+    }
+
+    /// Waits until the files are open and have the newest revision, which it returns.
+    async fn catch_up(&self, deadline: Instant) -> u64 {
+        let shared = &self.shared;
+        let newest = shared.replica.read(|machine| machine.revision());
+        let end = part_of(deadline, MAX_CATCH_UP);
+        let is_audit_behind = || shared.audited.load(Relaxed) < newest;
+        let is_behind = || match (self.state(), shared.history.get()) {
+            (HistoryState::Starting, _) => true,
+            (HistoryState::Recording, Some(history)) => history.position() < newest || is_audit_behind(),
+            (HistoryState::NoSpace, _) => is_audit_behind(),
+            _ => false,
         };
-        while history.position() < revision && Instant::now() < end {
-            if let Some(thread) = self.shared.recording_thread() {
+        while is_behind() && Instant::now() < end {
+            if let Some(thread) = shared.recording_thread() {
                 thread.unpark();
             }
             tokio::time::sleep(CATCH_UP_PAUSE).await;
         }
+        newest
     }
 
-    async fn read_here(
+    /// Asks this node, then the others, until an answer is enough. Returns the best answer, and
+    /// the other ones.
+    async fn ask(
         &self,
-        name: &CircuitName,
-        (first, last): (u32, u32),
+        question: &Question,
+        is_enough: impl Fn(&StoredHistory) -> bool,
         deadline: Instant,
-    ) -> Result<StoredHistory, ReadProblem> {
-        let timed_out = |_| ReadProblem::TimedOut;
-        let _permit = timeout_at(deadline, self.shared.readers.acquire())
-            .await
-            .map_err(timed_out)?
-            .map_err(|error| ReadProblem::Failed(error.to_string()))?;
-        let Some(history) = self.shared.history.get().cloned() else {
-            return Err(ReadProblem::Failed("it is not open yet".to_owned()));
+    ) -> Result<(StoredHistory, Vec<StoredHistory>), ReadProblem> {
+        let (mut answers, mut problem) = match self.ask_here(question, deadline).await {
+            Ok(stored) if is_enough(&stored) => return Ok((stored, Vec::new())),
+            Ok(stored) => (vec![stored], ReadProblem::TimedOut),
+            Err(problem) => (Vec::new(), problem),
         };
-        let name = name.clone();
-        let reading = tokio::task::spawn_blocking(move || history.read(&name, first, last));
-        let read = timeout_at(deadline, reading).await.map_err(timed_out)?;
-        let read = read.map_err(|error| ReadProblem::Failed(error.to_string()))?;
+        let replica = &self.shared.replica;
+        let end = part_of(deadline, MEMBER_TIMEOUT);
+        let members = replica.status().members.into_iter().map(|member| member.node_id);
+        let mut asked: FuturesUnordered<_> = members
+            .filter(|member| *member != replica.node_id())
+            .map(|member| timeout_at(end, self.ask_member(member, question)))
+            .collect();
+        while let Some(answer) = asked.next().await {
+            match answer {
+                Ok(Ok(stored)) if is_enough(&stored) => return Ok((stored, answers)),
+                Ok(Ok(stored)) => answers.push(stored),
+                Ok(Err(status)) => tracing::debug!(%status, "another node has no history either"),
+                Err(_) => problem = ReadProblem::TimedOut,
+            }
+        }
+        answers.sort_by_key(|stored| {
+            let revisions = stored
+                .spans
+                .iter()
+                .map(|(.., after, last)| last.saturating_sub(*after));
+            revisions.fold(0, u64::saturating_add)
+        });
+        Ok((answers.pop().ok_or(problem)?, answers))
+    }
+
+    async fn ask_here(&self, question: &Question, deadline: Instant) -> Result<StoredHistory, ReadProblem> {
+        let Some(history) = self.shared.history.get().cloned() else {
+            return Err(match self.state() {
+                HistoryState::Off => ReadProblem::Off,
+                HistoryState::Failed => ReadProblem::Failed("the log of the node says why".to_owned()),
+                _ => ReadProblem::Starting,
+            });
+        };
+        let question = question.clone();
+        let read = self.blocking(deadline, move || question.answer(&history)).await?;
         read.map_err(|error| ReadProblem::Failed(error.to_string()))
     }
 
-    async fn read_elsewhere(
+    async fn ask_member(&self, member: u64, question: &Question) -> Result<StoredHistory, Status> {
+        let mut stream = self
+            .shared
+            .replica
+            .circuit_history_of(member, question.to_request())
+            .await?;
+        let mut stored = StoredHistory::default();
+        while let Some(response) = stream.message().await? {
+            add_response(&mut stored, question, response);
+        }
+        Ok(stored)
+    }
+
+    /// The work counts as a reader until it ends, also if its request has ended before.
+    async fn blocking<T: Send + 'static>(
         &self,
-        name: &CircuitName,
-        (first_minute, last_minute): (u32, u32),
-        state: HistoryState,
         deadline: Instant,
-    ) -> Result<StoredHistory, ReadProblem> {
-        let replica = &self.shared.replica;
-        let request = pb::CircuitHistoryRequest {
-            key: circuit_key(Some(name)),
-            first_minute,
-            last_minute,
-        };
-        let mut has_timed_out = false;
-        for member in replica.status().members {
-            if member.node_id == replica.node_id() {
-                continue;
-            }
-            let read = async {
-                let mut stream = replica
-                    .circuit_history_of(member.node_id, request.clone())
-                    .await?;
-                let mut stored = StoredHistory::default();
-                while let Some(response) = stream.message().await? {
-                    add_response(&mut stored, response);
-                }
-                Ok::<_, tonic::Status>(stored)
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ReadProblem> {
+        let run = async {
+            let permit = self.shared.readers.clone().acquire_owned().await;
+            let work = move || {
+                let _permit = permit;
+                work()
             };
-            let end = deadline.min(Instant::now() + MEMBER_TIMEOUT);
-            match timeout_at(end, read).await {
-                Ok(Ok(stored)) => return Ok(stored),
-                Ok(Err(status)) => {
-                    tracing::debug!(node = member.node_id, %status, "this node has no history either");
-                }
-                Err(_) => has_timed_out = true,
-            }
-        }
-        if has_timed_out {
-            return Err(ReadProblem::TimedOut);
-        }
-        let why = match state {
-            HistoryState::Off => "history is off (history.keep)",
-            HistoryState::Starting => "this node is starting",
-            HistoryState::NoSpace => "the disk is almost full, or history.max_bytes is reached",
-            HistoryState::Failed => "the folder `history` cannot be used; the log of the node says why",
-            HistoryState::Recording => "it ended meanwhile",
+            tokio::task::spawn_blocking(work).await
         };
-        let text = format!("this node has no history, and no other one answers for it: {why}");
-        Err(ReadProblem::NoHistory(text))
+        let done = timeout_at(deadline, run)
+            .await
+            .map_err(|_| ReadProblem::TimedOut)?;
+        done.map_err(|error| ReadProblem::Failed(error.to_string()))
     }
 }

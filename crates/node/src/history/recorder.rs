@@ -4,6 +4,7 @@
 //! it. If the log no longer has the events that it needs, the minute is copied from another node.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
@@ -81,6 +82,7 @@ struct Recording<'a> {
     space_checked_at: Option<Instant>,
     checkpoint_at: Instant,
     has_write_error: bool,
+    has_audit_error: bool,
 }
 
 impl<'a> Recording<'a> {
@@ -92,11 +94,13 @@ impl<'a> Recording<'a> {
             space_checked_at: None,
             checkpoint_at: Instant::now(),
             has_write_error: false,
+            has_audit_error: false,
         }
     }
 
     fn run(&mut self) {
         while !self.shared.is_stopping() {
+            self.write_audit();
             if !self.has_space() {
                 park_timeout(SPACE_INTERVAL);
                 continue;
@@ -109,7 +113,30 @@ impl<'a> Recording<'a> {
             }
         }
         // The last events before the stop.
+        self.write_audit();
         while self.has_space() && self.read_page() {}
+    }
+
+    /// Writes the changes that people made, also when the minutes have reached their size limit.
+    fn write_audit(&mut self) {
+        let replica = &self.shared.replica;
+        let newest = replica.read(|machine| machine.revision());
+        while !matches!(
+            replica.disk_state(),
+            DiskState::Low { .. } | DiskState::Full { .. }
+        ) {
+            let position = self.history.audit_position();
+            let events = replica.read(|machine| machine.audited_after(position, PAGE));
+            let written = self.history.record_audited(&events);
+            let had_error = std::mem::replace(&mut self.has_audit_error, written.is_err());
+            if let (Err(error), false) = (&written, had_error) {
+                tracing::warn!(%error, "the audit cannot be written now; it is tried again");
+            }
+            if written.is_err() || events.len() < PAGE {
+                break;
+            }
+        }
+        self.shared.audited.store(newest, Relaxed);
     }
 
     /// Returns whether there may be more events.
@@ -165,7 +192,7 @@ impl<'a> Recording<'a> {
                     self.shared.set_state(HistoryState::NoSpace);
                 }
                 if !std::mem::replace(&mut self.has_write_error, true) {
-                    tracing::warn!(%error, "a minute of history was not written; it is copied from another node later");
+                    tracing::warn!(%error, "a minute of history cannot be written now; it is tried again");
                 }
             }
         }
@@ -207,7 +234,7 @@ impl<'a> Recording<'a> {
         } else if is_recording && !self.shared.fits_limit() {
             tracing::warn!(
                 max_bytes = self.shared.config.max_bytes,
-                "the history of today has reached history.max_bytes: nothing is recorded until tomorrow"
+                "the history of today has reached history.max_bytes: only the audit is recorded until tomorrow"
             );
             self.shared.set_state(HistoryState::NoSpace);
         }

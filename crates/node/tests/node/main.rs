@@ -2,6 +2,7 @@
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
+mod audit;
 mod clients;
 mod common;
 mod control;

@@ -1485,6 +1485,39 @@ pub struct CircuitHistoryRequest {
     pub first_minute: u32,
     #[prost(uint32, tag = "3")]
     pub last_minute: u32,
+    /// Asks for the audit instead of a circuit. `key` is empty then, which version 0.6 refuses.
+    #[prost(message, optional, tag = "4")]
+    pub audit: ::core::option::Option<AuditQuery>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuditQuery {
+    /// In microseconds of cluster time.
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
+    #[prost(uint64, tag = "3")]
+    pub before_revision: u64,
+    #[prost(uint32, tag = "4")]
+    pub max_events: u32,
+    /// The rights of the caller: patterns of scopes, and whether it is an admin.
+    #[prost(string, repeated, tag = "5")]
+    pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "6")]
+    pub is_admin: bool,
+    #[prost(bool, tag = "7")]
+    pub cluster_only: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuditPage {
+    /// Each is a brama.v1.Event.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "2")]
+    pub next_before_revision: u64,
+    /// Minutes that had more events of the cluster than were stored.
+    #[prost(uint32, repeated, tag = "3")]
+    pub overfull_minutes: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CircuitHistoryResponse {
@@ -1498,6 +1531,8 @@ pub struct CircuitHistoryResponse {
     /// Events of the whole cluster.
     #[prost(message, optional, tag = "4")]
     pub cluster: ::core::option::Option<CircuitRecords>,
+    #[prost(message, optional, tag = "5")]
+    pub audit: ::core::option::Option<AuditPage>,
 }
 /// Minutes between which no event is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -6491,6 +6491,10 @@ pub struct TryPolicyResponse {
     /// What no node has. Nothing is known of these times.
     #[prost(message, repeated, tag = "8")]
     pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
+    /// Set if the trial stopped at its deadline or at 2,000 openings. `openings` says nothing about
+    /// the time from here to `to`.
+    #[prost(message, optional, tag = "9")]
+    pub cut_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TriedOpening {
@@ -6511,6 +6515,45 @@ pub struct TriedOpening {
     /// Whether the circuit really opened within a minute of that time.
     #[prost(bool, tag = "6")]
     pub recorded: bool,
+    /// may_open: the circuit may open, once or several times, from `time` up to this time.
+    #[prost(message, optional, tag = "7")]
+    pub until: ::core::option::Option<::prost_types::Timestamp>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuditRequest {
+    /// See ReadHistoryRequest.
+    #[prost(uint64, tag = "1")]
+    pub since_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub length_ms: u64,
+    /// The number of events: the newest ones are returned. 0 means 1,000. A response has at most
+    /// 10,000 events or 2 MiB.
+    #[prost(uint32, tag = "3")]
+    pub max_events: u32,
+    /// Only events with a lower revision: `next_before_revision` of the last response. 0 means all.
+    #[prost(uint64, tag = "4")]
+    pub before_revision: u64,
+    /// Only events without a circuit: tokens, members, profiles, and the policy of all circuits.
+    #[prost(bool, tag = "5")]
+    pub cluster_only: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AuditResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    #[prost(message, optional, tag = "2")]
+    pub from: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "3")]
+    pub to: ::core::option::Option<::prost_types::Timestamp>,
+    /// In their order.
+    #[prost(message, repeated, tag = "4")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+    /// Not 0: the period can have older events. Send it as `before_revision` to get them.
+    #[prost(uint64, tag = "5")]
+    pub next_before_revision: u64,
+    /// Times in which changes may be missing.
+    #[prost(message, repeated, tag = "6")]
+    pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
 }
 /// What a policy does.
 #[non_exhaustive]
@@ -6519,7 +6562,7 @@ pub struct TriedOpening {
 pub enum Verdict {
     Unspecified = 0,
     Opens = 1,
-    /// The history does not say enough. It has a summary for each minute, and no calls from the time
+    /// The history does not say enough. It has summaries of calls, and no calls from the time
     /// when the circuit was open.
     MayOpen = 2,
     /// The circuit opened at that time. With this policy, it does not.
@@ -6687,6 +6730,27 @@ pub mod history_client {
                 .insert(GrpcMethod::new("brama.v1.History", "TryPolicy"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns who changed what: manual commands, and changes of modes, policies, tokens and members.
+        /// Only admins get the events of tokens. Callers with limited scopes get only the events of their
+        /// circuits.
+        pub async fn audit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AuditRequest>,
+        ) -> std::result::Result<tonic::Response<super::AuditResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/brama.v1.History/Audit");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.History", "Audit"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6719,6 +6783,13 @@ pub mod history_server {
             tonic::Response<super::TryPolicyResponse>,
             tonic::Status,
         >;
+        /// Returns who changed what: manual commands, and changes of modes, policies, tokens and members.
+        /// Only admins get the events of tokens. Callers with limited scopes get only the events of their
+        /// circuits.
+        async fn audit(
+            &self,
+            request: tonic::Request<super::AuditRequest>,
+        ) -> std::result::Result<tonic::Response<super::AuditResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct HistoryServer<T> {
@@ -6869,6 +6940,49 @@ pub mod history_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TryPolicySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/brama.v1.History/Audit" => {
+                    #[allow(non_camel_case_types)]
+                    struct AuditSvc<T: History>(pub Arc<T>);
+                    impl<T: History> tonic::server::UnaryService<super::AuditRequest>
+                    for AuditSvc<T> {
+                        type Response = super::AuditResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AuditRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as History>::audit(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AuditSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

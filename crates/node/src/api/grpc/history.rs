@@ -1,14 +1,16 @@
 //! The service `brama.v1.History`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use brama_core::policy::{EffectivePolicy, Policy};
+use brama_core::access::Rights;
+use brama_core::policy::EffectivePolicy;
 use brama_core::{CircuitName, ClusterTime, Refusal};
-use brama_history::trial::{Opening, Trial, Verdict, policy_in_force};
-use brama_history::{CircuitMinute, Gap, MINUTE_MS, Timeline, minute_of, start_of};
+use brama_history::trial::{CurrentCircuit, Opening, Trial, Verdict};
+use brama_history::{AuditQuery, CircuitMinute, Gap, MINUTE_MS, Timeline, minute_of, start_of};
 use brama_proto::convert;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1;
@@ -17,7 +19,7 @@ use brama_proto::v1::history_server::History;
 use super::open;
 use crate::access;
 use crate::api::{Api, errors};
-use crate::history::ReadProblem;
+use crate::history::{ReadProblem, part_of};
 
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The longest period that a request can name.
@@ -29,8 +31,8 @@ const DEFAULT_EVENTS: u32 = 1000;
 pub(crate) const MAX_EVENTS: u32 = 10_000;
 /// The lengths from which one is chosen, in minutes.
 const STEPS: [u64; 13] = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720, 1440, 2880];
-/// A policy is also tried on the time before, so that the circuit has the failures from then.
-const WARM_UP_MS: u64 = 60 * MINUTE_MS;
+/// How long a trial may compute, whatever the deadline of its request.
+const MAX_TRIAL_TIME: Duration = Duration::from_secs(5);
 
 /// The period of a request, in cluster time.
 #[derive(Clone, Copy)]
@@ -47,7 +49,7 @@ impl History for Api {
     ) -> Result<Response<v1::ReadHistoryResponse>, Status> {
         let (message, deadline) = open(request)?;
         let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
-        let period = self.period(message.since_ms, message.length_ms)?;
+        let period = self.period(message.since_ms, message.length_ms, deadline).await?;
         let step = step_minutes(message.step_ms, period);
         let max_events = match message.max_events {
             0 => DEFAULT_EVENTS,
@@ -58,6 +60,15 @@ impl History for Api {
             max => max,
         };
         let mut timeline = self.timeline(&name, period, deadline).await?;
+        if access::limited().is_some() {
+            // Members are not their concern, and a profile can belong to another scope.
+            timeline.events.retain(|event| {
+                !matches!(
+                    event.r#type(),
+                    v1::EventType::ClusterChanged | v1::EventType::ProfileChanged
+                )
+            });
+        }
         let too_many = timeline.events.len().saturating_sub(max_events as usize);
         let events = timeline.events.split_off(too_many);
         let not_stored = timeline.minutes.iter().map(|(_, minute)| minute.events_left_out);
@@ -73,6 +84,35 @@ impl History for Api {
         }))
     }
 
+    async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let period = self.period(message.since_ms, message.length_ms, deadline).await?;
+        let rights = access::current().and_then(|caller| caller.rights().cloned());
+        let query = AuditQuery {
+            from: period.from,
+            to: period.to,
+            before_revision: match message.before_revision {
+                0 => u64::MAX,
+                revision => revision,
+            },
+            max_events: match message.max_events {
+                0 => DEFAULT_EVENTS,
+                max => max.min(MAX_EVENTS),
+            } as usize,
+            rights: access::limited_rights().or(rights).unwrap_or(Rights::ALL),
+            cluster_only: message.cluster_only,
+        };
+        let (page, missing) = self.history.audit(&query, deadline).await?;
+        Ok(Response::new(v1::AuditResponse {
+            header: self.header(self.replica.read(|machine| machine.revision())),
+            from: Some(convert::timestamp(period.from)),
+            to: Some(convert::timestamp(period.to)),
+            next_before_revision: page.next_before_revision(),
+            events: page.into_events().collect(),
+            gaps: gaps(&missing),
+        }))
+    }
+
     async fn try_policy(
         &self,
         request: Request<v1::TryPolicyRequest>,
@@ -80,60 +120,57 @@ impl History for Api {
         let (message, deadline) = open(request)?;
         let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
         let options = convert::policy(message.policy).map_err(errors::refusal)?;
-        let period = self.period(message.since_ms, message.length_ms)?;
-        let with_warm_up = Period {
-            from: earlier(period.from, WARM_UP_MS),
-            ..period
-        };
-        let (in_force, level, revision) = self.replica.read(|machine| {
-            let in_force = policy_in_force(machine, &name);
-            (in_force, machine.feature_level(), machine.revision())
-        });
-        let timeline = self.timeline(&name, with_warm_up, deadline).await?;
-        let policy = in_force.overlaid(&options);
-        let resolved = |policy: &Policy| EffectivePolicy::resolve_values(level, &[policy]);
-        let is_in_force = resolved(&policy) == resolved(&in_force);
-        let in_force_since = is_in_force.then(|| last_policy_change(&timeline, with_warm_up.from));
-        let mut response = v1::TryPolicyResponse {
-            header: self.header(revision),
-            from: Some(convert::timestamp(period.from)),
-            to: Some(convert::timestamp(period.to)),
-            policy: Some((&resolved(&policy)).into()),
-            openings: Vec::new(),
-            recorded_openings: recorded_openings(&timeline, period),
-            calls: calls(&timeline, period),
-            gaps: gaps(&timeline.gaps),
-        };
-        response.gaps.retain(|gap| {
-            let to = gap.to.as_ref().map(convert::cluster_time);
-            to.is_some_and(|to| to > period.from)
-        });
-        let trial = move || {
-            let trial = Trial {
-                name: &name,
-                policy: &policy,
-                level,
-                in_force_since,
+        let period = self.period(message.since_ms, message.length_ms, deadline).await?;
+        let (current, revision) = self
+            .replica
+            .read(|machine| (CurrentCircuit::of(machine, &name), machine.revision()));
+        let policy = current.policy.overlaid(&options);
+        let header = self.header(revision);
+        let prepare = async {
+            let read = Period {
+                from: Trial::warm_up_from(period.from),
+                to: self.replica.now().max(period.to),
             };
-            trial.run(&timeline, period.from)
+            let timeline = self.timeline(&name, read, deadline).await?;
+            let deadline = part_of(deadline, MAX_TRIAL_TIME).into_std();
+            let Period { from, to } = period;
+            Ok::<_, Status>(move || {
+                answer(
+                    &Trial {
+                        current: &current,
+                        policy: &policy,
+                        from,
+                        to,
+                        deadline,
+                    },
+                    timeline,
+                )
+            })
         };
-        let openings = tokio::task::spawn_blocking(trial).await;
-        let openings =
-            openings.map_err(|error| Status::internal(format!("cannot try the policy: {error}")))?;
-        let openings = openings.map_err(errors::refusal)?;
-        response.openings = openings.iter().map(opening_message).collect();
-        Ok(Response::new(response))
+        let answer = self
+            .history
+            .trial(deadline, prepare)
+            .await?
+            .map_err(errors::refusal)?;
+        Ok(Response::new(v1::TryPolicyResponse { header, ..answer }))
     }
 }
 
 impl Api {
-    fn period(&self, since_ms: u64, length_ms: u64) -> Result<Period, Status> {
+    /// Waits until the node has its state: before that, it does not know the cluster time.
+    async fn period(&self, since_ms: u64, length_ms: u64, deadline: Instant) -> Result<Period, Status> {
         let since_ms = if since_ms == 0 { DAY_MS } else { since_ms };
         if since_ms > MAX_SINCE_MS {
             let problem = format!("is {since_ms}, at most {MAX_SINCE_MS} (366 days) are allowed");
             return Err(errors::invalid("since_ms", &problem));
         }
-        let now = self.replica.now();
+        self.check_joined()?;
+        self.replica.recovered(deadline).await.map_err(errors::read)?;
+        // The clock of a follower can be a moment behind its newest event.
+        let now = self
+            .replica
+            .now()
+            .max(self.replica.read(|machine| machine.time()));
         let from = earlier(now, since_ms);
         let to = match length_ms {
             0 => now,
@@ -148,27 +185,11 @@ impl Api {
         period: Period,
         deadline: Instant,
     ) -> Result<Timeline, Status> {
-        self.check_joined()?;
         access::check_circuit(name)?;
-        self.replica.recovered(deadline).await.map_err(errors::read)?;
         let timeline = self
             .history
             .timeline(name, period.from, period.to, deadline)
-            .await;
-        let mut timeline = timeline.map_err(|problem| {
-            let text = problem.to_string();
-            match problem {
-                ReadProblem::NoHistory(_) => {
-                    errors::plain(Code::FailedPrecondition, ErrorReason::Refused, text)
-                }
-                ReadProblem::Failed(_) | ReadProblem::TimedOut => {
-                    errors::plain(Code::Unavailable, ErrorReason::NotCaughtUp, text)
-                }
-            }
-        })?;
-        if access::limited().is_some() {
-            timeline.events.retain(|event| !is_about_access(event));
-        }
+            .await?;
         let is_known = !timeline.minutes.is_empty()
             || timeline.events.iter().any(|event| event.name.is_some())
             || self
@@ -182,13 +203,14 @@ impl Api {
     }
 }
 
-/// Callers with limited scopes do not see these events.
-fn is_about_access(event: &v1::Event) -> bool {
-    use v1::EventType as Type;
-    matches!(
-        event.r#type(),
-        Type::TokenCreated | Type::TokenRevoked | Type::ClusterChanged
-    )
+impl From<ReadProblem> for Status {
+    fn from(problem: ReadProblem) -> Self {
+        let text = problem.to_string();
+        match problem {
+            ReadProblem::Off => errors::plain(Code::FailedPrecondition, ErrorReason::Refused, text),
+            _ => errors::plain(Code::Unavailable, ErrorReason::NotCaughtUp, text),
+        }
+    }
 }
 
 fn earlier(time: ClusterTime, ms: u64) -> ClusterTime {
@@ -237,43 +259,39 @@ fn gaps(gaps: &[Gap]) -> Vec<v1::HistoryGap> {
     .collect()
 }
 
-/// Since when the circuit has its policy, as far as the timeline shows. What happened in a gap is
-/// not known.
-fn last_policy_change(timeline: &Timeline, from: ClusterTime) -> ClusterTime {
-    use v1::EventType as Type;
-    let changes = timeline.events.iter().filter(|event| {
-        matches!(
-            event.r#type(),
-            Type::Configured | Type::ProfileChanged | Type::ClusterUpgraded | Type::Registration
-        )
+/// Runs a trial. The response has no header.
+fn answer(trial: &Trial<'_>, mut timeline: Timeline) -> Result<v1::TryPolicyResponse, Refusal> {
+    let answer = trial.run(&timeline)?;
+    timeline.gaps.retain_mut(|gap| {
+        (gap.from, gap.to) = (gap.from.max(trial.from), gap.to.min(trial.to));
+        gap.from < gap.to
     });
-    let changes = changes.filter_map(|event| event.time.as_ref().map(convert::cluster_time));
-    let gaps = timeline.gaps.iter().map(|gap| gap.to);
-    changes.chain(gaps).max().unwrap_or(from)
+    Ok(v1::TryPolicyResponse {
+        header: None,
+        from: Some(convert::timestamp(trial.from)),
+        to: Some(convert::timestamp(trial.to)),
+        policy: Some((&EffectivePolicy::resolve_values(trial.current.level, &[trial.policy])).into()),
+        openings: answer.openings.into_iter().map(opening_message).collect(),
+        recorded_openings: answer.recorded_openings,
+        calls: calls(&timeline, trial.from, answer.cut_at.unwrap_or(trial.to)),
+        gaps: gaps(&timeline.gaps),
+        cut_at: answer.cut_at.map(convert::timestamp),
+    })
 }
 
-fn recorded_openings(timeline: &Timeline, period: Period) -> u64 {
-    let opened = timeline.events.iter().filter(|event| {
-        let at = event.time.as_ref().map(convert::cluster_time);
-        at.is_some_and(|at| at >= period.from)
-            && matches!(
-                event.r#type(),
-                v1::EventType::CircuitOpened | v1::EventType::ShadowOpened
-            )
-    });
-    opened.count() as u64
-}
-
-fn calls(timeline: &Timeline, period: Period) -> u64 {
-    let first = minute_of(period.from);
-    let minutes = timeline.minutes.iter().filter(|(minute, _)| *minute >= first);
+fn calls(timeline: &Timeline, from: ClusterTime, to: ClusterTime) -> u64 {
+    let period = minute_of(from)..=minute_of(to);
+    let minutes = timeline
+        .minutes
+        .iter()
+        .filter(|(minute, _)| period.contains(minute));
     let outcomes = minutes.flat_map(|(_, minute)| &minute.outcomes);
     outcomes
         .map(|outcomes| outcomes.summary.calls())
         .fold(0, u64::saturating_add)
 }
 
-fn opening_message(opening: &Opening) -> v1::TriedOpening {
+fn opening_message(opening: Opening) -> v1::TriedOpening {
     let verdict = match opening.verdict {
         Verdict::Opens => v1::Verdict::Opens,
         Verdict::MayOpen => v1::Verdict::MayOpen,
@@ -283,13 +301,9 @@ fn opening_message(opening: &Opening) -> v1::TriedOpening {
         verdict: verdict.into(),
         time: Some(convert::timestamp(opening.at)),
         expires_at: opening.expires_at.map(convert::timestamp),
-        cause: opening.event.cause,
-        // What may be is based on assumed calls.
-        rule: opening
-            .event
-            .rule
-            .clone()
-            .filter(|_| opening.verdict == Verdict::Opens),
+        until: (opening.verdict == Verdict::MayOpen).then(|| convert::timestamp(opening.until)),
+        cause: opening.cause.into(),
+        rule: opening.rule,
         recorded: opening.recorded,
     }
 }

@@ -352,6 +352,7 @@ fn limits() -> BTreeMap<&'static str, Value> {
             "ReadHistoryRequest.max_events",
             json!({ "maximum": MAX_HISTORY_EVENTS }),
         ),
+        ("AuditRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
         ("TryPolicyRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
         ("ListRequest.page_size", json!({ "maximum": 1000 })),
         ("ListRequest.states[]", specified.clone()),

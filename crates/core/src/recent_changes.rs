@@ -1,0 +1,60 @@
+//! The newest changes that people made, apart from the events of traffic.
+//!
+//! One large report can push a manual command out of the event log before any reader has seen it.
+//! So a node also keeps such events here, for its audit. They are in no snapshot and in no hash.
+
+use std::sync::Arc;
+
+use imbl::Vector;
+
+use crate::event::{Cause, Event, EventKind, EventSubkind};
+
+/// See [`Event::cost_bytes`]. Enough for about 20,000 events.
+const MAX_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Ordered by revision. Its clone is O(1).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentChanges {
+    events: Vector<Arc<Event>>,
+    bytes: u64,
+}
+
+impl RecentChanges {
+    #[cold]
+    pub(crate) fn push(&mut self, event: &Event) {
+        self.bytes += event.cost_bytes();
+        self.events.push_back(Arc::new(event.clone()));
+        while self.bytes > MAX_BYTES
+            && let Some(oldest) = self.events.pop_front()
+        {
+            self.bytes -= oldest.cost_bytes();
+        }
+    }
+
+    pub(crate) fn after(&self, revision: u64, max: usize) -> Vec<Arc<Event>> {
+        let found = self
+            .events
+            .binary_search_by_key(&revision, |event| event.revision);
+        let first = found.map_or_else(|next| next, |same| same + 1);
+        (first..)
+            .map_while(|i| self.events.get(i).cloned())
+            .take(max)
+            .collect()
+    }
+}
+
+impl Event {
+    /// Whether the event is a manual command, or a change of a mode, a policy, rights or members.
+    #[inline]
+    pub fn is_audited(&self) -> bool {
+        match (self.kind, self.subkind) {
+            // Services cause these, at any rate.
+            (EventKind::Configured, None) => !self
+                .details
+                .as_ref()
+                .is_some_and(|details| details.by_registration),
+            (_, Some(EventSubkind::ModeChanged)) => true,
+            _ => self.cause == Cause::Manual || self.name.is_none(),
+        }
+    }
+}

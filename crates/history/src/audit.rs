@@ -1,0 +1,163 @@
+//! Who changed what: which events the audit has, who may see them, and pages of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message;
+
+use brama_core::ClusterTime;
+use brama_core::access::{Rights, Role};
+use brama_proto::v1;
+
+use crate::history::StoredHistory;
+use crate::time::{start_of, time_of};
+use crate::timeline::{Gap, gaps};
+
+/// Half of what gRPC clients accept by default.
+const MAX_PAGE_BYTES: usize = 2 * 1024 * 1024;
+
+/// Which changes to read.
+#[derive(Clone, Debug)]
+pub struct AuditQuery {
+    /// The start of the period.
+    pub from: ClusterTime,
+    /// Its end.
+    pub to: ClusterTime,
+    /// Only events with a lower revision.
+    pub before_revision: u64,
+    /// The number of events in the page, at least 1.
+    pub max_events: usize,
+    /// Those of the reader.
+    pub rights: Rights,
+    /// Only events without a circuit.
+    pub cluster_only: bool,
+}
+
+/// The newest changes that a query selects.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AuditPage {
+    events: BTreeMap<u64, v1::Event>,
+    bytes: usize,
+    next_before_revision: u64,
+    /// Minutes that had more events of the cluster than were stored.
+    pub overfull_minutes: BTreeSet<u32>,
+}
+
+/// The fields of a `brama.v1.Event` that say what kind it is. They decode without an allocation.
+#[derive(Clone, Copy, Message)]
+struct Kind {
+    #[prost(enumeration = "v1::EventType", tag = "4")]
+    r#type: i32,
+    #[prost(enumeration = "v1::Cause", tag = "8")]
+    cause: i32,
+    #[prost(bool, tag = "34")]
+    by_registration: bool,
+}
+
+/// Who causes an event of a circuit. Each has its own limit in a minute.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Transitions by rules and timers, and registrations.
+    Traffic,
+    /// Registrations that change a policy.
+    Service,
+    /// Manual commands, modes and `configure`.
+    Operator,
+}
+
+impl Source {
+    /// Of a stored event. Those of `Operator` are [audited](brama_core::event::Event::is_audited).
+    pub(crate) fn of(event: &[u8]) -> Self {
+        let kind = Kind::decode(event).unwrap_or_default();
+        match (kind.r#type(), kind.cause()) {
+            (_, v1::Cause::Manual) | (v1::EventType::ModeChanged, _) => Self::Operator,
+            (v1::EventType::Configured, _) if kind.by_registration => Self::Service,
+            (v1::EventType::Configured, _) => Self::Operator,
+            _ => Self::Traffic,
+        }
+    }
+}
+
+pub(crate) fn is_about_tokens(event: &v1::Event) -> bool {
+    matches!(
+        event.r#type(),
+        v1::EventType::TokenCreated | v1::EventType::TokenRevoked
+    )
+}
+
+impl AuditQuery {
+    pub(crate) fn selects_cluster(&self) -> bool {
+        self.rights.scopes.is_empty()
+    }
+
+    pub(crate) fn selects_scope(&self, scope: Option<&str>) -> bool {
+        !self.cluster_only && self.rights.include_scope(scope)
+    }
+
+    fn selects(&self, event: &v1::Event) -> bool {
+        let is_visible = match &event.name {
+            Some(name) => self.selects_scope(name.scope.as_deref()),
+            None => self.selects_cluster() && (self.rights.role == Role::Admin || !is_about_tokens(event)),
+        };
+        is_visible && event.revision < self.before_revision && (self.from..=self.to).contains(&time_of(event))
+    }
+}
+
+impl AuditPage {
+    /// Adds an event if the query selects it. Events can come in any order, and repeatedly.
+    pub fn add(&mut self, query: &AuditQuery, event: v1::Event) {
+        let is_new =
+            event.revision >= self.next_before_revision && !self.events.contains_key(&event.revision);
+        if !is_new || !query.selects(&event) {
+            return;
+        }
+        self.bytes += event.encoded_len();
+        self.events.insert(event.revision, event);
+        while (self.events.len() > query.max_events || self.bytes > MAX_PAGE_BYTES)
+            && let Some(&second) = self.events.keys().nth(1)
+        {
+            self.begin_at(second);
+        }
+    }
+
+    /// Leaves the events before this revision to the next page.
+    pub fn begin_at(&mut self, revision: u64) {
+        self.next_before_revision = self.next_before_revision.max(revision);
+        while let Some(oldest) = self
+            .events
+            .first_entry()
+            .filter(|oldest| *oldest.key() < revision)
+        {
+            self.bytes -= oldest.remove().encoded_len();
+        }
+    }
+
+    /// Adds the answer of another node to the same query.
+    pub fn merge(&mut self, query: &AuditQuery, mut other: Self) {
+        self.begin_at(other.next_before_revision);
+        self.overfull_minutes.append(&mut other.overfull_minutes);
+        other.into_events().for_each(|event| self.add(query, event));
+    }
+
+    /// [`AuditQuery::before_revision`] for the next page. 0: this is the last one.
+    pub fn next_before_revision(&self) -> u64 {
+        self.next_before_revision
+    }
+
+    /// The events in their order.
+    pub fn into_events(self) -> impl Iterator<Item = v1::Event> {
+        self.events.into_values()
+    }
+}
+
+impl StoredHistory {
+    /// The times in which changes may be missing. `newest` is the revision of the cluster.
+    pub fn audit_gaps(&self, query: &AuditQuery, newest: u64) -> Vec<Gap> {
+        let mut gaps = gaps(self, (query.from, query.to), newest);
+        gaps.extend(self.audit.overfull_minutes.iter().map(|minute| Gap {
+            from: start_of(*minute).max(query.from),
+            to: start_of(minute.saturating_add(1)).min(query.to),
+        }));
+        gaps.sort_by_key(|gap| gap.from);
+        gaps
+    }
+}

@@ -1,0 +1,162 @@
+//! The stored form of a slice: numbers of variable length.
+//!
+//! | first number | what follows |
+//! | --- | --- |
+//! | 0 to 9 | the number of calls in this tenth of the minute, which all succeeded |
+//! | 10 + a bit for each field | the fields that are not 0 |
+//!
+//! A field that usually follows from others is stored as its XOR with the usual value.
+
+use brama_core::report::{Sample, Summary};
+
+use super::{Slice, TENTH_MS};
+use crate::minute::encoded;
+
+const TENTHS: u64 = 10;
+/// In groups of three, the most frequent first.
+type Fields = [[u64; 3]; 8];
+
+/// Whether the slice loses only its exact times in the short form.
+pub(super) fn can_round(slice: &Slice) -> bool {
+    let short = rounded(slice.tenth(), slice.ended.successes);
+    let with_times = Slice {
+        first_ms: slice.first_ms,
+        last_ms: slice.last_ms,
+        ..short
+    };
+    slice.first_ms >= short.first_ms && fields(slice) == fields(&with_times)
+}
+
+pub(super) fn write(slice: &Slice, bytes: &mut Vec<u8>) {
+    let mut add = |number: u64| bytes.extend(encoded(&number));
+    if slice.is_rounded && can_round(slice) {
+        add(slice.tenth().into());
+        return add(slice.ended.successes);
+    }
+    let fields = fields(slice);
+    let set = fields
+        .as_flattened()
+        .iter()
+        .enumerate()
+        .filter(|(_, field)| **field != 0);
+    add(TENTHS + set.clone().map(|(i, _)| 1 << i).sum::<u64>());
+    set.for_each(|(_, field)| add(*field));
+}
+
+/// `None`: there is no further slice.
+pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
+    let mut next = || {
+        let (number, rest) = postcard::take_from_bytes::<u64>(bytes).ok()?;
+        *bytes = rest;
+        Some(number)
+    };
+    let first = next()?;
+    let Some(set) = first.checked_sub(TENTHS) else {
+        return Some(rounded(first as u16, next()?));
+    };
+    let mut fields = Fields::default();
+    for (i, field) in fields.as_flattened_mut().iter_mut().enumerate() {
+        if set >> i & 1 == 1 {
+            *field = next()?;
+        }
+    }
+    let [
+        [first_ms, length, successes],
+        [failures, leading_successes, slow],
+        runs,
+        ended_sample,
+        calls,
+        calls_sample,
+        late,
+        [retry_after_ms, ..],
+    ] = fields;
+    let [leading_failures, longest_failures, trailing_failures] = xor(runs, usual_runs(successes, failures));
+    let ended = Summary {
+        successes,
+        failures,
+        slow,
+        leading_failures,
+        longest_failures,
+        trailing_failures,
+        leading_successes: leading_successes ^ successes,
+        ..Summary::default()
+    };
+    let ended_sample = xor(ended_sample, numbers(ended.sample()));
+    let sample = |[calls, failures, slow]: [u64; 3]| Sample {
+        calls,
+        failures,
+        slow,
+    };
+    Some(Slice {
+        first_ms: first_ms.try_into().ok()?,
+        last_ms: first_ms.checked_add(length.saturating_sub(1))?.try_into().ok()?,
+        is_rounded: false,
+        is_merged: length > 0,
+        ended,
+        ended_sample: sample(ended_sample),
+        calls: sample(xor(calls, numbers(ended.sample()))),
+        calls_sample: sample(xor(calls_sample, ended_sample)),
+        late: sample(late),
+        retry_after_ms,
+    })
+}
+
+fn fields(slice: &Slice) -> Fields {
+    let ended = &slice.ended;
+    let length = u64::from(slice.last_ms.saturating_sub(slice.first_ms)) + u64::from(slice.is_merged);
+    let runs = [
+        ended.leading_failures,
+        ended.longest_failures,
+        ended.trailing_failures,
+    ];
+    [
+        [slice.first_ms.into(), length, ended.successes],
+        [
+            ended.failures,
+            ended.leading_successes ^ ended.successes,
+            ended.slow,
+        ],
+        xor(runs, usual_runs(ended.successes, ended.failures)),
+        xor(numbers(slice.ended_sample), numbers(ended.sample())),
+        xor(numbers(slice.calls), numbers(ended.sample())),
+        xor(numbers(slice.calls_sample), numbers(slice.ended_sample)),
+        numbers(slice.late),
+        [slice.retry_after_ms, 0, 0],
+    ]
+}
+
+fn rounded(tenth: u16, successes: u64) -> Slice {
+    let ended = Summary {
+        successes,
+        leading_successes: successes,
+        ..Summary::default()
+    };
+    Slice {
+        first_ms: tenth * TENTH_MS,
+        last_ms: (tenth * TENTH_MS).saturating_add(TENTH_MS - 1),
+        is_rounded: true,
+        is_merged: true,
+        ended,
+        ended_sample: ended.sample(),
+        calls: ended.sample(),
+        calls_sample: ended.sample(),
+        ..Slice::default()
+    }
+}
+
+/// The first, the longest and the last run of failures.
+fn usual_runs(successes: u64, failures: u64) -> [u64; 3] {
+    if successes == 0 {
+        [failures; 3]
+    } else {
+        [0, failures.min(1), 0]
+    }
+}
+
+fn numbers(sample: Sample) -> [u64; 3] {
+    [sample.calls, sample.failures, sample.slow]
+}
+
+fn xor(a: [u64; 3], b: [u64; 3]) -> [u64; 3] {
+    std::array::from_fn(|i| a[i] ^ b[i])
+}
