@@ -28,3 +28,11 @@ have_prometheus() {
   install_packages prometheus || true
   command -v prometheus > /dev/null
 }
+
+# Tests run the procedures and the proxy configurations of the docs. 1: a program is not there.
+have_proxies() {
+  local PATH="$PATH:/usr/sbin" programs=(nginx haproxy openssl curl)
+  hash "${programs[@]}" 2> /dev/null && return 0
+  install_packages "${programs[@]}" || true
+  hash "${programs[@]}" 2> /dev/null
+}

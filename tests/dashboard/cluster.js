@@ -122,7 +122,7 @@ export function binary() {
 }
 
 /** @param {number} count */
-async function freePorts(count) {
+export async function freePorts(count) {
   // They stay open until all are known, so that no port is chosen twice.
   const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => once(server, "listening")));

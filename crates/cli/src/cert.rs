@@ -4,16 +4,20 @@ use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use brama_tls::Identity;
-use brama_tls::issue::{self, IssueError, Issued};
+use brama_tls::issue::{self, Authority, IssueError, Issued, Names};
 use clap::{Args, Subcommand};
 
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// Keys can be read only by their owner.
 const SECRET: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
+/// macOS and iOS refuse the certificate of a server that is valid for longer.
+const MAX_DAYS_OF_APPLE: u32 = 825;
+const DEFAULT_CLUSTER: &str = "brama";
 
 /// `brama cert ..`
 #[derive(Subcommand, Debug)]
@@ -40,7 +44,8 @@ pub(crate) struct NodeArgs {
     /// node.id of the node
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
     id: u64,
-    /// Names and IP addresses by which browsers and other clients reach the node; may be repeated
+    /// Names and IP addresses by which browsers and other clients reach the node; may be repeated.
+    /// Without it, --replace keeps those of the old certificate
     #[arg(long = "host", value_name = "HOST,..", value_delimiter = ',')]
     hosts: Vec<String>,
     #[command(flatten)]
@@ -62,12 +67,15 @@ pub(crate) struct ClientArgs {
 
 #[derive(Args, Debug)]
 struct SigningArgs {
-    /// cluster.name of the nodes
-    #[arg(long, value_name = "NAME", default_value = "brama")]
-    cluster: String,
+    /// cluster.name of the nodes; --replace keeps that of the old certificate [default: brama]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
     /// Key of the CA
     #[arg(long, value_name = "FILE", default_value = "ca.key")]
     ca_key: PathBuf,
+    /// Certificate of the CA, and those above it; by default, the .crt file beside its key
+    #[arg(long, value_name = "FILE")]
+    ca_cert: Option<PathBuf>,
     /// Days until it expires
     #[arg(long, value_name = "N", default_value_t = 365)]
     days: u32,
@@ -91,17 +99,26 @@ pub(crate) fn run(command: CertCommand) -> CommandResult {
             args.output,
         ),
         CertCommand::Node(args) => {
-            let identity = identity(&args.signing.cluster, |cluster| {
+            let name = format!("node{}", args.id);
+            let old = args.output.replaced(&name);
+            let identity = identity(args.signing.cluster(&old), |cluster| {
                 Some(Identity::node(cluster, args.id))
             })?;
-            let issued = args.signing.issue(&identity, &args.hosts)?;
-            (format!("node{}", args.id), issued, args.output)
+            let hosts = if args.hosts.is_empty() {
+                &old.hosts
+            } else {
+                &args.hosts
+            };
+            let issued = args.signing.issue(&identity, hosts, &args.output.out)?;
+            warn_of_browsers(hosts, &old.hosts, args.signing.days);
+            (name, issued, args.output)
         }
         CertCommand::Client(args) => {
-            let identity = identity(&args.signing.cluster, |cluster| {
+            let old = args.output.replaced(&args.name);
+            let identity = identity(args.signing.cluster(&old), |cluster| {
                 Identity::client(cluster, &args.name)
             })?;
-            let issued = args.signing.issue(&identity, &[])?;
+            let issued = args.signing.issue(&identity, &[], &args.output.out)?;
             (args.name, issued, args.output)
         }
     };
@@ -125,14 +142,101 @@ fn identity(cluster: &str, make: impl Fn(&str) -> Option<Identity>) -> Result<Id
     })
 }
 
+/// Warns of a certificate that nodes accept, and other programs do not.
+fn warn_of_browsers(hosts: &[String], old_hosts: &[String], days: u32) {
+    if hosts.is_empty() {
+        warn("the certificate names no host, so browsers, curl and Prometheus refuse it; --host adds names");
+    }
+    for dropped in old_hosts.iter().filter(|host| !hosts.contains(host)) {
+        warn(&format!(
+            "the old certificate names the host {dropped:?}, and the new one does not"
+        ));
+    }
+    // A certificate begins a day before it is created.
+    if days >= MAX_DAYS_OF_APPLE {
+        warn(&format!(
+            "macOS and iOS refuse certificates that are valid for more than {MAX_DAYS_OF_APPLE} days"
+        ));
+    }
+}
+
+fn warn(text: &str) {
+    eprint_line(&format!("warning: {text}"));
+}
+
+impl OutputArgs {
+    /// The names in the certificate that the command replaces.
+    fn replaced(&self, name: &str) -> Names {
+        let text = std::fs::read_to_string(self.out.join(format!("{name}.crt")));
+        text.ok().and_then(|text| Names::of(&text)).unwrap_or_default()
+    }
+}
+
 impl SigningArgs {
-    fn issue(&self, identity: &Identity, hosts: &[String]) -> Result<Issued, CommandError> {
-        let path = &self.ca_key;
-        let key = std::fs::read_to_string(path).map_err(|error| {
-            let text = format!("cannot read the key of the CA, {}: {error}", path.display());
+    fn cluster<'a>(&'a self, old: &'a Names) -> &'a str {
+        let old = old.identity.as_ref().map(|identity| &identity.cluster);
+        self.cluster
+            .as_ref()
+            .or(old)
+            .map_or(DEFAULT_CLUSTER, String::as_str)
+    }
+
+    fn issue(&self, identity: &Identity, hosts: &[String], out: &Path) -> Result<Issued, CommandError> {
+        let path = self.ca_key.display();
+        let key = std::fs::read_to_string(&self.ca_key).map_err(|error| {
+            let text = format!("cannot read the key of the CA, {path}: {error}");
             CommandError::usage(text).with_hint("`brama cert ca` creates a CA, and --ca-key names its key")
         })?;
-        issue::certificate(&key, identity, hosts, self.days).map_err(refused)
+        if let Some(ca) = self.authority(&key, out)? {
+            match ca.valid_until().duration_since(SystemTime::now()) {
+                Err(_) => warn("the CA has expired, so browsers, curl and Prometheus refuse the certificate"),
+                Ok(left) if left < Duration::from_secs(86_400) * self.days => {
+                    warn(&format!(
+                        "the CA expires in {} days, before the certificate",
+                        left.as_secs() / 86_400
+                    ));
+                }
+                Ok(_) => {}
+            }
+            return issue::signed_by(&ca, identity, hosts, self.days).map_err(refused);
+        }
+        // The name of a CA of `brama cert ca` follows from its key.
+        let missing = format!("found no certificate of the CA with the key {path}");
+        let issued = issue::certificate(&key, identity, hosts, self.days).map_err(|error| match error {
+            IssueError::CaKey | IssueError::OtherCa => {
+                CommandError::usage(&missing).with_hint("--ca-cert names it")
+            }
+            other => refused(other),
+        })?;
+        warn(&format!(
+            "{missing}: unless `brama` has created this CA, repeat the command with --ca-cert"
+        ));
+        Ok(issued)
+    }
+
+    /// The CA of `key`. `None`: its certificate is neither given nor in a usual place.
+    fn authority(&self, key: &str, out: &Path) -> Result<Option<Authority>, CommandError> {
+        let read = |path: &Path| {
+            let (shown, key_path) = (path.display(), self.ca_key.display());
+            let certificates = std::fs::read_to_string(path).map_err(|error| {
+                CommandError::usage(format!("cannot read the certificate of the CA, {shown}: {error}"))
+            })?;
+            Authority::new(key, &certificates).map_err(|error| {
+                CommandError::usage(format!("cannot sign with {key_path} and {shown}: {error}")).with_hint(
+                    "--ca-key and --ca-cert name the key and the certificate of one CA; nothing was changed",
+                )
+            })
+        };
+        let beside = Some(self.ca_key.with_extension("crt")).filter(|path| path.exists());
+        if let Some(path) = self.ca_cert.as_ref().or(beside.as_ref()) {
+            return read(path).map(Some);
+        }
+        let others = [
+            self.ca_key.with_extension("pem"),
+            self.ca_key.with_file_name("ca.crt"),
+            out.join("ca.crt"),
+        ];
+        Ok(others.iter().find_map(|path| read(path).ok()))
     }
 }
 

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 
-use crate::exit::{CommandError, CommandResult};
+use crate::exit::{CommandError, CommandResult, eprint_line};
 
 /// The options that configure a node.
 #[derive(Args, Debug)]
@@ -118,7 +118,15 @@ pub(crate) fn run(command: ConfigCommand) -> CommandResult {
     let mut out = std::io::stdout().lock();
     match command {
         ConfigCommand::Check(from) => {
-            from.load()?;
+            let config = from.load()?.config;
+            if let Some(security) = &config.security {
+                let checked = security.check(&config.cluster.name, config.node.id);
+                let warnings = checked
+                    .map_err(|error| CommandError::usage(format!("[security] is refused: {error}")))?;
+                for warning in warnings {
+                    eprint_line(&format!("warning: {warning}"));
+                }
+            }
             writeln!(out, "ok")?;
         }
         ConfigCommand::Show { from, json: true } => {

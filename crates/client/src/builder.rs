@@ -145,7 +145,8 @@ impl ClientBuilder {
     }
 
     /// A file with the token of this program. Each new connection uses the token that the file has
-    /// then.
+    /// then. If a node refuses a token and the file has another one, requests and streams continue
+    /// with that.
     ///
     /// It is sent only over encrypted connections, or to this machine.
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
@@ -158,11 +159,20 @@ impl ClientBuilder {
     #[cfg(feature = "tls")]
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.credentials.files.ca = path.into();
+        self.credentials.system_roots = false;
+        self
+    }
+
+    /// Encrypts connections, and trusts the CAs of the operating system in place of
+    /// [`ClientBuilder::ca_file`]. The certificate of each endpoint must name its host.
+    #[cfg(feature = "tls")]
+    pub fn system_roots(mut self) -> Self {
+        self.credentials.system_roots = true;
         self
     }
 
     /// A certificate of this program and its private key, in PEM format. It can take the place of a
-    /// token. Needs [`ClientBuilder::ca_file`].
+    /// token. Needs [`ClientBuilder::ca_file`] or [`ClientBuilder::system_roots`].
     #[cfg(feature = "tls")]
     pub fn certificate_files(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.credentials.files.certificate = Some((certificate.into(), key.into()));

@@ -14,6 +14,7 @@ use std::time::Duration;
 use brama_core::event::Event;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, ClusterTime};
+use brama_proto::authorization::BearerToken;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::subscribe_request::From as ProtoFrom;
@@ -256,6 +257,7 @@ impl Events {
             revision: None,
             no_quorum_since: None,
             has_failed: false,
+            token: None,
         };
         // The first message has the start position. After it, the subscription can continue on any
         // node.
@@ -294,6 +296,8 @@ struct EventReader {
     revision: Option<u64>,
     no_quorum_since: Option<Instant>,
     has_failed: bool,
+    /// With which `stream` was opened.
+    token: Option<BearerToken>,
 }
 
 /// What a message means for the caller.
@@ -387,6 +391,11 @@ impl EventReader {
                      `Subscription::follow_new_cluster`"
                 ),
             }),
+            Err(error) => lost_or_failed(
+                self.pool
+                    .check_token(AttemptError::Final(error), self.token.as_ref())
+                    .await,
+            ),
             step => step,
         }
     }
@@ -415,10 +424,11 @@ impl EventReader {
         }
     }
 
-    async fn open(&self) -> Result<Streaming<v1::SubscribeResponse>, AttemptError> {
+    async fn open(&mut self) -> Result<Streaming<v1::SubscribeResponse>, AttemptError> {
         let channel = self.pool.dedicated_channel(self.node).await;
         let channel = channel
             .map_err(|message| AttemptError::NotApplied(Unavailable::NotConnected(message.to_string())))?;
+        self.token = channel.token().cloned();
         let request = self.subscription.request(&self.from);
         EventsClient::new(channel)
             .subscribe(request)

@@ -144,9 +144,6 @@ impl Node {
             tracing::error!("{why}");
         }
         let security = Security::new(&config).await?;
-        for warning in security.warnings() {
-            tracing::warn!("{warning}");
-        }
         let client_listen = config.node.client_listen;
         let listen_error = |source| StartError::Listen {
             address: client_listen,
@@ -222,7 +219,7 @@ impl Node {
             Ok(mut services) => {
                 let router = services.router.merge(dashboard::router(guard, access.clone()));
                 services.router = operations.merge_into(router);
-                node.serve(listener, connections, services);
+                node.serve(listener, connections, services, config.http.idle_timeout);
             }
             Err(error) => {
                 history.stop(Instant::now()).await;
@@ -337,10 +334,11 @@ impl Node {
         listener: tokio::net::TcpListener,
         connections: Arc<ConnectionLimit>,
         services: Services<impl GrpcService>,
+        idle_timeout: Duration,
     ) {
         let (close_port, cut) = (self.close_port.clone(), self.cut_connections.clone());
         let incoming = accept::connections(listener, connections, cut.clone(), self.security.tls().cloned());
-        let serve = server::serve(incoming, services, close_port.clone());
+        let serve = server::serve(incoming, services, idle_timeout, close_port.clone());
         let serve = async move {
             // `None`: the connections were cut.
             let _ = cut.run_until_cancelled_owned(serve).await;

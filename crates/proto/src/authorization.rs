@@ -18,9 +18,10 @@ pub const BEARER: &str = "Bearer ";
 pub struct BearerToken(HeaderValue);
 
 impl BearerToken {
-    /// `None`: the text, without spaces around it, is empty or has characters that no token has.
+    /// `None`: the text, without a byte order mark and spaces around it, is empty or has
+    /// characters that no token has.
     pub fn new(text: &str) -> Option<Self> {
-        let text = text.trim();
+        let text = text.trim_start_matches('\u{feff}').trim();
         let is_token = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let mut header = HeaderValue::from_str(&format!("{BEARER}{text}")).ok()?;
         header.set_sensitive(true);
@@ -32,7 +33,10 @@ impl BearerToken {
     /// # Errors
     /// The file cannot be read, or does not contain one.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let text = std::fs::read_to_string(path)?;
+        let text = String::from_utf8(std::fs::read(path)?);
+        // PowerShell's `>` writes UTF-16.
+        let text = text
+            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8: save it as UTF-8"))?;
         Self::new(&text)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it does not contain a token"))
     }
@@ -55,6 +59,11 @@ impl<S> Authorized<S> {
     /// Wraps a channel.
     pub fn new(service: S, token: Option<BearerToken>) -> Self {
         Self { service, token }
+    }
+
+    /// The token that it sends.
+    pub fn token(&self) -> Option<&BearerToken> {
+        self.token.as_ref()
     }
 }
 

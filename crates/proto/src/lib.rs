@@ -10,6 +10,7 @@ pub mod encoded;
 #[cfg(feature = "json")]
 pub mod json;
 pub mod reason;
+pub mod transport;
 
 /// The protocol of clients, see `proto/brama/v1`.
 #[allow(missing_docs, clippy::all, unreachable_pub, unused_qualifications)]

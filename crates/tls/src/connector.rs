@@ -18,6 +18,7 @@ use tokio_rustls::{TlsConnector, TlsStream};
 use tower_service::Service;
 
 use crate::client::ClientTls;
+use crate::error::{explain, tls_cause};
 use crate::identity::{Identity, Subject, describe};
 use crate::node::NodeTls;
 use crate::stream::Stream;
@@ -32,7 +33,7 @@ pub enum ConnectError {
     #[error(transparent)]
     Tcp(BoxError),
     /// The handshake failed.
-    #[error("no encrypted connection: {0}")]
+    #[error("no encrypted connection: {}", handshake_problem(.0))]
     Handshake(io::Error),
     /// The other side speaks no TLS.
     #[error("the server does not use TLS")]
@@ -53,6 +54,26 @@ pub enum ConnectError {
     },
 }
 
+impl ConnectError {
+    /// Whether a server has answered, but with a certificate that this side does not accept.
+    pub fn is_about_certificate(&self) -> bool {
+        match self {
+            Self::Handshake(error) => matches!(tls_cause(error), Some(RustlsError::InvalidCertificate(_))),
+            Self::OtherIdentity { .. } | Self::OtherHost { .. } => true,
+            Self::Tcp(_) | Self::Plain => false,
+        }
+    }
+}
+
+fn handshake_problem(error: &io::Error) -> String {
+    match tls_cause(error) {
+        Some(cause @ RustlsError::InvalidCertificate(_)) => {
+            format!("the certificate of the server is refused: {}", explain(cause))
+        }
+        _ => error.to_string(),
+    }
+}
+
 /// Makes TCP connections for small messages.
 pub fn tcp_connector() -> HttpConnector {
     let mut connector = HttpConnector::new();
@@ -67,25 +88,15 @@ pub(crate) enum Expected {
     Node { cluster: String, id: Option<u64> },
     /// Any node, or a server with a certificate for the host.
     Server,
+    /// A server with a certificate for the host.
+    Host,
 }
 
 /// Where the certificates come from.
 #[derive(Clone)]
 pub(crate) enum Source {
-    Node(NodeTls),
+    Node(NodeTls, Expected),
     Client(ClientTls),
-}
-
-impl From<NodeTls> for Source {
-    fn from(tls: NodeTls) -> Self {
-        Self::Node(tls)
-    }
-}
-
-impl From<ClientTls> for Source {
-    fn from(tls: ClientTls) -> Self {
-        Self::Client(tls)
-    }
 }
 
 /// Makes encrypted connections on the TCP connections of `C`. For
@@ -94,17 +105,15 @@ impl From<ClientTls> for Source {
 pub struct Connector<C> {
     inner: C,
     source: Source,
-    expected: Expected,
     /// Connect without TLS to servers that do not speak it.
     allows_plain: bool,
 }
 
 impl<C> Connector<C> {
-    pub(crate) fn new(inner: C, source: Source, expected: Expected, allows_plain: bool) -> Self {
+    pub(crate) fn new(inner: C, source: Source, allows_plain: bool) -> Self {
         Self {
             inner,
             source,
-            expected,
             allows_plain,
         }
     }
@@ -129,15 +138,14 @@ where
         // `poll_ready` was called on `self.inner`, so that one must be used.
         let clone = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, clone);
-        let (source, expected, allows_plain) =
-            (self.source.clone(), self.expected.clone(), self.allows_plain);
+        let (source, allows_plain) = (self.source.clone(), self.allows_plain);
         Box::pin(async move {
             let mut tcp = async || {
                 let connected = inner.call(uri.clone()).await;
                 connected.map_err(|error| ConnectError::Tcp(error.into()))
             };
-            let config = match &source {
-                Source::Node(tls) => tls.client_config(),
+            let (config, expected) = match source {
+                Source::Node(tls, expected) => (tls.client_config(), expected),
                 Source::Client(tls) => tls.client_config().await,
             };
             let stream = tcp().await?.into_inner();
@@ -175,10 +183,7 @@ async fn encrypt(
 /// Whether the other side answered the first message with something else, or closed the connection.
 fn speaks_no_tls(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    let cause = error
-        .get_ref()
-        .and_then(|cause| cause.downcast_ref::<RustlsError>());
-    matches!(cause, Some(RustlsError::InvalidMessage(_)))
+    matches!(tls_cause(error), Some(RustlsError::InvalidMessage(_)))
         || matches!(
             error.kind(),
             BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
@@ -197,7 +202,7 @@ fn check(
             Subject::Client(_) => false,
         },
         (Expected::Server, Some(found)) if matches!(found.subject, Subject::Node(_)) => true,
-        (Expected::Server, _) => {
+        (Expected::Server | Expected::Host, _) => {
             let certificate = ParsedCertificate::try_from(certificate);
             certificate.is_ok_and(|certificate| verify_server_name(&certificate, name).is_ok())
         }
@@ -205,7 +210,7 @@ fn check(
     };
     match expected {
         _ if is_expected => Ok(()),
-        Expected::Server => Err(ConnectError::OtherHost {
+        Expected::Server | Expected::Host => Err(ConnectError::OtherHost {
             host: name.to_str().into_owned(),
         }),
         Expected::Node { cluster, id } => Err(ConnectError::OtherIdentity {

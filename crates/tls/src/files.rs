@@ -8,8 +8,9 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 
-use crate::error::TlsError;
+use crate::error::{TlsError, explain};
 
 /// The files of a node, in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,8 @@ pub struct CertificateFiles {
     pub certificate: PathBuf,
     /// The private key of the certificate.
     pub key: PathBuf,
+    /// Another certificate and its private key, for clients that ask for one of its host names.
+    pub public: Option<(PathBuf, PathBuf)>,
 }
 
 /// A file as it was read.
@@ -34,13 +37,18 @@ impl PemFile {
         match std::fs::read(path) {
             Ok(bytes) => Ok(Self {
                 path: path.to_owned(),
-                bytes,
+                bytes: without_marks(&String::from_utf8_lossy(&bytes)).into_bytes(),
             }),
             Err(source) => Err(TlsError::Read {
                 path: path.to_owned(),
                 source,
             }),
         }
+    }
+
+    /// Reads a certificate and its key.
+    pub(crate) fn read_pair((certificate, key): &(PathBuf, PathBuf)) -> Result<(Self, Self), TlsError> {
+        Ok((Self::read(certificate)?, Self::read(key)?))
     }
 
     pub(crate) fn unusable(&self, problem: impl ToString) -> TlsError {
@@ -65,6 +73,18 @@ impl PemFile {
         PrivateKeyDer::from_pem_slice(&self.bytes).map_err(|_| self.missing("private key"))
     }
 
+    /// The certificates in this file, with the private key of the first one.
+    pub(crate) fn with_key(&self, key: &Self) -> Result<Arc<CertifiedKey>, TlsError> {
+        match CertifiedKey::from_der(self.certificates()?, key.key()?, &provider()) {
+            Ok(certified) => Ok(certified.into()),
+            Err(rustls::Error::InconsistentKeys(_)) => {
+                Err(key.unusable(format!("it is not the key of {}", self.path.display())))
+            }
+            Err(error @ rustls::Error::InvalidCertificate(_)) => Err(self.unusable(explain(&error))),
+            Err(error) => Err(key.unusable(error)),
+        }
+    }
+
     /// The CAs in the file.
     pub(crate) fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
         let mut roots = RootCertStore::empty();
@@ -80,6 +100,11 @@ impl PemFile {
             expected,
         }
     }
+}
+
+/// Removes byte order marks. Editors on Windows write one, and joined files can have several.
+pub(crate) fn without_marks(text: &str) -> String {
+    text.replace('\u{feff}', "")
 }
 
 /// The cryptography of all connections.

@@ -3,13 +3,21 @@
 use std::net::IpAddr;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose,
+    SanType,
 };
 use time::{Duration, OffsetDateTime};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
+pub use crate::authority::Authority;
+use crate::authority::parse;
 use crate::identity::{Identity, Subject};
 
+/// The longest life of a certificate: 1,000 years.
+const MAX_DAYS: u32 = 365_250;
+/// The CAs of all releases have such a key.
+static CA_ALGORITHM: &rcgen::SignatureAlgorithm = &rcgen::PKCS_ECDSA_P384_SHA384;
 /// Clocks differ, so a certificate is valid a little earlier.
 const BACKDATED: Duration = Duration::days(1);
 
@@ -26,8 +34,22 @@ pub struct Issued {
 #[non_exhaustive]
 pub enum IssueError {
     /// The key of the CA cannot be used.
-    #[error("the key of the CA is not a private key in PEM format")]
+    #[error(
+        "the key of the CA is not a private key in PEM format without a password: RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+    )]
     CaKey,
+    /// The certificate of the CA is missing.
+    #[error("the key does not belong to the certificate of the CA")]
+    OtherCa,
+    /// The certificate of the key may not sign others.
+    #[error("the certificate of this key is no CA")]
+    NoCa,
+    /// The certificate would be valid for too long.
+    #[error("{0} days are too many, at most {MAX_DAYS} are allowed")]
+    Days(u32),
+    /// A part of a certificate is malformed.
+    #[error("cannot create the certificate: {0}")]
+    Encoding(#[from] x509_cert::der::Error),
     /// A host cannot be in a certificate.
     #[error("{0:?} is neither a host name nor an IP address")]
     Host(String),
@@ -41,9 +63,9 @@ pub enum IssueError {
 /// # Errors
 /// [`IssueError`].
 pub fn ca(days: u32) -> Result<Issued, IssueError> {
-    let key = KeyPair::generate().map_err(IssueError::Other)?;
+    let key = KeyPair::generate_for(CA_ALGORITHM).map_err(IssueError::Other)?;
     let mut params = ca_params(&key);
-    limit(&mut params, days);
+    limit(&mut params, days)?;
     let certificate = params.self_signed(&key).map_err(IssueError::Other)?;
     Ok(Issued {
         certificate: certificate.pem(),
@@ -62,8 +84,24 @@ pub fn certificate(
     hosts: &[String],
     days: u32,
 ) -> Result<Issued, IssueError> {
-    let ca_key = KeyPair::from_pem(ca_key).map_err(|_| IssueError::CaKey)?;
-    let issuer = Issuer::new(ca_params(&ca_key), ca_key);
+    let key = KeyPair::from_pem(ca_key).map_err(|_| IssueError::CaKey)?;
+    if key.algorithm() != CA_ALGORITHM {
+        return Err(IssueError::OtherCa);
+    }
+    let ca = ca_params(&key).self_signed(&key).map_err(IssueError::Other)?;
+    signed_by(&Authority::new(ca_key, &ca.pem())?, identity, hosts, days)
+}
+
+/// As [`certificate`], with any CA.
+///
+/// # Errors
+/// [`IssueError`].
+pub fn signed_by(
+    ca: &Authority,
+    identity: &Identity,
+    hosts: &[String],
+    days: u32,
+) -> Result<Issued, IssueError> {
     let uri = identity.to_string().try_into().map_err(IssueError::Other)?;
     let mut params = CertificateParams::default();
     params.subject_alt_names.push(SanType::URI(uri));
@@ -86,14 +124,49 @@ pub fn certificate(
             .extended_key_usages
             .push(ExtendedKeyUsagePurpose::ServerAuth);
     }
-    params.use_authority_key_identifier_extension = true;
-    limit(&mut params, days);
-    let key = KeyPair::generate().map_err(IssueError::Other)?;
-    let certificate = params.signed_by(&key, &issuer).map_err(IssueError::Other)?;
+    limit(&mut params, days)?;
+    // Each handshake signs with this key, which takes much longer with P-384.
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(IssueError::Other)?;
     Ok(Issued {
-        certificate: certificate.pem(),
+        certificate: ca.sign(params, &key)?,
         key: key.serialize_pem(),
     })
+}
+
+/// The alternative names of a certificate.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Names {
+    /// To whom it belongs.
+    pub identity: Option<Identity>,
+    /// Host names and IP addresses.
+    pub hosts: Vec<String>,
+}
+
+impl Names {
+    /// Those of the first certificate in a text in PEM format. `None`: there are none.
+    pub fn of(text: &str) -> Option<Self> {
+        let (_, all) = parse(text)
+            .first()?
+            .tbs_certificate
+            .get::<SubjectAltName>()
+            .ok()??;
+        let mut names = Self::default();
+        for name in all.0 {
+            match name {
+                GeneralName::DnsName(host) => names.hosts.push(host.to_string()),
+                GeneralName::IpAddress(bytes) => {
+                    let v4 = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+                    let v6 = <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+                    names.hosts.extend(v4.or(v6).map(|address| address.to_string()));
+                }
+                GeneralName::UniformResourceIdentifier(uri) => {
+                    names.identity = names.identity.or(uri.as_str().parse().ok());
+                }
+                _ => {}
+            }
+        }
+        Some(names)
+    }
 }
 
 fn host_name<T: TryFrom<String>>(host: &str) -> Result<T, IssueError> {
@@ -117,8 +190,12 @@ fn ca_params(key: &KeyPair) -> CertificateParams {
     params
 }
 
-fn limit(params: &mut CertificateParams, days: u32) {
+fn limit(params: &mut CertificateParams, days: u32) -> Result<(), IssueError> {
+    if days > MAX_DAYS {
+        return Err(IssueError::Days(days));
+    }
     let now = OffsetDateTime::now_utc();
     params.not_before = now - BACKDATED;
     params.not_after = now + Duration::days(days.into());
+    Ok(())
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsConnector;
 use tower_service::Service as _;
 
 use crate::issue::{self, Issued};
@@ -45,6 +46,7 @@ impl Files {
             ca: self.path("ca.crt"),
             certificate: self.path(&format!("{name}.crt")),
             key: self.path(&format!("{name}.key")),
+            public: None,
         }
     }
 
@@ -303,4 +305,87 @@ fn identities_are_read_as_they_are_written() {
     ] {
         assert!(uri.parse::<Identity>().is_err(), "{uri}");
     }
+}
+
+/// A client as other programs have it: it resumes sessions, and does not name its CAs.
+fn usual_client(files: &CertificateFiles, protocols: &[&str]) -> TlsConnector {
+    let read = |path: &Path| crate::files::PemFile::read(path).unwrap();
+    let mut config = rustls::ClientConfig::builder_with_provider(crate::files::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(read(&files.ca).roots().unwrap())
+        .with_client_auth_cert(
+            read(&files.certificate).certificates().unwrap(),
+            read(&files.key).key().unwrap(),
+        )
+        .unwrap();
+    config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+    std::sync::Arc::new(config).into()
+}
+
+/// Connects to the port for clients, and reads all that the node sends after the handshake.
+async fn handshake(node: &NodeTls, client: &TlsConnector, host: &'static str) -> rustls::ClientConnection {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let accepting = node.accept_client(listener.accept().await.unwrap().0);
+    let (accepted, connected) = tokio::join!(accepting, client.connect(host.try_into().unwrap(), stream));
+    let mut connected = connected.unwrap();
+    accepted.unwrap().stream.shutdown().await.unwrap();
+    connected.read_to_end(&mut Vec::new()).await.unwrap();
+    connected.into_inner().1
+}
+
+#[tokio::test]
+async fn every_connection_shows_its_certificate_again() {
+    let files = Files::new();
+    let own = files.issue("node", &Identity::node("prod", 1), &["db1.test"], 5);
+    let (node, client) = (
+        NodeTls::load(&own, "prod", 1, false).unwrap(),
+        usual_client(&own, &[]),
+    );
+    for _ in 0..2 {
+        let kind = handshake(&node, &client, "db1.test").await.handshake_kind();
+        assert_eq!(kind, Some(rustls::HandshakeKind::Full));
+    }
+}
+
+#[tokio::test]
+async fn clients_of_earlier_releases_never_get_the_public_certificate() {
+    let files = Files::new();
+    let mut own = files.issue(
+        "node",
+        &Identity::node("prod", 1),
+        &["db1.test", "a.example.test"],
+        5,
+    );
+    let public = files.issue("web", &Identity::node("public", 1), &["*.example.test"], 5);
+    own.public = Some((public.certificate, public.key));
+    let node = NodeTls::load(&own, "prod", 1, false).unwrap();
+    for (protocols, host, expected) in [
+        (&["h2", "http/1.1"][..], "a.example.test", "public"),
+        (&["h2", "http/1.1"], "db1.test", "prod"),
+        (&["h2"], "a.example.test", "prod"),
+    ] {
+        let connection = handshake(&node, &usual_client(&own, protocols), host).await;
+        let shown = Identity::of(&connection.peer_certificates().unwrap()[0]).unwrap();
+        assert_eq!(shown.cluster, expected, "{protocols:?} {host}");
+    }
+}
+
+#[tokio::test]
+async fn a_plain_client_of_http_2_is_refused_after_its_request_and_without_a_reset() {
+    use crate::refusal::{HTTP_2_PREFACE, SETTINGS};
+    let port = listen(Files::new().node("prod", 1, false)).await;
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();
+    stream
+        .write_all(&[HTTP_2_PREFACE, SETTINGS].concat())
+        .await
+        .unwrap();
+    let mut received = Vec::new();
+    stream.read_buf(&mut received).await.unwrap();
+    assert_eq!(received, SETTINGS);
+    stream.write_all(b"\0\0\0\x01\x04\0\0\0\x01").await.unwrap();
+    stream.write_all(&[0; 100_000]).await.unwrap();
+    stream.read_to_end(&mut received).await.unwrap();
+    assert!(received.ends_with(b"only encrypted connections"));
 }

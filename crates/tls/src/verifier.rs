@@ -8,12 +8,16 @@ use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use x509_cert::Certificate;
+use x509_cert::der::Decode as _;
 
 use crate::files::provider;
 
-/// No certificate is valid for longer.
-const MAX_VALIDITY: Duration = Duration::from_secs(200 * 365 * 24 * 3600);
+/// A list with more CAs is a bundle of public ones. Those of operating systems have over 100.
+const MAX_PRIVATE_CAS: usize = 32;
 
 /// Accepts the certificates of some CAs. [`Connector`](crate::Connector) checks to whom they
 /// belong, after the handshake and before anything is sent.
@@ -21,14 +25,30 @@ const MAX_VALIDITY: Duration = Duration::from_secs(200 * 365 * 24 * 3600);
 pub(crate) struct ChainVerifier {
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
+    /// The names of the CAs, by which a node chooses its certificate. `None`: they are public.
+    private_cas: Option<Vec<DistinguishedName>>,
 }
 
 impl ChainVerifier {
     pub(crate) fn new(roots: Arc<RootCertStore>) -> Self {
         Self {
+            private_cas: (roots.len() <= MAX_PRIVATE_CAS).then(|| roots.subjects()),
             roots,
             algorithms: provider().signature_verification_algorithms,
         }
+    }
+
+    /// For public CAs, however few they are.
+    pub(crate) fn public(roots: Arc<RootCertStore>) -> Self {
+        Self {
+            private_cas: None,
+            ..Self::new(roots)
+        }
+    }
+
+    /// Whether strangers get certificates from these CAs. They vouch only for host names.
+    pub(crate) fn is_public(&self) -> bool {
+        self.private_cas.is_none()
     }
 
     fn verify(
@@ -51,17 +71,15 @@ impl ChainVerifier {
         let (certificate, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         let now = UnixTime::now();
         self.verify(certificate, intermediates, now)?;
-        // The library only tells whether a chain is valid at a given time.
-        let (mut valid, mut invalid) = (now.as_secs(), now.as_secs() + MAX_VALIDITY.as_secs());
-        while invalid - valid > 1 {
-            let between = valid + (invalid - valid) / 2;
-            let at = UnixTime::since_unix_epoch(Duration::from_secs(between));
-            match self.verify(certificate, intermediates, at) {
-                Ok(()) => valid = between,
-                Err(_) => invalid = between,
-            }
-        }
-        Ok(UNIX_EPOCH + Duration::from_secs(invalid))
+        let parsed = chain.iter().filter_map(|der| Certificate::from_der(der).ok());
+        let ends = parsed
+            .map(|each| each.tbs_certificate.validity.not_after.to_unix_duration() + Duration::from_secs(1));
+        // A file can have intermediate CAs that the chain does not need.
+        let ends = ends.filter(|end| {
+            let at = UnixTime::since_unix_epoch(*end);
+            at > now && self.verify(certificate, intermediates, at).is_err()
+        });
+        Ok(UNIX_EPOCH + ends.min().ok_or(CertificateError::BadEncoding)?)
     }
 }
 
@@ -94,6 +112,10 @@ impl ServerCertVerifier for ChainVerifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
+        self.private_cas.as_deref()
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

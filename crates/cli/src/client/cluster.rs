@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 
 use super::connection::{Connection, EndpointError, Idempotency, client};
-use super::{errors, format, print_json};
+use super::{format, print_json};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
 
@@ -174,7 +174,7 @@ async fn status(connection: &Connection) -> CommandResult {
         .filter_map(|(endpoint, result)| Some((endpoint.clone(), result.as_ref().err()?.clone())))
         .collect();
     if unreachable.len() == results.len() {
-        return Err(errors::unreachable(&unreachable));
+        return Err(connection.unreachable(&unreachable).await);
     }
     let nodes: Vec<NodeStatus<'_>> = results
         .iter()

@@ -11,9 +11,11 @@ use std::cell::Cell;
 use std::error::Error;
 use std::time::Duration;
 
+use brama_proto::transport::{needs_encryption, was_cut, was_never_sent};
 use brama_proto::v1;
 use clap::Args;
 use futures::StreamExt as _;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::transport::Endpoint;
@@ -114,6 +116,8 @@ enum Attempt<T> {
 enum NodeError {
     Unreachable(String),
     Status(Status),
+    /// The node refuses such connections. Another node may not, but a retry does not help.
+    Refused(CommandError),
 }
 
 /// A typed client on a channel, which accepts the largest responses.
@@ -270,7 +274,10 @@ impl Connection {
             let mut request = Request::new(message);
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let response = send(channel, request).await;
-            response.map_err(|status| status.message().to_owned())
+            response.map_err(|status| match needs_encryption(&status) {
+                true => "the node accepts only encrypted connections, and --ca is missing".to_owned(),
+                false => status.message().to_owned(),
+            })
         };
         match timeout_at(deadline, attempt).await {
             Ok(response) => response.map(Response::into_inner),
@@ -289,7 +296,10 @@ impl Connection {
         reconnect: bool,
         attempt: impl AsyncFn(&str) -> Attempt<T>,
     ) -> Result<T, CommandError> {
+        self.security.check_files()?;
         let count = self.endpoints.len();
+        // The deadline can end a round before any node has said again what is wrong.
+        let mut earlier = Vec::new();
         loop {
             let first = self.preferred.get();
             let mut untried = (0..count).map(|offset| (first + offset) % count).peekable();
@@ -322,7 +332,7 @@ impl Connection {
                         let next = untried.next().and_then(|index| Some((index, self.endpoints.get(index)?)));
                         if let Some((index, endpoint)) = next {
                             let attempt = &attempt;
-                            running.push(async move { (index, attempt(endpoint).await) });
+                            running.push(async move { (index, self.diagnose(endpoint, attempt(endpoint).await).await) });
                         }
                         next_at = Instant::now() + HEDGING_DELAY;
                     }
@@ -335,8 +345,12 @@ impl Connection {
             let is_reachable = |(_, error): &(usize, NodeError)| matches!(error, NodeError::Status(_));
             let retry = reconnect || !running.is_empty() || failed.iter().any(is_reachable);
             if !retry || Instant::now() + RETRY_DELAY >= deadline {
+                if !running.is_empty() || untried.peek().is_some() {
+                    failed.append(&mut earlier);
+                }
                 return Err(self.all_failed(failed));
             }
+            earlier = failed;
             drop(running);
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -347,7 +361,7 @@ impl Connection {
     fn all_failed(&self, failed: Vec<(usize, NodeError)>) -> CommandError {
         let statuses = failed.iter().filter_map(|(_, error)| match error {
             NodeError::Status(status) => Some(status),
-            NodeError::Unreachable(_) => None,
+            NodeError::Unreachable(_) | NodeError::Refused(_) => None,
         });
         if let Some(status) = statuses.max_by_key(|status| errors::is_not_applied(status)) {
             return errors::to_command_error(status, Idempotency::NoSideEffects);
@@ -360,7 +374,42 @@ impl Connection {
             (endpoint.clone(), problem)
         };
         let problems: Vec<EndpointError> = self.endpoints.iter().enumerate().map(problem).collect();
-        errors::unreachable(&problems)
+        let refusal = failed.into_iter().find_map(|(_, error)| match error {
+            NodeError::Refused(error) => Some(error),
+            _ => None,
+        });
+        refusal.unwrap_or_else(|| self.security.explain(errors::unreachable(&problems)))
+    }
+
+    /// The error of a command after [`Connection::call_endpoint`] has failed for all endpoints.
+    pub(crate) async fn unreachable(&self, problems: &[EndpointError]) -> CommandError {
+        if let Err(error) = self.security.check_files() {
+            return error;
+        }
+        let refusals = join_all(self.endpoints.iter().map(|endpoint| self.refusal(endpoint))).await;
+        let refusal = refusals.into_iter().flatten().next();
+        refusal.unwrap_or_else(|| self.security.explain(errors::unreachable(problems)))
+    }
+
+    /// Finds out whether a connection broke because the node refuses it.
+    async fn diagnose<T>(&self, endpoint: &str, attempt: Attempt<T>) -> Attempt<T> {
+        let refusal = match &attempt {
+            Attempt::Retryable(NodeError::Status(status)) if needs_encryption(status) => {
+                Some(errors::to_command_error(status, Idempotency::NoSideEffects))
+            }
+            Attempt::Retryable(NodeError::Status(status)) if was_cut(status) || was_never_sent(status) => {
+                self.refusal(endpoint).await
+            }
+            _ => None,
+        };
+        refusal.map_or(attempt, |error| Attempt::Retryable(NodeError::Refused(error)))
+    }
+
+    async fn refusal(&self, endpoint: &str) -> Option<CommandError> {
+        let (target, _) = target(endpoint).ok()?;
+        tokio::time::timeout(CONNECT_TIMEOUT, self.security.refusal(&target))
+            .await
+            .ok()?
     }
 
     /// Connects to a node and asks whether it is in contact with a majority. If the node responds
@@ -386,25 +435,34 @@ impl Connection {
     }
 
     async fn connect(&self, endpoint: &str) -> Result<Channel, String> {
-        let address = endpoint.trim().trim_end_matches('/');
-        let (address, needs_tls) = match address.strip_prefix("https://") {
-            Some(address) => (address, true),
-            None => (address.strip_prefix("http://").unwrap_or(address), false),
-        };
-        let target = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|_| "invalid address; use host:port".to_owned())?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
-            .keep_alive_while_idle(true);
+        let (target, needs_tls) = target(endpoint)?;
+        let tls = self.security.tls(needs_tls)?;
         // `connect_timeout` covers TCP only, and the kernel accepts connections for a stopped
         // process.
-        match tokio::time::timeout(CONNECT_TIMEOUT, self.security.connect(&target, needs_tls)).await {
+        match tokio::time::timeout(CONNECT_TIMEOUT, self.security.connect(&target, tls)).await {
             Ok(connected) => connected,
             Err(_) => Err("no connection in time".to_owned()),
         }
     }
+}
+
+/// The settings of a connection, and whether the user has asked for encryption.
+fn target(endpoint: &str) -> Result<(Endpoint, bool), String> {
+    let address = endpoint.trim().trim_end_matches('/');
+    let (address, needs_tls) = match address.strip_prefix("https://") {
+        Some(address) => (address, true),
+        None => (address.strip_prefix("http://").unwrap_or(address), false),
+    };
+    let has_port = address.contains(':') && !address.ends_with(']');
+    let port = if needs_tls && !has_port { ":443" } else { "" };
+    let target = Endpoint::from_shared(format!("http://{address}{port}"))
+        .map_err(|_| "invalid address; use host:port".to_owned())?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .tcp_nodelay(true)
+        .http2_keep_alive_interval(KEEPALIVE)
+        .keep_alive_timeout(KEEPALIVE)
+        .keep_alive_while_idle(true);
+    Ok((target, needs_tls))
 }
 
 impl<T> Attempt<T> {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use brama_proto::reason::{self, ERROR_DOMAIN, Effect, ErrorReason};
+use brama_proto::transport::{needs_encryption, was_cut, was_never_sent};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -14,18 +15,12 @@ pub(super) fn is_not_applied(status: &Status) -> bool {
     effect(status) == Effect::NotApplied || needs_encryption(status)
 }
 
-/// Whether a node has closed the connection because it is not encrypted. It does so in HTTP/2, and
-/// the gRPC library makes this code of that; an answer has no source.
-fn needs_encryption(status: &Status) -> bool {
-    status.code() == Code::PermissionDenied && std::error::Error::source(status).is_some()
-}
-
 /// Whether the connection broke or a timeout expired, so that another node may respond.
 pub(super) fn is_connection_error(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable | Code::Unknown
-    )
+    ) || was_cut(status)
 }
 
 /// Whether the request may be sent again after this error.
@@ -174,7 +169,13 @@ fn with_fields(status: &Status) -> String {
 }
 
 fn effect(status: &Status) -> Effect {
-    reason::effect(status.code(), &reason_name(status))
+    if was_never_sent(status) {
+        Effect::NotApplied
+    } else if was_cut(status) {
+        Effect::Unknown
+    } else {
+        reason::effect(status.code(), &reason_name(status))
+    }
 }
 
 /// The reason that a node gave; empty if the error does not come from a node.

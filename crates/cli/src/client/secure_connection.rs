@@ -1,23 +1,26 @@
 //! How client commands prove who they are, and encrypt their connections.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
+use std::error::Error;
 use std::path::PathBuf;
 
 use brama_proto::authorization::{Authorized, BearerToken, is_loopback};
-use brama_tls::{ClientFiles, ClientTls};
+use brama_proto::transport::Proxied;
+use brama_tls::{ClientFiles, ClientTls, ConnectError};
 use clap::Args;
 use tonic::transport::Endpoint;
 
 use super::connection::root_cause;
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// A connection that sends the token of the user with each request.
-pub(crate) type Channel = Authorized<tonic::transport::Channel>;
+pub(crate) type Channel = Authorized<Proxied<tonic::transport::Channel>>;
 
 /// The variable with a token. There is no option for it, because other users of the machine can
 /// see the arguments of a process.
 const TOKEN_VARIABLE: &str = "BRAMA_TOKEN";
 
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(super) struct SecurityArgs {
     /// Certificate of the cluster's CA, for encrypted connections
     #[arg(long, env = "BRAMA_CA", value_name = "FILE")]
@@ -34,6 +37,12 @@ pub(super) struct SecurityArgs {
     /// What was read from the files.
     #[arg(skip)]
     credentials: OnceCell<Result<Credentials, String>>,
+    /// For `https://` without `--ca`.
+    #[arg(skip)]
+    system_roots: OnceCell<Result<ClientTls, String>>,
+    /// Whether a server had a certificate that this command does not accept.
+    #[arg(skip)]
+    met_foreign_certificate: Cell<bool>,
 }
 
 #[derive(Clone, Debug)]
@@ -47,22 +56,59 @@ impl SecurityArgs {
     pub(super) fn replace(&mut self, ca: PathBuf, token_file: PathBuf) {
         *self = Self {
             ca: Some(ca),
-            cert: None,
-            key: None,
             token_file: Some(token_file),
-            credentials: OnceCell::new(),
+            ..Self::default()
         };
     }
 
-    /// Connects to a node. `needs_tls`: the user has asked for encryption.
-    pub(super) async fn connect(&self, endpoint: &Endpoint, needs_tls: bool) -> Result<Channel, String> {
-        let credentials = self.credentials.get_or_init(|| self.read());
-        let Credentials { tls, token } = credentials.as_ref().map_err(Clone::clone)?;
+    /// Reads the files, so that a problem with them is not taken for one of a node.
+    pub(super) fn check_files(&self) -> CommandResult {
+        self.credentials().map(drop).map_err(CommandError::usage)
+    }
+
+    /// The error of the command if this node refuses the certificate of the user.
+    pub(super) async fn refusal(&self, endpoint: &Endpoint) -> Option<CommandError> {
+        let tls = self.credentials().ok()?.tls.as_ref()?;
+        let error = CommandError::new(ExitCode::Denied, tls.refusal(endpoint.uri().clone()).await?);
+        Some(error.with_hint("`brama cert client NAME --replace` creates a new one with the cluster's CA"))
+    }
+
+    /// Gives the error that no node is reachable a better hint, if a certificate is the cause.
+    pub(super) fn explain(&self, unreachable: CommandError) -> CommandError {
+        match self.met_foreign_certificate.get() {
+            true => {
+                unreachable.with_hint("--ca or BRAMA_CA names the current certificate of the cluster's CA")
+            }
+            false => unreachable,
+        }
+    }
+
+    fn credentials(&self) -> Result<&Credentials, String> {
+        self.credentials
+            .get_or_init(|| self.read())
+            .as_ref()
+            .map_err(Clone::clone)
+    }
+
+    /// How to encrypt a connection, if at all. `needs_tls`: the user has asked for encryption.
+    pub(super) fn tls(&self, needs_tls: bool) -> Result<Option<ClientTls>, String> {
+        let load =
+            || ClientTls::with_system_roots(None).map_err(|error| format!("--ca is missing, and {error}"));
+        match &self.credentials()?.tls {
+            None if needs_tls => self.system_roots.get_or_init(load).clone().map(Some),
+            tls => Ok(tls.clone()),
+        }
+    }
+
+    /// Connects to a node.
+    pub(super) async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        tls: Option<ClientTls>,
+    ) -> Result<Channel, String> {
+        let token = &self.credentials()?.token;
         let connected = match tls {
             Some(tls) => endpoint.connect_with_connector(tls.connector()).await,
-            None if needs_tls => {
-                return Err("--ca is missing, the certificate of the cluster's CA".to_owned());
-            }
             None if token.is_some() && !is_loopback(endpoint.uri()) => {
                 let text = "a token is only sent over an encrypted connection: --ca is missing, the certificate of the \
                             cluster's CA";
@@ -71,8 +117,18 @@ impl SecurityArgs {
             None => endpoint.connect().await,
         };
         match connected {
-            Ok(channel) => Ok(Authorized::new(channel, token.clone())),
-            Err(error) => Err(root_cause(&error)),
+            Ok(channel) => Ok(Authorized::new(Proxied(channel), token.clone())),
+            Err(error) => {
+                let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
+                if causes.any(|cause| {
+                    cause
+                        .downcast_ref()
+                        .is_some_and(ConnectError::is_about_certificate)
+                }) {
+                    self.met_foreign_certificate.set(true);
+                }
+                Err(root_cause(&error))
+            }
         }
     }
 
@@ -90,7 +146,17 @@ impl SecurityArgs {
         let token = match &self.token_file {
             Some(path) => {
                 let read = BearerToken::read(path);
-                Some(read.map_err(|error| format!("{} cannot be used: {error}", path.display()))?)
+                let path = path.display();
+                let token = read.map_err(|error| format!("the token file {path} cannot be used: {error}"))?;
+                let other = std::env::var(TOKEN_VARIABLE)
+                    .ok()
+                    .and_then(|text| BearerToken::new(&text));
+                if other.is_some_and(|other| other != token) {
+                    eprint_line(&format!(
+                        "warning: {TOKEN_VARIABLE} is ignored: the command uses the token in {path}"
+                    ));
+                }
+                Some(token)
             }
             None => match std::env::var(TOKEN_VARIABLE) {
                 Err(_) => None,

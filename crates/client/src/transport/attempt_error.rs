@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use brama_core::query::CircuitStatus;
 use brama_proto::reason::{self, ERROR_DOMAIN, Effect, ErrorReason};
+use brama_proto::transport::{was_cut, was_never_sent};
 use brama_proto::v1;
 use prost::Message;
 use tonic::{Code, Status};
@@ -76,7 +77,7 @@ impl Error {
 impl From<Status> for AttemptError {
     fn from(status: Status) -> Self {
         let message = status.message().to_owned();
-        if never_connected(&status) {
+        if was_never_sent(&status) {
             return Self::NotApplied(Unavailable::NotConnected(message));
         }
         if status.code() == Code::Unimplemented && !is_from_node(&status) {
@@ -99,25 +100,10 @@ impl From<Status> for AttemptError {
             }),
             Effect::Unknown if reason.is_some() => Self::Unknown(message),
             Effect::Unknown => Self::Unknown(format!("{}: {message}", status.code())),
+            _ if was_cut(&status) => Self::Unknown(message),
             _ => Self::Final(final_error(status, reason, info)),
         }
     }
-}
-
-/// Whether the request was never sent, because the channel had no connection.
-fn never_connected(status: &Status) -> bool {
-    // The generated code returns this if the task of the channel has ended, with its runtime.
-    if status.code() == Code::Unknown && status.message().starts_with("Service was not ready") {
-        return true;
-    }
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
 }
 
 fn final_error(status: Status, reason: Option<ErrorReason>, info: Option<ErrorInfo>) -> Error {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use brama_proto::authorization::{Authorized, BearerToken, is_loopback};
+use brama_proto::transport::Proxied;
 #[cfg(feature = "tls")]
 use brama_tls::{ClientFiles, ClientTls};
 use http::Uri;
@@ -12,7 +13,7 @@ use tonic::transport::Endpoint;
 use crate::error::Error;
 
 /// A connection that sends the token of this program with each request.
-pub(crate) type Channel = Authorized<tonic::transport::Channel>;
+pub(crate) type Channel = Authorized<Proxied<tonic::transport::Channel>>;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -23,6 +24,9 @@ pub(crate) struct CredentialSources {
     /// Without a CA, connections are not encrypted.
     #[cfg(feature = "tls")]
     pub(crate) files: ClientFiles,
+    /// Trust the CAs of the operating system in place of `files.ca`.
+    #[cfg(feature = "tls")]
+    pub(crate) system_roots: bool,
 }
 
 #[derive(Clone)]
@@ -62,7 +66,10 @@ impl CredentialSources {
         Ok(Credentials {
             token: self.token.clone(),
             #[cfg(feature = "tls")]
-            tls: if self.files == ClientFiles::default() {
+            tls: if self.system_roots {
+                let loaded = ClientTls::with_system_roots(self.files.certificate.clone());
+                Some(loaded.map_err(|error| invalid("system_roots", error.to_string()))?)
+            } else if self.files == ClientFiles::default() {
                 None
             } else {
                 let loaded = ClientTls::load(self.files.clone());
@@ -106,6 +113,29 @@ impl Credentials {
         })
     }
 
+    /// Whether the token file no longer has the token `used`. A file that is being written has
+    /// none, and new connections fail until it is complete.
+    pub(crate) async fn has_replaced(&self, used: Option<&BearerToken>) -> bool {
+        let Some(source @ TokenSource::File(_)) = self.token.clone() else {
+            return false;
+        };
+        let read = tokio::task::spawn_blocking(move || source.read().ok()).await;
+        read.is_ok_and(|token| token.as_ref() != used)
+    }
+
+    /// Why the server at `address` refuses the certificate of this program, if it does.
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "there are no certificates")
+    )]
+    pub(crate) async fn refusal(&self, address: &Uri) -> Option<String> {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return tls.refusal(address.clone()).await;
+        }
+        None
+    }
+
     pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, BoxError> {
         let token = match self.token.clone() {
             Some(source) => Some(tokio::task::spawn_blocking(move || source.read()).await??),
@@ -114,8 +144,8 @@ impl Credentials {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let channel = endpoint.connect_with_connector(tls.connector()).await?;
-            return Ok(Authorized::new(channel, token));
+            return Ok(Authorized::new(Proxied(channel), token));
         }
-        Ok(Authorized::new(endpoint.connect().await?, token))
+        Ok(Authorized::new(Proxied(endpoint.connect().await?), token))
     }
 }

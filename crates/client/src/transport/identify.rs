@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use brama_core::policy::EffectivePolicy;
 use brama_proto::reason::ERROR_DOMAIN;
+use brama_proto::transport::{needs_encryption, was_cut};
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use tonic::{Code, Request, Status};
@@ -68,10 +69,11 @@ fn is_from_other_server(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     if cause.is_none() {
         // A response. Proxies send these codes for a node that they cannot reach.
-        return !matches!(
-            status.code(),
-            Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::ResourceExhausted
-        );
+        return !was_cut(status)
+            && !matches!(
+                status.code(),
+                Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::ResourceExhausted
+            );
     }
     while let Some(error) = cause {
         if let Some(error) = error.downcast_ref::<h2::Error>() {
@@ -86,7 +88,7 @@ fn is_from_other_server(status: &Status) -> bool {
 fn describe(status: &Status) -> String {
     match std::error::Error::source(status) {
         // So nodes answer that accept only encrypted connections.
-        Some(_) if status.code() == Code::PermissionDenied => {
+        Some(_) if needs_encryption(status) => {
             "it accepts only encrypted connections: enable the feature `tls`, and set `ClientBuilder::ca_file`"
                 .to_owned()
         }

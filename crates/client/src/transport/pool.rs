@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use brama_core::policy::EffectivePolicy;
+use brama_proto::authorization::BearerToken;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use tonic::transport::Endpoint;
 
+use super::attempt_error::{AttemptError, Unavailable};
 use super::channel::{Channel, Credentials};
 use super::identify::{ConnectError, identify, with_causes};
 use crate::error::Error;
@@ -155,6 +157,17 @@ impl Pool {
         node.on_connected(connect(endpoint, self.credentials.clone()).await)
     }
 
+    /// Lets a request be retried if its token, `used`, was refused and the token file has changed.
+    /// The retry needs a new connection, which reads the file.
+    pub(crate) async fn check_token(&self, error: AttemptError, used: Option<&BearerToken>) -> AttemptError {
+        match &error {
+            AttemptError::Final(Error::Denied { message }) if self.credentials.has_replaced(used).await => {
+                AttemptError::NotApplied(Unavailable::NotConnected(message.clone()))
+            }
+            _ => error,
+        }
+    }
+
     /// Drops all connections. Their tasks have ended with the runtime that they were made in.
     pub(crate) fn drop_all_connections(&self) {
         for node in 0..self.nodes.len() {
@@ -280,7 +293,11 @@ fn connect(endpoint: Endpoint, credentials: Credentials) -> Connection {
                 )),
                 ..error
             }),
-            Ok(Err(error)) => Err(ConnectError::unreachable(format!("{address}: {}", error.message))),
+            Ok(Err(error)) => {
+                let refusal = tokio::time::timeout(CONNECT_TIMEOUT, credentials.refusal(address)).await;
+                let message = refusal.ok().flatten().map_or(error.message, Arc::from);
+                Err(ConnectError::unreachable(format!("{address}: {message}")))
+            }
             Err(_) => Err(ConnectError::unreachable(format!(
                 "{address} accepts connections, but does not respond within {IDENTIFY_TIMEOUT:?}"
             ))),

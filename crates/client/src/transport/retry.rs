@@ -3,7 +3,9 @@
 //! | an attempt ended with | an idempotent request | any other request |
 //! | --- | --- | --- |
 //! | no connection, no node, or a reason that says *not applied* | next node | next node |
+//! | a refused token, if the token file has changed | next node | next node |
 //! | a broken connection, a timeout, `OUTCOME_UNKNOWN` | next node | [`Error::OutcomeUnknown`] |
+//! | a reset stream, a proxy's 502, 503 or 504 | next node | [`Error::OutcomeUnknown`] |
 //! | any other error | that error | that error |
 //!
 //! [`brama_proto::reason`] lists the reasons. The next node is tried at once. After each round over
@@ -161,10 +163,11 @@ where
     } else {
         left
     });
+    let token = channel.token().cloned();
     match tokio::time::timeout_at(until, send(channel, request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => {
-            let error = AttemptError::from(status);
+            let error = pool.check_token(status.into(), token.as_ref()).await;
             if let AttemptError::NotApplied(Unavailable::NotConnected(_) | Unavailable::NotANode(_)) = error {
                 // The next attempt makes a new connection, and finds out where it leads.
                 pool.drop_connection(node);

@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use axum::response::Response;
 use prost::Message as _;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -126,28 +125,8 @@ pub(crate) fn limit_reached(reason: ErrorReason, limit: u64, message: impl Into<
 }
 
 /// A request larger than [`MAX_REQUEST_BYTES`].
-pub(super) fn too_large(message: impl Into<String>) -> Status {
+pub(crate) fn too_large(message: impl Into<String>) -> Status {
     limit_reached(ErrorReason::RequestTooLarge, MAX_REQUEST_BYTES as u64, message)
-}
-
-/// Replaces tonic's own error for requests that are too large to be decoded. tonic returns
-/// OUT_OF_RANGE without a reason, which in this protocol means that events were compacted.
-pub(super) fn explain_size_limit(status: Status) -> Status {
-    if status.code() != Code::OutOfRange || !status.details().is_empty() {
-        return status;
-    }
-    too_large(format!(
-        "the request is too large to be decoded, at most {MAX_REQUEST_BYTES} bytes are allowed"
-    ))
-}
-
-/// Applies [`explain_size_limit`] to a response that consists of an error.
-pub(crate) async fn explain_size_limit_in(response: Response) -> Response {
-    let status = Status::from_header_map(response.headers());
-    match status.filter(|status| status.code() == Code::OutOfRange) {
-        Some(status) => explain_size_limit(status).into_http(),
-        None => response,
-    }
 }
 
 /// The existing circuit is attached as a detail of its own, beside the reason.

@@ -178,11 +178,24 @@ pub struct EventsConfig {
 }
 
 /// `[http]`: HTTP/JSON on the client port.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct HttpConfig {
     /// Names by which browsers reach a node that listens on a loopback address, through a proxy for
     /// example. Without ports.
     pub allowed_hosts: Vec<String>,
+    /// How long a connection of HTTP/1.1 stays open between a response and the next request.
+    pub idle_timeout: Duration,
+}
+
+impl Default for HttpConfig {
+    fn default() -> Self {
+        Self {
+            allowed_hosts: Vec::new(),
+            // The side that sends requests must close first. Load balancers usually do so after
+            // 60 seconds, and the libraries of Go and Rust after 90.
+            idle_timeout: Duration::from_secs(100),
+        }
+    }
 }
 
 /// `[history]`: what happened to each circuit in the last weeks.

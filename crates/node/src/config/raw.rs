@@ -125,6 +125,7 @@ pub(super) struct RawEvents {
 #[serde(deny_unknown_fields, default)]
 pub(super) struct RawHttp {
     pub(super) allowed_hosts: Option<Vec<String>>,
+    pub(super) idle_timeout: Option<RawDuration>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::error::ConfigError;
 use super::validate::Validator;
 use super::{ClusterConfig, NodeConfig};
+use crate::security::expiry_warnings;
 
 /// `[security]`: encryption and access control.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +55,23 @@ impl SecurityConfig {
     pub fn load(&self, cluster: &str, node: u64) -> Result<NodeTls, TlsError> {
         NodeTls::load(&self.files, cluster, node, self.mode == SecurityMode::Migrate)
     }
+
+    /// Reads the certificates, and checks that other nodes and clients accept them. Returns
+    /// warnings about those that expire soon.
+    ///
+    /// # Errors
+    /// [`TlsError`] with the file and the cause.
+    pub fn check(&self, cluster: &str, node: u64) -> Result<Vec<String>, TlsError> {
+        let tls = self.load(cluster, node)?;
+        tls.check()?;
+        match tls.expiries().into_iter().find(|expiry| expiry.left().is_none()) {
+            Some(expired) => Err(TlsError::Unusable {
+                problem: expired.to_string(),
+                path: expired.path,
+            }),
+            None => Ok(expiry_warnings(&tls).collect()),
+        }
+    }
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -63,6 +81,8 @@ pub(super) struct RawSecurity {
     ca_file: Option<PathBuf>,
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
+    public_cert_file: Option<PathBuf>,
+    public_key_file: Option<PathBuf>,
     first_token_hash: Option<String>,
     trusted_proxies: Vec<String>,
 }
@@ -115,6 +135,21 @@ impl Validator<'_> {
                 raw.key_file,
                 "the private key of security.cert_file; `brama cert node` creates it",
             )?,
+            public: match (raw.public_cert_file, raw.public_key_file) {
+                (None, None) => None,
+                (certificate, key) => Some((
+                    file(
+                        "security.public_cert_file",
+                        certificate,
+                        "the certificate of security.public_key_file",
+                    )?,
+                    file(
+                        "security.public_key_file",
+                        key,
+                        "the private key of security.public_cert_file",
+                    )?,
+                )),
+            },
         };
         let first_token = raw.first_token_hash.map(|text| {
             let mut hash = [0; 32];
@@ -137,9 +172,17 @@ impl Validator<'_> {
                 let keys = [
                     ("security.ca_file", &files.ca),
                     ("security.cert_file", &files.certificate),
+                    ("security.key_file", &files.key),
                 ];
-                let key = keys.into_iter().find(|(_, path)| *path == error.path());
-                let key = key.map_or("security.key_file", |(key, _)| key);
+                let public = files
+                    .public
+                    .iter()
+                    .map(|(certificate, _)| ("security.public_cert_file", certificate));
+                let key = keys
+                    .into_iter()
+                    .chain(public)
+                    .find(|(_, path)| *path == error.path());
+                let key = key.map_or("security.public_key_file", |(key, _)| key);
                 Err(self.invalid(key, format!("is refused: {error}")))
             }
         }

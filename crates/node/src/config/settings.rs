@@ -51,6 +51,9 @@ fn value(config: &Config, key: &str) -> Option<String> {
         history,
     } = config;
     let file = |path: fn(&SecurityConfig) -> &PathBuf| Some(path(security.as_ref()?).display().to_string());
+    let public = security
+        .as_ref()
+        .and_then(|security| security.files.public.as_ref());
     let (policy, global) = (&defaults.policy, &defaults.global);
     let text = |length: Duration| humantime::format_duration(length).to_string();
     let ms = |ms: u64| text(Duration::from_millis(ms));
@@ -169,10 +172,13 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "log.level" => Some(log.level.clone()),
         "events.progress_interval" => Some(text(events.progress_interval)),
         "http.allowed_hosts" => Some(http.allowed_hosts.join(",")),
+        "http.idle_timeout" => Some(text(http.idle_timeout)),
         "security.mode" => security.as_ref().map(|security| security.mode.name().to_owned()),
         "security.ca_file" => file(|security| &security.files.ca),
         "security.cert_file" => file(|security| &security.files.certificate),
         "security.key_file" => file(|security| &security.files.key),
+        "security.public_cert_file" => public.map(|(certificate, _)| certificate.display().to_string()),
+        "security.public_key_file" => public.map(|(_, key)| key.display().to_string()),
         "security.first_token_hash" => security
             .as_ref()
             .and_then(|security| security.first_token.map(hex::encode)),

@@ -82,6 +82,7 @@ const COMPLETE: &str = r#"
     progress_interval = "1s"
     [http]
     allowed_hosts = ["brama.internal", "10.0.0.7", "[fd00::7]"]
+    idle_timeout = "11m"
     [history]
     keep = "30days"
     max_bytes = 20000000
@@ -99,6 +100,17 @@ fn complete() -> (String, tempfile::TempDir) {
         "trusted_proxies",
         vec!["10.0.0.7", "fd00::/8"],
     );
+    for (key, name) in [
+        ("public_cert_file", "node2.crt"),
+        ("public_key_file", "node2.key"),
+    ] {
+        set(
+            &mut file,
+            "security",
+            key,
+            certificates.path(name).display().to_string(),
+        );
+    }
     (file.to_string(), folder)
 }
 

@@ -487,7 +487,16 @@ impl Validator<'_> {
             let text = format!("has {other:?}, not a host without port, such as brama.internal or 10.0.0.7");
             return Err(self.invalid("http.allowed_hosts", text));
         }
-        Ok(HttpConfig { allowed_hosts })
+        let idle_timeout = raw
+            .idle_timeout
+            .map_or(HttpConfig::default().idle_timeout, |RawDuration(time)| time);
+        if !(Duration::from_secs(1)..=Duration::from_secs(86_400)).contains(&idle_timeout) {
+            return Err(self.invalid("http.idle_timeout", "must be between 1s and 24h"));
+        }
+        Ok(HttpConfig {
+            allowed_hosts,
+            idle_timeout,
+        })
     }
 
     fn history(&self, raw: &RawHistory) -> Result<HistoryConfig, ConfigError> {

@@ -1,8 +1,9 @@
 //! Encrypted connections of a node, and warnings about what is not protected.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::{JoinError, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Channel, Endpoint};
@@ -23,10 +24,14 @@ pub(crate) struct Security {
     tls: Option<NodeTls>,
     /// About the configuration. They never change.
     warnings: Arc<[String]>,
+    /// Why the last reload has failed. The next start would use these files.
+    refused_files: Arc<Mutex<Option<String>>>,
+    /// The warnings that the log has.
+    logged: Arc<Mutex<Vec<String>>>,
 }
 
 impl Security {
-    /// Reads the certificates.
+    /// Reads the certificates, and logs the warnings.
     pub(crate) async fn new(config: &Config) -> Result<Self, SecurityError> {
         let tls = match config.security.clone() {
             None => None,
@@ -36,7 +41,14 @@ impl Security {
             }
         };
         let warnings = warnings(config).into();
-        Ok(Self { tls, warnings })
+        let security = Self {
+            tls,
+            warnings,
+            refused_files: Arc::default(),
+            logged: Arc::default(),
+        };
+        security.log_new_warnings();
+        Ok(security)
     }
 
     /// `None`: connections are not encrypted.
@@ -56,17 +68,20 @@ impl Security {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.warnings.to_vec();
         if let Some(tls) = &self.tls {
-            let left = tls.valid_until().duration_since(SystemTime::now());
-            let left = left.unwrap_or_default();
-            if left < EXPIRES_SOON {
-                let days = left.as_secs() / 86_400;
-                warnings.push(format!(
-                    "the certificate of this node expires in {days} days: replace the files in [security]; the node \
-                     reads them again by itself"
-                ));
-            }
+            warnings.extend(tls.check().err().map(|error| error.to_string()));
+            warnings.extend(expiry_warnings(tls));
         }
+        warnings.extend(self.refused_files.lock().clone());
         warnings
+    }
+
+    /// Logs the warnings that have appeared since the last call.
+    fn log_new_warnings(&self) {
+        let warnings = self.warnings();
+        let logged = std::mem::replace(&mut *self.logged.lock(), warnings.clone());
+        for warning in warnings.iter().filter(|warning| !logged.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
     }
 
     /// Connects to the port for clients of another node.
@@ -87,12 +102,21 @@ impl Security {
     /// node goes on with those that it has.
     pub(crate) async fn reload(&self) {
         let Some(tls) = self.tls.clone() else { return };
-        match spawn_blocking(move || tls.reload()).await {
-            Ok(Ok(true)) => tracing::info!("new connections use the new certificates"),
-            Ok(Ok(false)) => {}
-            Ok(Err(error)) => tracing::error!("the old certificates stay in use: {error}"),
-            Err(panic) => tracing::error!(%panic, "cannot read the certificates"),
+        let refused = match spawn_blocking(move || tls.reload()).await {
+            Ok(Ok(true)) => {
+                tracing::info!("new connections use the new certificates");
+                None
+            }
+            Ok(Ok(false)) => None,
+            Ok(Err(error)) => Some(format!("the old certificates stay in use: {error}")),
+            Err(panic) => Some(format!("cannot read the certificates: {panic}")),
+        };
+        if let Some(text) = &refused {
+            tracing::error!("{text}");
+            self.logged.lock().push(text.clone());
         }
+        *self.refused_files.lock() = refused;
+        self.log_new_warnings();
     }
 
     /// Reads the certificates again when their files change, until `stop` is cancelled.
@@ -114,6 +138,17 @@ pub(crate) enum SecurityError {
     Tls(#[from] TlsError),
     #[error("cannot read the certificates: {0}")]
     Panic(#[from] JoinError),
+}
+
+/// Warnings about the certificates that have expired, or will soon.
+pub(crate) fn expiry_warnings(tls: &NodeTls) -> impl Iterator<Item = String> {
+    let soon = tls
+        .expiries()
+        .into_iter()
+        .filter(|expiry| expiry.left().unwrap_or_default() < EXPIRES_SOON);
+    soon.map(|expiry| {
+        format!("{expiry}: replace the files in [security]; the node reads them again by itself")
+    })
 }
 
 fn warnings(config: &Config) -> Vec<String> {

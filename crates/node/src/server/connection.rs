@@ -1,8 +1,4 @@
-//! One client connection, with an idle timeout for clients that have none in their protocol.
-//!
-//! HTTP/2, which gRPC uses, detects lost clients with its own pings. HTTP/1.1, which scrapers,
-//! health probes and curl use, has no pings. So after it connects, and after each response, an
-//! HTTP/1.1 client must send its next request completely within [`IDLE_TIMEOUT`].
+//! One client connection. It ends when its client is [idle](super::idle), or the node stops.
 
 use std::io;
 use std::pin::Pin;
@@ -12,29 +8,22 @@ use std::time::Duration;
 
 use brama_tls::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::connection_limit::ConnectionSlot;
+use super::idle::{Exchanges, IdleTimers};
 use super::protocol::DetectedProtocol;
 use crate::access::Peer;
-
-/// The longest time that a client may send nothing, or read nothing of a response.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client connection. Dropping it frees its slot.
 pub(crate) struct Connection {
     stream: Stream,
     /// `None` for HTTP/2.
-    idle_timeout: Option<IdleTimeout>,
+    timers: Option<Box<IdleTimers>>,
+    protocol: DetectedProtocol,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     slot: ConnectionSlot,
     peer: Option<Arc<Peer>>,
-}
-
-struct IdleTimeout {
-    deadline: Pin<Box<Sleep>>,
-    protocol: DetectedProtocol,
 }
 
 impl Connection {
@@ -49,13 +38,10 @@ impl Connection {
         if let Err(error) = stream.tcp().set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
-        let idle_timeout = Some(IdleTimeout {
-            deadline: Box::pin(tokio::time::sleep(IDLE_TIMEOUT)),
-            protocol: DetectedProtocol::Undetermined(0),
-        });
         Self {
             stream,
-            idle_timeout,
+            timers: None,
+            protocol: DetectedProtocol::Undetermined(0),
             cut: Box::pin(cut.clone().cancelled_owned()),
             slot,
             peer,
@@ -67,36 +53,42 @@ impl Connection {
         self.peer.clone()
     }
 
+    /// Starts the timers. The service of the connection must count its requests in the result.
+    pub(super) fn close_when_idle(&mut self, idle_timeout: Duration) -> Arc<Exchanges> {
+        let exchanges = Arc::<Exchanges>::default();
+        self.timers = Some(Box::new(IdleTimers::new(exchanges.clone(), idle_timeout)));
+        exchanges
+    }
+
     /// The client has sent these bytes, or closed its side if there are none.
     fn on_read(&mut self, bytes: &[u8]) {
-        if let Some(idle_timeout) = &mut self.idle_timeout {
-            idle_timeout.protocol = idle_timeout.protocol.after(bytes);
-            if idle_timeout.protocol == DetectedProtocol::Http2 || bytes.is_empty() {
-                self.idle_timeout = None;
+        if let Some(timers) = &mut self.timers {
+            timers.on_read();
+            self.protocol = self.protocol.after(bytes);
+            if self.protocol == DetectedProtocol::Http2 {
+                self.timers = None;
             }
         }
     }
 
-    /// The client has read a part of a response, so its time for the next request begins again.
-    fn on_write(&mut self) {
-        if let Some(IdleTimeout { deadline, protocol }) = &mut self.idle_timeout
-            && *protocol == DetectedProtocol::Http1
-        {
-            deadline.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
+    /// Returns the result of a write, or an error if the client has read nothing for too long.
+    fn on_write<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        let Some(timers) = &mut self.timers else {
+            return written;
+        };
+        if written.is_ready() {
+            timers.on_write(cx);
+            return written;
         }
+        ready!(timers.poll_write_timeout(cx));
+        Poll::Ready(Err(self.time_out()))
     }
 
-    /// Called when the connection can neither read nor write. Ready with an error after the
-    /// timeout.
-    fn poll_idle_timeout<T>(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
-        let Some(idle_timeout) = &mut self.idle_timeout else {
-            return Poll::Pending;
-        };
-        ready!(idle_timeout.deadline.as_mut().poll(cx));
-        self.idle_timeout = None;
+    fn time_out(&mut self) -> io::Error {
+        self.timers = None;
         self.slot.record_timeout();
         let text = "the client sent no request, or read no response, in time";
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
+        io::Error::new(io::ErrorKind::TimedOut, text)
     }
 }
 
@@ -115,19 +107,18 @@ impl AsyncRead for Connection {
             let text = "this node is stopping";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, text)));
         }
-        self.poll_idle_timeout(cx)
+        let Some(timers) = &mut self.timers else {
+            return Poll::Pending;
+        };
+        ready!(timers.poll_read_timeout(cx));
+        Poll::Ready(Err(self.time_out()))
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match Pin::new(&mut self.stream).poll_write(cx, bytes) {
-            Poll::Ready(done) => {
-                self.on_write();
-                Poll::Ready(done)
-            }
-            Poll::Pending => self.poll_idle_timeout(cx),
-        }
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.on_write(written, cx)
     }
 
     fn poll_write_vectored(
@@ -135,13 +126,8 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match Pin::new(&mut self.stream).poll_write_vectored(cx, bytes) {
-            Poll::Ready(done) => {
-                self.on_write();
-                Poll::Ready(done)
-            }
-            Poll::Pending => self.poll_idle_timeout(cx),
-        }
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
+        self.on_write(written, cx)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -149,7 +135,8 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.on_write(flushed, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

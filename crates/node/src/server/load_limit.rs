@@ -3,11 +3,16 @@
 //! If a node gets more reports than it can process, they wait, and soon each one waits so long that
 //! its caller has given up. So only as many run at the same time as the node processes in a short
 //! time, and further ones are refused at once.
+//!
+//! A call counts from when its caller is known and its request is complete. Before that, it waits
+//! for its client, and not for this node.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use http::HeaderMap;
 use parking_lot::Mutex;
+use tonic::{Code, Status};
 
 /// The most frequent calls. All others are few.
 const LIMITED: [&str; 4] = [
@@ -37,6 +42,10 @@ const SLOW_INTERVALS: usize = 3;
 #[derive(Debug)]
 pub(crate) struct LoadLimit {
     calls: AtomicU64,
+    running: AtomicU64,
+    /// The fields of [`Processed`].
+    processed_calls: AtomicU64,
+    processed_micros: AtomicU64,
     created: Instant,
     /// When the limit changes next, in microseconds after `created`.
     next_change: AtomicU64,
@@ -45,10 +54,10 @@ pub(crate) struct LoadLimit {
 
 /// The calls that a node has processed. Those that had no leader do not count.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Processed {
-    pub(crate) calls: u64,
+struct Processed {
+    calls: u64,
     /// The sum of their durations.
-    pub(crate) micros: u64,
+    micros: u64,
 }
 
 impl LoadLimit {
@@ -56,15 +65,31 @@ impl LoadLimit {
     pub(crate) fn of(path: &str) -> Option<Self> {
         LIMITED.contains(&path).then(|| Self {
             calls: AtomicU64::new(MAX as u64),
+            running: AtomicU64::new(0),
+            processed_calls: AtomicU64::new(0),
+            processed_micros: AtomicU64::new(0),
             created: Instant::now(),
             next_change: AtomicU64::new(0),
             adaptation: Mutex::default(),
         })
     }
 
+    /// Counts a call as running. `None`: there are too many, and it must not be processed.
+    pub(super) fn admit(&self) -> Option<Running<'_>> {
+        let running = self.running.fetch_add(1, Relaxed) + 1;
+        let call = Running {
+            limit: self,
+            started: Instant::now(),
+        };
+        let processed = || Processed {
+            calls: self.processed_calls.load(Relaxed),
+            micros: self.processed_micros.load(Relaxed),
+        };
+        self.allows(running, call.started, processed).then_some(call)
+    }
+
     /// Whether a call may run that begins now. `running` includes it.
-    pub(crate) fn allows(&self, running: u64, now: Instant, processed: impl FnOnce() -> Processed) -> bool {
-        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    fn allows(&self, running: u64, now: Instant, processed: impl FnOnce() -> Processed) -> bool {
         let elapsed = micros(now.saturating_duration_since(self.created));
         let due = self.next_change.load(Relaxed);
         let next = elapsed + micros(INTERVAL);
@@ -80,6 +105,37 @@ impl LoadLimit {
         }
         running <= self.calls.load(Relaxed)
     }
+}
+
+/// A call that counts as load until this is dropped.
+pub(super) struct Running<'a> {
+    limit: &'a LoadLimit,
+    started: Instant,
+}
+
+impl Running<'_> {
+    /// The call has a response with these headers.
+    pub(super) fn end(self, headers: &HeaderMap) {
+        let code = headers
+            .get(Status::GRPC_STATUS)
+            .map(|code| Code::from_bytes(code.as_bytes()));
+        if !matches!(code, Some(Code::Unavailable | Code::DeadlineExceeded)) {
+            self.limit.processed_calls.fetch_add(1, Relaxed);
+            self.limit
+                .processed_micros
+                .fetch_add(micros(self.started.elapsed()), Relaxed);
+        }
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.limit.running.fetch_sub(1, Relaxed);
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Computes the limit from the rate at which calls are processed. All times are in microseconds.

@@ -5,9 +5,12 @@
 //! calls of one service, the most frequent ones, bypass the router.
 
 pub(crate) mod accept;
+pub(crate) mod batches;
 mod connection;
 pub(crate) mod connection_limit;
+mod idle;
 mod load_limit;
+pub(crate) mod messages;
 mod overloaded;
 mod protocol;
 pub(crate) mod request_body;
@@ -20,9 +23,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use futures::future::{BoxFuture, Either};
-use futures::{FutureExt, Stream, StreamExt};
+use futures::future::BoxFuture;
+use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use http::{Request, Response, Version};
+use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -34,9 +38,10 @@ use tonic::codegen::Service as TowerService;
 use tonic::server::NamedService;
 
 use self::connection::Connection;
-use self::overloaded::Overloaded;
-use self::request_body::RequestBody;
-use self::request_stats::{Call, RequestStats, TrackedResponse};
+use self::idle::Exchanges;
+use self::messages::Messages;
+use self::request_body::{RequestBody, Timeout};
+use self::request_stats::{RequestStats, TrackedResponse};
 use self::write_coalescing::{CoalescedWrites, PendingCall, PendingCalls};
 use crate::access::{AccessControl, Peer};
 
@@ -44,7 +49,7 @@ type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
 /// A generated gRPC service, which can be called without a router.
 pub(crate) trait GrpcService:
-    TowerService<Request<RequestBody>, Response = Response<Body>, Error = Infallible, Future = ResponseFuture>
+    TowerService<Request<Body>, Response = Response<Body>, Error = Infallible, Future = ResponseFuture>
     + NamedService
     + Clone
     + Send
@@ -54,12 +59,8 @@ pub(crate) trait GrpcService:
 }
 
 impl<S> GrpcService for S where
-    S: TowerService<
-            Request<RequestBody>,
-            Response = Response<Body>,
-            Error = Infallible,
-            Future = ResponseFuture,
-        > + NamedService
+    S: TowerService<Request<Body>, Response = Response<Body>, Error = Infallible, Future = ResponseFuture>
+        + NamedService
         + Clone
         + Send
         + Sync
@@ -82,12 +83,42 @@ pub(crate) struct Services<S> {
 struct ConnectionService<S> {
     services: Arc<Services<S>>,
     pending_calls: PendingCalls,
+    exchanges: Arc<Exchanges>,
     /// `None` without access control.
     peer: Option<Arc<Peer>>,
 }
 
 impl<S: GrpcService> Services<S> {
-    fn respond(&self, request: Request<RequestBody>) -> ResponseFuture {
+    /// Reads and answers a request whose caller may send it.
+    fn respond(self: Arc<Self>, request: Request<Incoming>) -> ResponseFuture {
+        if !is_grpc(request.uri().path()) {
+            return self.route(request.map(|body| Body::new(RequestBody::new(body, Timeout::Whole))));
+        }
+        Box::pin(async move {
+            let method = self.stats.method(request.uri().path());
+            let is_stream = method.is_client_stream;
+            let timeout = if is_stream {
+                Timeout::None
+            } else {
+                Timeout::EachPart
+            };
+            let request =
+                request.map(|body| Messages::new(RequestBody::new(body, timeout), method.input, is_stream));
+            if is_stream {
+                return self.route(batches::checked_stream(request)).await;
+            }
+            let (head, messages) = request.into_parts();
+            let message = match messages.single().await {
+                Ok(message) => Full::new(message),
+                Err(status) => return Ok(status.into_http()),
+            };
+            method
+                .under_limit(|| self.route(Request::from_parts(head, Body::new(message))))
+                .await
+        })
+    }
+
+    fn route(&self, request: Request<Body>) -> ResponseFuture {
         // The router also checks whether a browser sends the request.
         let is_http2 = request.version() == Version::HTTP_2;
         if is_http2 && is_method_of(S::NAME, request.uri().path()) {
@@ -102,28 +133,32 @@ impl<S: GrpcService> Services<S> {
 impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = PendingCall<Either<TrackedResponse<ResponseFuture>, Overloaded>>;
+    type Future = PendingCall<TrackedResponse<ResponseFuture>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let call = self.services.stats.start_call(&request);
-        let call = match call.map(Call::check_load).transpose() {
-            Ok(call) => call,
-            Err(overloaded) => return self.pending_calls.track(Either::Right(overloaded)),
-        };
-        // The handler of HTTP/JSON has its own timeout.
-        let is_stream = call.as_ref().is_none_or(Call::is_client_stream);
-        let request = request.map(|body| RequestBody::new(body, is_stream));
+        let exchange = (request.version() < Version::HTTP_2).then(|| self.exchanges.begin());
         let response = match &self.services.access {
-            None => self.services.respond(request),
+            None => self.services.clone().respond(request),
             Some(access) => {
                 let services = self.services.clone();
                 let peer = self.peer.as_ref();
                 access.respond(peer, request, move |request| services.respond(request))
             }
         };
-        self.pending_calls
-            .track(Either::Left(TrackedResponse::new(response, call)))
+        let response = match exchange {
+            None => response,
+            Some(exchange) => response
+                .map_ok(|response| response.map(|body| exchange.end_with(body)))
+                .boxed(),
+        };
+        self.pending_calls.track(TrackedResponse::new(response, call))
     }
+}
+
+/// Whether a path leads to a gRPC service. These decode a request with any `Content-Type`.
+fn is_grpc(path: &str) -> bool {
+    path.starts_with("/brama.") || path.starts_with("/grpc.")
 }
 
 /// Whether a path, `/<service>/<method>`, belongs to this service.
@@ -138,6 +173,7 @@ fn is_method_of(service: &str, path: &str) -> bool {
 pub(crate) async fn serve<S: GrpcService>(
     incoming: impl Stream<Item = Connection>,
     services: Services<S>,
+    idle_timeout: Duration,
     closing: CancellationToken,
 ) {
     let builder = builder();
@@ -147,9 +183,10 @@ pub(crate) async fn serve<S: GrpcService>(
         // The port is closed at the end of this block, so nobody connects to a node that is
         // stopping.
         let mut incoming = pin!(incoming.take_until(closing.cancelled_owned()));
-        while let Some(connection) = incoming.next().await {
+        while let Some(mut connection) = incoming.next().await {
             let pending_calls = PendingCalls::default();
             let service = ConnectionService {
+                exchanges: connection.close_when_idle(idle_timeout),
                 services: services.clone(),
                 pending_calls: pending_calls.clone(),
                 peer: connection.peer(),
@@ -186,8 +223,8 @@ fn builder() -> Builder<TokioExecutor> {
         .initial_connection_window_size(4 * 1024 * 1024)
         .max_concurrent_streams(1024)
         .max_header_list_size(16 * 1024);
-    // hyper enforces its timeout for request headers only if it has a timer.
-    builder.http1().timer(TokioTimer::new());
+    // This timeout of hyper also runs between requests. The connection has its own.
+    builder.http1().header_read_timeout(None);
     builder
 }
 

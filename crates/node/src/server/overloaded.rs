@@ -3,10 +3,7 @@
 //! A node must refuse calls much faster than it can process them, or the refusals use all of its
 //! time. So the headers of the response are made once.
 
-use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::LazyLock;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::{HeaderMap, Response};
@@ -21,7 +18,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 static HEADERS: LazyLock<HeaderMap> =
     LazyLock::new(|| Status::from(Overloaded).into_http::<()>().into_parts().0.headers);
 
-/// A node gets more calls than it can process. As a future, it is the response.
+/// A node gets more calls than it can process. Its response has this as an extension, so
+/// that it is counted without decoding its headers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Overloaded;
 
@@ -32,12 +30,11 @@ impl From<Overloaded> for Status {
     }
 }
 
-impl Future for Overloaded {
-    type Output = Result<Response<Body>, Infallible>;
-
-    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Self::Output> {
+impl Overloaded {
+    pub(super) fn response(self) -> Response<Body> {
         let mut response = Response::new(Body::empty());
         *response.headers_mut() = HEADERS.clone();
-        Poll::Ready(Ok(response))
+        response.extensions_mut().insert(self);
+        response
     }
 }

@@ -10,32 +10,34 @@ use hyper::body::Incoming;
 use tokio::time::Sleep;
 use tonic::Status;
 
-/// How long the next part of a request may take, unless it is a stream. HTTP/JSON gives the whole
-/// body this time.
+/// How long the node waits for a body; see [`Timeout`].
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A body that ends with an error if its client stops in the middle. A slow one may continue.
-pub(crate) struct RequestBody {
+/// A body that ends with DEADLINE_EXCEEDED if its client stops in the middle.
+pub(super) struct RequestBody {
     body: Incoming,
     timeout: Timeout,
+    /// Set when the node first has to wait.
+    sleep: Option<Pin<Box<Sleep>>>,
 }
 
-enum Timeout {
-    /// The client may send for as long as it likes.
+/// What may take [`BODY_TIMEOUT`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Timeout {
+    /// The client of a stream may send for as long as it likes.
     None,
-    /// The node does not wait for a part.
-    NotStarted,
-    Running(Pin<Box<Sleep>>),
+    /// Calls of gRPC share a connection, so a slow one may continue.
+    EachPart,
+    Whole,
 }
 
 impl RequestBody {
-    /// `is_stream`: the client decides when its request ends.
-    pub(super) fn new(body: Incoming, is_stream: bool) -> Self {
-        let timeout = match is_stream {
-            true => Timeout::None,
-            false => Timeout::NotStarted,
-        };
-        Self { body, timeout }
+    pub(super) fn new(body: Incoming, timeout: Timeout) -> Self {
+        Self {
+            body,
+            timeout,
+            sleep: None,
+        }
     }
 }
 
@@ -48,18 +50,18 @@ impl Body for RequestBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(cx) {
-            if matches!(self.timeout, Timeout::Running(_)) {
-                self.timeout = Timeout::NotStarted;
+            if self.timeout == Timeout::EachPart {
+                self.sleep = None;
             }
             let status = |error| Status::from_error(Box::new(error));
             return Poll::Ready(frame.map(|frame| frame.map_err(status)));
         }
-        if matches!(self.timeout, Timeout::NotStarted) {
-            self.timeout = Timeout::Running(Box::pin(tokio::time::sleep(BODY_TIMEOUT)));
-        }
-        let Timeout::Running(sleep) = &mut self.timeout else {
+        if self.timeout == Timeout::None {
             return Poll::Pending;
-        };
+        }
+        let sleep = self
+            .sleep
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(BODY_TIMEOUT)));
         ready!(sleep.as_mut().poll(cx));
         let text = format!("the request is incomplete, and nothing more arrived for {BODY_TIMEOUT:?}");
         Poll::Ready(Some(Err(Status::deadline_exceeded(text))))

@@ -22,10 +22,11 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use brama_proto::json::MessageType;
 use brama_proto::reason::ErrorReason;
 use brama_raft::histogram::{Distribution, Histogram, SHORT_MICROS};
 
-use super::load_limit::{LoadLimit, Processed};
+use super::load_limit::LoadLimit;
 use super::overloaded::Overloaded;
 
 /// The names of status codes, by number.
@@ -68,7 +69,9 @@ pub(crate) struct MethodStats {
     /// durations of streams are not recorded.
     is_stream: bool,
     /// Whether the request is a stream.
-    is_client_stream: bool,
+    pub(super) is_client_stream: bool,
+    /// The type of the request. `None`: it is no method of `brama.v1`.
+    pub(super) input: Option<&'static MessageType>,
     codes: [AtomicU64; CODES.len()],
     in_flight: AtomicU64,
     limit: Option<LoadLimit>,
@@ -85,6 +88,7 @@ impl MethodStats {
             name: name.to_owned(),
             is_stream,
             is_client_stream,
+            input: None,
             codes: Default::default(),
             in_flight: AtomicU64::new(0),
             durations: Histogram::new(SHORT_MICROS),
@@ -112,18 +116,21 @@ impl MethodStats {
         (!self.is_stream).then(|| self.durations.read())
     }
 
-    /// Whether another call may run that began at this time.
-    fn allows_call(&self, started: Instant) -> bool {
-        let Some(limit) = &self.limit else { return true };
-        limit.allows(self.in_flight(), started, || {
-            let ended = self.durations.read();
-            let failed = [Code::Unavailable, Code::DeadlineExceeded].map(|code| &self.codes[code as usize]);
-            let failed: u64 = failed.iter().map(|count| count.load(Relaxed)).sum();
-            Processed {
-                calls: ended.count.saturating_sub(failed),
-                micros: ended.sum,
-            }
-        })
+    /// Processes a call, unless the node gets too many. Its caller is known, and its request is
+    /// complete.
+    pub(crate) async fn under_limit<F, E>(&self, process: impl FnOnce() -> F) -> Result<Response<Body>, E>
+    where
+        F: Future<Output = Result<Response<Body>, E>>,
+    {
+        let running = match self.limit.as_ref().map(LoadLimit::admit) {
+            Some(None) => return Ok(Overloaded.response()),
+            admitted => admitted.flatten(),
+        };
+        let response = process().await?;
+        if let Some(running) = running {
+            running.end(response.headers());
+        }
+        Ok(response)
     }
 
     fn was_called(&self) -> bool {
@@ -144,7 +151,10 @@ impl RequestStats {
                     let full_name = format!("{}.{}", file.package(), service.name());
                     methods.extend(service.method.iter().map(|method| {
                         let streams = [method.client_streaming(), method.server_streaming()];
-                        MethodStats::new(&full_name, method.name(), streams)
+                        MethodStats {
+                            input: MessageType::named(method.input_type().trim_start_matches('.')),
+                            ..MethodStats::new(&full_name, method.name(), streams)
+                        }
                     }));
                 }
             }
@@ -183,7 +193,12 @@ impl RequestStats {
         reasons.chain(["other"]).zip(counts)
     }
 
-    fn method(&self, path: &str) -> usize {
+    /// The method with this path, or the one that stands for all others.
+    pub(crate) fn method(&self, path: &str) -> &MethodStats {
+        &self.methods[self.position(path)]
+    }
+
+    fn position(&self, path: &str) -> usize {
         let known = &self.methods[..self.methods.len() - 1];
         known
             .binary_search_by(|method| method.path.as_str().cmp(path))
@@ -233,7 +248,7 @@ pub(crate) struct Call {
 
 impl Call {
     fn start(stats: &Arc<RequestStats>, path: &str) -> Self {
-        let method = stats.method(path);
+        let method = stats.position(path);
         stats.methods[method].in_flight.fetch_add(1, Relaxed);
         Self {
             stats: stats.clone(),
@@ -243,25 +258,12 @@ impl Call {
         }
     }
 
-    /// Whether the client decides when its request ends.
-    pub(crate) fn is_client_stream(&self) -> bool {
-        self.stats.methods[self.method].is_client_stream
-    }
-
-    /// Checks whether the node can process another call of this method now.
-    ///
-    /// # Errors
-    /// If it gets too many. The call has ended and must not be processed.
-    pub(crate) fn check_load(mut self) -> Result<Self, Overloaded> {
-        if self.stats.methods[self.method].allows_call(self.started) {
-            return Ok(self);
-        }
-        self.stats.count_error(Some(ErrorReason::Overloaded));
-        self.end_with(Code::ResourceExhausted);
-        Err(Overloaded)
-    }
-
     fn on_response(mut self, response: Response<Body>) -> Response<Body> {
+        if response.extensions().get::<Overloaded>().is_some() {
+            self.stats.count_error(Some(ErrorReason::Overloaded));
+            self.end_with(Code::ResourceExhausted);
+            return response;
+        }
         let method = &self.stats.methods[self.method];
         if !method.is_stream {
             method.durations.observe_micros(self.started.elapsed());

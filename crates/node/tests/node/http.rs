@@ -191,10 +191,10 @@ async fn errors_have_a_status_a_reason_and_a_field() {
         (
             "POST",
             "/v1/circuits/known/open",
-            "{\"reason\": null}",
+            "{\"expiry\": null}",
             400,
             "INVALID_ARGUMENT",
-            "reason",
+            "expiry",
         ),
         (
             "POST",
@@ -708,14 +708,14 @@ async fn a_watch_sends_circuits_and_then_events() {
     cluster.stop().await;
 }
 
-/// A node closes HTTP/1.1 connections that are idle for 10 seconds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_stream_stays_open() {
-    let cluster = TestCluster::start_with(&[("events.progress_interval", "5m")]).await;
+    let cluster =
+        TestCluster::start_with(&[("events.progress_interval", "5m"), ("http.idle_timeout", "1s")]).await;
     let address = cluster.node(0).client_address();
     let mut stream = EventStream::open(address, "/v1/events?events=registration", None).await;
     stream.next().await.unwrap();
-    tokio::time::sleep(Duration::from_secs(12)).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
     cluster.register(1, &name("late"), v1::Policy::default()).await;
     assert_eq!(
         stream.next_event().await.data["event"]["name"]["identifier"],

@@ -9,6 +9,7 @@ mod control;
 mod elixir_defects;
 mod errors;
 mod http;
+mod http_clients;
 mod http_examples;
 mod lifecycle;
 mod membership;

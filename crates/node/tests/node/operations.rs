@@ -419,7 +419,7 @@ async fn a_node_without_a_majority_is_alive_but_not_ready() {
 /// A client that sends nothing cannot hold a connection, with either protocol on the port.
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_clients_are_disconnected_with_either_protocol() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::start_with(&[("http.idle_timeout", "10s")]).await;
     let address = cluster.node(0).client_address();
     let page = get(address, "/nothing").await;
     assert_eq!(page.status, 404);

@@ -45,6 +45,11 @@ async fn a_stream_responds_in_order_and_continues_after_rejected_batches() {
                     large.items[0].reason = Some("x".repeat(2 << 20));
                     Some((large, "REQUEST_TOO_LARGE", Code::ResourceExhausted))
                 }
+                25 => {
+                    let mut long = good.clone();
+                    long.items.resize(5000, v1::ReportItem::default());
+                    Some((long, "INVALID_ARGUMENT", Code::InvalidArgument))
+                }
                 // An old batch whose response is no longer stored.
                 30 => Some((
                     session_batch(&id, sequence - 20, &name, v1::Outcome::Failure),

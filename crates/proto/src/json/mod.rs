@@ -10,6 +10,8 @@
 //! they need no code for each type, and no copy of the message. They follow tables that
 //! [`schema`] builds from the descriptors.
 
+mod counts;
+mod nulls;
 mod read;
 mod schema;
 #[cfg(test)]
@@ -21,6 +23,8 @@ use std::sync::LazyLock;
 use prost::Message;
 use prost_reflect::DescriptorPool;
 
+pub use self::counts::check_json_counts;
+pub use self::nulls::accepts_null;
 pub use self::read::JsonError;
 pub use self::schema::{MessageType, enum_name};
 pub use self::write::Malformed;

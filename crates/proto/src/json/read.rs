@@ -18,7 +18,7 @@ pub struct JsonError {
 }
 
 impl JsonError {
-    fn new(problem: impl Into<String>) -> Self {
+    pub(super) fn new(problem: impl Into<String>) -> Self {
         Self {
             field: String::new(),
             problem: problem.into(),
@@ -26,7 +26,7 @@ impl JsonError {
     }
 
     /// Puts a field name, or an index in brackets, before the path.
-    fn within(mut self, parent: &str) -> Self {
+    pub(super) fn within(mut self, parent: &str) -> Self {
         let separator = if self.field.is_empty() || self.field.starts_with('[') {
             ""
         } else {

@@ -7,7 +7,7 @@ use prost_reflect::{
     Cardinality, EnumDescriptor, EnumValueDescriptor, FieldDescriptor, Kind as ProtoKind, MessageDescriptor,
 };
 
-use super::POOL;
+use super::{POOL, accepts_null};
 
 /// A message type.
 #[derive(Debug)]
@@ -30,6 +30,7 @@ pub(super) struct Field {
     pub(super) shape: Shape,
     /// The name of the choice (`oneof`) to which the field belongs.
     pub(super) choice: Option<String>,
+    pub(super) accepts_null: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +155,7 @@ impl Field {
             number: field.number(),
             kind: Kind::new(&value.kind(), by_name),
             shape,
+            accepts_null: accepts_null(field),
             choice: choice.map(|choice| choice.name().to_owned()),
         }
     }

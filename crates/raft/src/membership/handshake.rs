@@ -53,7 +53,12 @@ async fn request_info(client: &mut PeerClient<Channel>) -> Result<PeerInfo, Stri
     let response = tokio::time::timeout(TIMEOUT, client.hello(pb::HelloRequest {}))
         .await
         .map_err(|_| format!("no response within {TIMEOUT:?}"))?
-        .map_err(|status| status.message().to_owned())?
+        .map_err(|status| match brama_proto::transport::needs_encryption(&status) {
+            true => {
+                "it requires TLS: this node needs a certificate (`brama cert node`) and [security]".to_owned()
+            }
+            false => status.message().to_owned(),
+        })?
         .into_inner();
     let id = |bytes: &[u8]| <[u8; 16]>::try_from(bytes).map(u128::from_be_bytes);
     let incarnation = id(&response.incarnation).map_err(|_| "its incarnation is missing".to_owned())?;

@@ -252,7 +252,7 @@ impl Circuits for Api {
     ) -> Result<Response<Self::ReportStreamStream>, Status> {
         Ok(Response::new(Box::pin(report_stream::answer_reports(
             self.clone(),
-            request.into_inner(),
+            request,
         ))))
     }
 

@@ -14,9 +14,7 @@ mod report_stream;
 
 use std::time::Duration;
 
-use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
-use axum::response::Response;
+use axum::middleware::from_fn_with_state;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
@@ -25,7 +23,6 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthService;
 
 use brama_core::Machine;
-use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_core::selector::Selector;
 use brama_core::snapshot::Frozen;
 use brama_proto::convert::{self, within};
@@ -43,12 +40,10 @@ use super::http::guard::{Guard, check_host_of_http1};
 use super::http::json;
 use super::{Api, errors};
 use crate::server::Services;
+use crate::server::messages::check_size;
 
 /// The services' descriptors, for reflection and for the metrics of each method.
 pub(crate) const DESCRIPTORS: [&[u8]; 2] = [brama_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET];
-/// tonic rejects larger requests without decoding them. Requests between this and
-/// [`MAX_REQUEST_BYTES`] get an error that names the limit.
-const MAX_DECODED_BYTES: usize = 8 * MAX_REQUEST_BYTES;
 /// The timeout of a call whose client sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest timeout of a call; longer ones are shortened.
@@ -74,14 +69,14 @@ pub(crate) fn services(
     };
     let stats = api.stats.clone();
     let access = api.access.clone();
-    let circuits = CircuitsServer::new(api.clone()).max_decoding_message_size(MAX_DECODED_BYTES);
+    let circuits = CircuitsServer::new(api.clone());
     let replica = api.replica.clone();
-    let services = Routes::new(EventsServer::new(api.clone()).max_decoding_message_size(MAX_DECODED_BYTES))
-        .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(MAX_DECODED_BYTES))
-        .add_service(ControlServer::new(api.clone()).max_decoding_message_size(MAX_DECODED_BYTES))
-        .add_service(AccessServer::new(api.clone()).max_decoding_message_size(MAX_DECODED_BYTES))
-        .add_service(HistoryServer::new(api.clone()).max_decoding_message_size(MAX_DECODED_BYTES))
-        .add_service(NodesServer::new(api).max_decoding_message_size(MAX_DECODED_BYTES))
+    let services = Routes::new(EventsServer::new(api.clone()))
+        .add_service(ClusterServer::new(api.clone()))
+        .add_service(ControlServer::new(api.clone()))
+        .add_service(AccessServer::new(api.clone()))
+        .add_service(HistoryServer::new(api.clone()))
+        .add_service(NodesServer::new(api))
         .add_service(circuits.clone());
     let json = json::router(
         services.clone().prepare().into_axum_router(),
@@ -96,7 +91,7 @@ pub(crate) fn services(
         .add_service(health)
         .prepare()
         .into_axum_router()
-        .layer(from_fn_with_state(guard, check_request))
+        .layer(from_fn_with_state(guard, check_host_of_http1))
         .merge(json);
     Ok(Services {
         frequent: circuits,
@@ -106,26 +101,13 @@ pub(crate) fn services(
     })
 }
 
-/// Middleware of all services except the most frequent one.
-async fn check_request(guard: State<Guard>, request: Request, next: Next) -> Response {
-    errors::explain_size_limit_in(check_host_of_http1(guard, request, next).await).await
-}
-
 /// Returns the message of a request, if it is not too large, and the deadline of the call.
 fn open<T: prost::Message>(request: tonic::Request<T>) -> Result<(T, Instant), Status> {
     let deadline = deadline(request.metadata());
     let message = request.into_inner();
-    check_size(&message)?;
+    // The port has checked the size of gRPC, but not that of a message that is made from JSON.
+    check_size(message.encoded_len())?;
     Ok((message, deadline))
-}
-
-fn check_size(message: &impl prost::Message) -> Result<(), Status> {
-    let bytes = message.encoded_len();
-    if bytes > MAX_REQUEST_BYTES {
-        let text = format!("the request has {bytes} bytes, at most {MAX_REQUEST_BYTES} are allowed");
-        return Err(errors::too_large(text));
-    }
-    Ok(())
 }
 
 /// Converts the selector of a request. Without one, all circuits are selected.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
 use tokio::time::Instant;
-use tonic::{Status, Streaming};
+use tonic::{Request, Status, Streaming};
 use tonic_types::StatusExt as _;
 
 use brama_core::Command;
@@ -14,9 +14,10 @@ use brama_proto::reason::ErrorReason;
 use brama_proto::{convert, v1};
 use v1::report_stream_response::Result as Answer;
 
-use super::{DEFAULT_TIMEOUT, check_size};
+use super::DEFAULT_TIMEOUT;
 use crate::access::{self, Caller};
 use crate::api::{Api, errors, unexpected};
+use crate::server::batches::{Batch, Batches};
 
 /// The number of batches of one stream that are processed at the same time. If there are more, the
 /// stream is not read, and flow control stops the client.
@@ -28,7 +29,7 @@ struct ReportStream {
     api: Api,
     /// The stream runs after the request, so it remembers whose it is.
     caller: Option<Caller>,
-    requests: Streaming<v1::ReportRequest>,
+    requests: Batches,
     /// In the order of arrival, which is the order of the responses.
     groups: VecDeque<Group>,
     /// The number of batches in `groups`.
@@ -48,12 +49,12 @@ struct Group {
 /// continues.
 pub(super) fn answer_reports(
     api: Api,
-    requests: Streaming<v1::ReportRequest>,
+    request: Request<Streaming<v1::ReportRequest>>,
 ) -> impl Stream<Item = Result<v1::ReportStreamResponse, Status>> + Send {
     let state = ReportStream {
         api,
         caller: access::current(),
-        requests,
+        requests: Batches::new(request),
         groups: VecDeque::new(),
         in_flight: 0,
         responses: VecDeque::new(),
@@ -109,14 +110,14 @@ impl ReportStream {
     }
 
     /// Reads the batches that have already arrived, up to [`MAX_GROUP`].
-    fn collect_ready(&mut self, first: Result<Option<v1::ReportRequest>, Status>) -> Vec<v1::ReportRequest> {
+    fn collect_ready(&mut self, first: Result<Option<Batch>, Status>) -> Vec<Batch> {
         let mut group = Vec::new();
         let mut next = Some(first);
         while let Some(request) = next {
             match request {
                 Ok(Some(request)) => group.push(request),
                 Ok(None) => self.end = Some(Ok(())),
-                Err(status) => self.end = Some(Err(errors::explain_size_limit(status))),
+                Err(status) => self.end = Some(Err(status)),
             }
             if self.end.is_some() || group.len() >= MAX_GROUP {
                 break;
@@ -126,7 +127,7 @@ impl ReportStream {
         group
     }
 
-    fn start(&mut self, group: Vec<v1::ReportRequest>) {
+    fn start(&mut self, group: Vec<Batch>) {
         if group.is_empty() {
             return;
         }
@@ -142,18 +143,15 @@ impl ReportStream {
     }
 }
 
-async fn process(
-    api: Api,
-    caller: Option<Caller>,
-    group: Vec<v1::ReportRequest>,
-) -> Vec<v1::ReportStreamResponse> {
+async fn process(api: Api, caller: Option<Caller>, group: Vec<Batch>) -> Vec<v1::ReportStreamResponse> {
     let mut commands = Vec::with_capacity(group.len());
     // Invalid batches have their error here. The others get their response below.
     let waiting: Vec<_> = group
         .into_iter()
-        .map(|request| {
-            let sequence = request.session.as_ref().map_or(0, |session| session.sequence);
-            let read = command(request, caller.as_ref()).map(|command| commands.push(command));
+        .map(|Batch { sequence, request }| {
+            let read = request
+                .and_then(|request| command(request, caller.as_ref()))
+                .map(|command| commands.push(command));
             (sequence, read)
         })
         .collect();
@@ -179,7 +177,6 @@ async fn process(
 }
 
 fn command(request: v1::ReportRequest, caller: Option<&Caller>) -> Result<Command, Status> {
-    check_size(&request)?;
     let command = convert::report(request).map_err(errors::refusal)?;
     if let Some(caller) = caller {
         caller.count_call()?;

@@ -42,8 +42,9 @@ impl Operations {
     pub(crate) fn merge_into(self, router: Router) -> Router {
         let routes = Router::new()
             .route("/metrics", get(metrics))
-            .route("/livez", get(livez))
-            .route("/readyz", get(readyz))
+            // HAProxy checks with OPTIONS, unless it is told otherwise.
+            .route("/livez", get(livez).options(livez))
+            .route("/readyz", get(readyz).options(readyz))
             .with_state(self);
         router.merge(routes).fallback(not_found)
     }

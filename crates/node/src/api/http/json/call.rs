@@ -1,6 +1,5 @@
 //! Calls a gRPC service of this process, and converts its response.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -12,7 +11,6 @@ use axum::{RequestPartsExt as _, Router};
 use bytes::{BufMut as _, BytesMut};
 use futures::FutureExt as _;
 use http_body_util::BodyExt as _;
-use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 use tonic::codegen::Service as _;
 
@@ -28,8 +26,7 @@ use crate::access::AccessControl;
 use crate::api::errors;
 use crate::api::http::guard::Guard;
 use crate::api::http::problem::Problem;
-use crate::server::request_body::BODY_TIMEOUT;
-use crate::server::request_stats::{Call, RequestStats, TrackedResponse};
+use crate::server::request_stats::{RequestStats, TrackedResponse};
 
 /// Of a body that is too large, the node skips this much, because many clients read the response
 /// only after they have sent everything.
@@ -127,7 +124,9 @@ impl Calls {
             let session = idempotency::session(&self.replica, route, key, &parts.uri, &body)?;
             json.set_session(session)?;
         }
-        Ok(route.input.read(&json.fields.into())?)
+        let mut json = json.fields.into();
+        route.input.remove_nulls(&mut json);
+        Ok(route.input.read(&json)?)
     }
 
     /// Calls the service as a gRPC client does. The response is no error.
@@ -143,9 +142,11 @@ impl Calls {
             .body(Body::from(framed.freeze()))
             .map_err(|error| internal(error.to_string()))?;
         let call = self.stats.start_call(&request);
-        let call = call.map(Call::check_load).transpose().map_err(Status::from)?;
-        let response = self.services.clone().call(request);
-        let response = response.map(|response| response.map(|response| response.map(tonic::body::Body::new)));
+        let method = self.stats.method(request.uri().path());
+        let response = method.under_limit(|| {
+            let response = self.services.clone().call(request);
+            response.map(|response| response.map(|response| response.map(tonic::body::Body::new)))
+        });
         let Ok(response) = TrackedResponse::new(response, call).await;
         match Status::from_header_map(response.headers()) {
             Some(status) => Err(status.into()),
@@ -174,10 +175,9 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
-    let deadline = Instant::now() + BODY_TIMEOUT;
     let (mut read, mut length) = (BytesMut::new(), 0);
-    while let Some(frame) = within(deadline, body.frame()).await? {
-        let frame = frame.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.to_string()))?;
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(unreadable)?;
         let Ok(data) = frame.into_data() else { continue };
         length += data.len();
         if length <= MAX_REQUEST_BYTES {
@@ -193,10 +193,14 @@ async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
     Ok(read.freeze())
 }
 
-async fn within<T>(deadline: Instant, read: impl Future<Output = T>) -> Result<T, Problem> {
-    let text = "the body did not arrive in time";
-    let read = timeout_at(deadline, read).await;
-    read.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, text))
+fn unreadable(error: axum::Error) -> Problem {
+    let status = Status::from_error(error.into_inner());
+    match status.code() {
+        tonic::Code::DeadlineExceeded => {
+            Problem::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time")
+        }
+        _ => Problem::new(StatusCode::BAD_REQUEST, status.message()),
+    }
 }
 
 /// The message of a response that is not a stream.

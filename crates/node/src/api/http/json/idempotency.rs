@@ -71,7 +71,7 @@ impl RequestJson {
     /// Sets the session that belongs to a key.
     pub(super) fn set_session(&mut self, session: Value) -> Result<(), Problem> {
         match self.fields.insert(SESSION.to_owned(), session) {
-            None => Ok(()),
+            None | Some(Value::Null) => Ok(()),
             Some(_) => Err(errors::invalid(SESSION, "cannot be combined with Idempotency-Key").into()),
         }
     }

@@ -13,6 +13,7 @@
 
 mod call;
 mod idempotency;
+mod nullable;
 mod openapi;
 mod request;
 mod route;

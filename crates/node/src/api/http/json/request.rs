@@ -1,6 +1,7 @@
 //! Builds the message of a request from path, query and body.
 
 use axum::http::{HeaderMap, StatusCode};
+use brama_proto::json::check_json_counts;
 use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value};
 
@@ -23,9 +24,12 @@ impl RequestJson {
                 false => Err(bad_request("this request has no body: use parameters in the URL")),
             };
         };
+        // Programs on Windows begin UTF-8 with a byte order mark.
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
+        check_json_counts(body)?;
         let parsed = serde_json::from_slice(body);
         let fields =
             match parsed.map_err(|error| bad_request(format!("the body is not valid JSON: {error}")))? {
@@ -118,6 +122,8 @@ impl RequestJson {
                 chosen(parameter, choice, text)?
             }
             Form::Json(field) => {
+                check_json_counts(text.as_bytes())
+                    .map_err(|error| errors::invalid(&parameter.name, &error.problem))?;
                 let parsed = serde_json::from_str(text);
                 let problem = |_| errors::invalid(&parameter.name, "must be a list in JSON");
                 (field.name().to_owned(), parsed.map_err(problem)?)

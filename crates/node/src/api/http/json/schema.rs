@@ -112,6 +112,7 @@ impl Schemas {
                 });
             }
             merge(&mut schema, limits);
+            super::nullable::allow_nulls(self, &mut schema, &fields);
         }
         schema
     }

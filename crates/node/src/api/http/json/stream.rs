@@ -25,8 +25,7 @@ use v1::watch_response::Message;
 use super::call::PREFIX_BYTES;
 use crate::api::http::problem::Problem;
 
-/// A quiet stream gets a comment after this time. The node closes connections of HTTP/1.1 that are
-/// idle for 10 seconds, and proxies do so after 30 or more.
+/// A quiet stream gets a comment after this time, because proxies close idle connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Responds with the messages in the body of a gRPC response.

@@ -1,17 +1,21 @@
-//! Encryption and access control with real processes: a cluster of `brama init`, and a running
-//! cluster that is switched to TLS and tokens.
+//! Encryption, access control, proxies and limits, with real processes.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod bounded;
+mod certificates;
+mod procedures;
+mod proxies;
+mod site;
+#[path = "../support/mod.rs"]
 mod support;
 
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use brama_harness::processes::Cluster;
 use brama_harness::spec::{Origin, set};
+use site::Site;
 use support::{CommandOutput, brama, eventually, three_nodes};
 
 /// Runs a command with these variables.
@@ -31,68 +35,28 @@ fn output(variables: &[(&str, String)], args: &[&str]) -> String {
     done.out
 }
 
-/// Processes that end with the test.
-struct Nodes(Vec<Child>);
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for node in &mut self.0 {
-            let _ = node.kill();
-            let _ = node.wait();
-        }
-    }
-}
-
-/// The first of three free ports, with three more ten above.
-fn free_port() -> u16 {
-    let is_free = |port: &u16| {
-        let ports = [0, 1, 2, 10, 11, 12].map(|offset| port + offset);
-        ports
-            .iter()
-            .all(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-    };
-    let start = 20_000 + (std::process::id() % 300) as u16 * 100;
-    (start..60_000).step_by(20).find(is_free).expect("free ports")
-}
-
 #[test]
 fn a_cluster_of_init_needs_a_token_from_the_beginning() {
-    let folder = tempfile::tempdir().unwrap();
-    let folder = folder.path().join("cluster");
-    let path = |name: &str| folder.join(name).display().to_string();
-    let port = free_port();
-    output(&[], &["init", &path(""), "--port", &port.to_string()]);
+    let site = Site::started();
+    let path = |name: &str| site.path(name).display().to_string();
     for secret in ["ca.key", "node1.key", "admin.token"] {
         let mode = std::fs::metadata(path(secret)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{secret}");
     }
     let again = run(&[], &["init", &path("")]);
     assert_eq!(again.code, 2, "{again:?}");
-    let start = |id: u32| {
-        let mut command = brama();
-        command.args([
-            "serve",
-            "--log-level",
-            "warn",
-            "--config",
-            &path(&format!("node{id}.toml")),
-        ]);
-        command.stderr(Stdio::inherit()).spawn().unwrap()
-    };
-    let _nodes = Nodes((1..=3).map(start).collect());
-    let endpoints = (port..port + 3).map(|port| format!("127.0.0.1:{port}"));
-    let endpoints = endpoints.collect::<Vec<_>>().join(",");
-    let with_ca = vec![
-        ("BRAMA_ENDPOINTS", endpoints.clone()),
-        ("BRAMA_CA", path("ca.crt")),
-    ];
+    let endpoints = site.endpoints();
+    let with_ca = vec![("BRAMA_ENDPOINTS", endpoints), ("BRAMA_CA", path("ca.crt"))];
     let mut admin = with_ca.clone();
     admin.push(("BRAMA_TOKEN_FILE", path("admin.token")));
     let status = eventually(|| {
         let status = run(&admin, &["cluster", "status"]);
         (status.code == 0 && status.err.is_empty()).then_some(status.out)
     });
-    assert!(status.contains("feature level 6"), "{status}");
+    assert!(
+        status.contains(&format!("feature level {}", brama_core::FeatureLevel::NEWEST)),
+        "{status}"
+    );
 
     output(&admin, &["register", "payment_api", "--scope", "shop"]);
     let checkout = path("checkout.token");
@@ -133,8 +97,14 @@ fn a_cluster_of_init_needs_a_token_from_the_beginning() {
         nobody.code == 10 && nobody.err.contains("BRAMA_TOKEN"),
         "{nobody:?}"
     );
-    let plain = run(&[("BRAMA_ENDPOINTS", endpoints)], &["list", "--timeout", "2s"]);
-    assert!(plain.code == 6 && plain.err.contains("--ca"), "{plain:?}");
+    // The answer must not depend on whether the request or the refusal is sent first.
+    for command in ["list", "success x", "events", "cluster status"].repeat(5) {
+        let plain = run(
+            &[("BRAMA_ENDPOINTS", site.address(1))],
+            &command.split(' ').collect::<Vec<_>>(),
+        );
+        assert!(plain.code == 6 && plain.err.contains("--ca"), "{plain:?}");
+    }
 
     assert_eq!(output(&admin, &["token", "revoke", "checkout"]), "revoked\n");
     let revoked = eventually(|| {
