@@ -73,7 +73,6 @@ impl Cluster {
             metadata: Metadata::new(),
             if_exists: IfExists::Keep,
             knows_added_options: true,
-            is_restricted: false,
             caller: Caller::default(),
             is_restricted: false,
         })));
