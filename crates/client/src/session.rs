@@ -9,6 +9,7 @@
 //! lost if the process ends before it is sent.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use brama_core::limits::SESSION_IDLE_MS;
@@ -92,6 +93,8 @@ pub struct Reporter {
     pending: Option<Pending>,
     /// The cluster that acknowledged the last batch. Empty: none has.
     cluster_id: String,
+    /// See [`Reporter::lacked_rights`].
+    lacked_rights: AtomicBool,
 }
 
 /// A batch that is not acknowledged yet.
@@ -115,6 +118,7 @@ impl Reporter {
             sequence: 1,
             pending: None,
             cluster_id: String::new(),
+            lacked_rights: AtomicBool::new(false),
         };
         reporter.start_session();
         reporter
@@ -127,6 +131,12 @@ impl Reporter {
     /// The cluster that acknowledged the last batch. Empty if it is not known.
     pub(crate) fn cluster_id(&self) -> &str {
         &self.cluster_id
+    }
+
+    /// Whether the last response was `PERMISSION_DENIED`. [`Error::Denied`] also stands for unknown
+    /// tokens.
+    pub(crate) fn lacked_rights(&self) -> bool {
+        self.lacked_rights.load(Relaxed)
     }
 
     /// Sends outcomes, and waits for the acknowledgement until the client's timeout.
@@ -203,12 +213,18 @@ impl Reporter {
                 session: Some(session),
                 items: pending.items.clone(),
             };
+            let lacked_rights = &self.lacked_rights;
             let response = retry::call(
                 &self.pool,
                 Idempotency::Idempotent,
                 deadline,
                 request,
-                |channel, request| async move { CircuitsClient::new(channel).report(request).await },
+                |channel, request| async move {
+                    let response = CircuitsClient::new(channel).report(request).await;
+                    let code = response.as_ref().err().map(tonic::Status::code);
+                    lacked_rights.store(code == Some(tonic::Code::PermissionDenied), Relaxed);
+                    response
+                },
             )
             .await;
             let failed = match response {

@@ -205,3 +205,81 @@ async fn another_policy_than_in_the_code_is_logged() {
     }
     assert_eq!(lines("deployed", "max_attempts is 3, not 70").len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_circuit_outside_the_scopes_is_logged_and_affects_no_other() {
+    use brama_harness::in_process::{Cluster, Options};
+    use brama_proto::authorization::{Authorized, BearerToken};
+    use brama_proto::v1;
+
+    observe();
+    let cluster = Cluster::start(Options {
+        nodes: 1,
+        security: Some("migrate"),
+        ..Default::default()
+    })
+    .await;
+    let address = cluster.address(0).to_string();
+    let first = cluster.certificates().first_token();
+    let channel = tonic::transport::Endpoint::from_shared(format!("http://{address}"))
+        .unwrap()
+        .connect_lazy();
+    let mut access = v1::access_client::AccessClient::new(Authorized::new(channel, BearerToken::new(first)));
+    let create = v1::CreateTokenRequest {
+        name: "shop".to_owned(),
+        role: v1::AccessRole::Report.into(),
+        scopes: vec!["shop".to_owned()],
+        ..Default::default()
+    };
+    let token = access.create_token(create).await.unwrap().into_inner().secret;
+    let connect = |token: &str| {
+        Client::builder()
+            .endpoints([address.clone()])
+            .token(token)
+            .connect_lazy()
+            .unwrap()
+    };
+    let (admin, service) = (connect(first), connect(&token));
+    let of_admin = admin.scoped("shop", "permitted");
+    of_admin.register(Policy::default()).await.unwrap();
+
+    let (own, foreign) = (
+        service.scoped("shop", "permitted"),
+        service.scoped("mail", "forbidden"),
+    );
+    for _ in 0..20 {
+        let (counted, refused) = tokio::join!(own.success(), foreign.success());
+        counted.unwrap();
+        assert!(
+            matches!(refused, Err(brama_client::Error::Denied { .. })),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(of_admin.status().await.unwrap().totals.successes, 20);
+    let stats = service.report_stats();
+    assert_eq!((stats.acknowledged, stats.refused, stats.waiting), (20, 20, 0));
+    assert_eq!(lines("forbidden", "refuses the outcomes").len(), 1);
+
+    // The watch continues, also with more scopes than the client asks about.
+    for (others, state) in [(0, StateName::Open), (40, StateName::Closed)] {
+        for number in 0..others {
+            drop(service.scoped(format!("other-{number}"), "unseen").decide());
+        }
+        let added = format!("added-{others}");
+        let of_admin = admin.scoped("shop", added.as_str());
+        of_admin.register(Policy::default()).await.unwrap();
+        let watched = service.scoped("shop", added);
+        drop((foreign.decide(), watched.decide()));
+        if state == StateName::Open {
+            of_admin.open(None, None).await.unwrap();
+        }
+        brama_harness::within("the client sees the state", async {
+            while watched.known_state() != Some(state) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+    }
+    assert_eq!(lines("forbidden", "cannot be watched").len(), 1);
+    cluster.stop().await;
+}

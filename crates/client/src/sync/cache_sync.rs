@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_core::{CircuitName, ClusterTime};
+use brama_proto::convert::escaped;
 use brama_proto::v1;
 use brama_proto::v1::watch_response::Message;
 use futures::FutureExt;
@@ -18,6 +19,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::denied_scopes::DeniedScopes;
 use super::open_watch::{OpenWatch, OpenedWatch, Position, WatchRequest, open_watch};
 use super::policy_refresh::PolicyRefresh;
 use crate::cache::client_state::ClientState;
@@ -34,6 +36,8 @@ const REFRESH_DELAY: Duration = Duration::from_millis(2);
 /// A node without a quorum may be in the smaller part of a partition. After this time another node
 /// is tried.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often a watch without some scopes is opened again. The token may have been replaced.
+const DENIED_RETRY: Duration = Duration::from_secs(30);
 
 /// The task, before it runs.
 #[derive(Debug)]
@@ -68,6 +72,8 @@ struct SyncLoop {
     position: Position,
     /// The cursor before there were new circuits. `None`: the watch has all circuits.
     cursor_before_new: Option<String>,
+    /// The scopes that the log already names.
+    denied: DeniedScopes,
 }
 
 /// Notices when the runtime ends before the client.
@@ -123,6 +129,7 @@ impl CacheSync {
             has_quorum: false,
             position: Position::default(),
             cursor_before_new: None,
+            denied: DeniedScopes::default(),
             sync: self,
         };
         tokio::select! {
@@ -194,6 +201,7 @@ impl SyncLoop {
         };
         (self.failed, self.pauses) = (0, Box::new(pauses()));
         self.has_quorum = true;
+        self.note_denied(&opened);
         self.check_cluster(&opened.position.cluster_id);
         self.position = opened.position;
         let clock = self.on_contact(opened.time);
@@ -227,6 +235,22 @@ impl SyncLoop {
         self.watch = Some(opened.watch);
         for event in opened.events {
             self.on_event(event);
+        }
+    }
+
+    fn note_denied(&mut self, opened: &OpenedWatch) {
+        for name in opened.requested.iter().map(|circuit| circuit.name()) {
+            if !opened.denied.contains(name) {
+                self.denied.remove(name);
+                continue;
+            }
+            if self.denied.insert(name) {
+                tracing::warn!(
+                    circuit = escaped(name),
+                    "the token does not include this scope, so its circuits cannot be watched"
+                );
+            }
+            self.open_within(DENIED_RETRY);
         }
     }
 

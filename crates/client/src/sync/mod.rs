@@ -2,6 +2,7 @@
 
 mod batch;
 pub(crate) mod cache_sync;
+mod denied_scopes;
 mod open_watch;
 pub(crate) mod policy_refresh;
 mod rate_limit;

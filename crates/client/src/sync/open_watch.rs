@@ -9,11 +9,13 @@ use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::watch_response::Message;
 use brama_proto::{VOCABULARY, v1};
-use tonic::Streaming;
+use tonic::{Code, Status, Streaming};
 
+use super::denied_scopes::{self, DeniedScopes};
 use super::removals;
 use crate::cache::CachedCircuit;
 use crate::transport::attempt_error::{AttemptError, Unavailable};
+use crate::transport::channel::Channel;
 use crate::transport::from_proto;
 use crate::transport::pool::Pool;
 
@@ -53,6 +55,8 @@ pub(super) struct OpenWatch {
 pub(super) struct OpenedWatch {
     pub(super) watch: OpenWatch,
     pub(super) requested: Vec<Arc<CachedCircuit>>,
+    /// The scopes of requested circuits that the token does not include.
+    pub(super) denied: DeniedScopes,
     pub(super) circuits: Vec<CircuitStatus>,
     pub(super) revision: u64,
     pub(super) position: Position,
@@ -86,15 +90,21 @@ async fn open(request: WatchRequest) -> Result<OpenedWatch, Unavailable> {
     } = request;
     let connected = pool.watch_channel(node, ping).await;
     let connected = connected.map_err(|message| Unavailable::NotConnected(message.to_string()))?;
-    let request = v1::WatchRequest {
-        names: names(&requested),
-        snapshot_only: false,
-        changes_only: true,
-        vocabulary: VOCABULARY,
-        selector: None,
-    };
-    let mut client = EventsClient::new(connected.channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let mut messages = client.watch(request).await.map_err(unavailable)?.into_inner();
+    let mut client =
+        EventsClient::new(connected.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let mut denied = DeniedScopes::default();
+    let mut allowed = requested.clone();
+    let mut started = start(&mut client, names(&allowed)).await;
+    if is_denied(&started) {
+        denied = denied_scopes::ask(connected.channel, &requested).await;
+        allowed.retain(|circuit| !denied.contains(circuit.name()));
+        started = start(&mut client, names(&allowed)).await;
+    }
+    if is_denied(&started) {
+        // Without names, the node sends all circuits that the token includes.
+        started = start(&mut client, Vec::new()).await;
+    }
+    let mut messages = started.map_err(unavailable)?;
     let (mut circuits, mut events, mut synced) = (Vec::new(), Vec::new(), None);
     let invalid = |error: crate::Error| Unavailable::NotServing(error.to_string());
     while let Some(response) = messages.message().await.map_err(unavailable)? {
@@ -122,7 +132,7 @@ async fn open(request: WatchRequest) -> Result<OpenedWatch, Unavailable> {
                 }
                 let time = from_proto::progress_time(&progress).map_err(invalid)?;
                 let removed = if before.cluster_id.is_empty() || before.cluster_id == synced.cluster_id {
-                    removed_circuits(&requested, &circuits, synced.revision)
+                    removed_circuits(&allowed, &circuits, synced.revision)
                 } else {
                     // This cluster never had them.
                     Vec::new()
@@ -138,6 +148,7 @@ async fn open(request: WatchRequest) -> Result<OpenedWatch, Unavailable> {
                 return Ok(OpenedWatch {
                     watch: OpenWatch { node, messages },
                     requested,
+                    denied,
                     circuits,
                     revision: synced.revision,
                     position: Position {
@@ -156,6 +167,23 @@ async fn open(request: WatchRequest) -> Result<OpenedWatch, Unavailable> {
     Err(Unavailable::NotServing(
         "the stream ended before the snapshot was complete".to_owned(),
     ))
+}
+
+type Started = Result<Streaming<v1::WatchResponse>, Status>;
+
+async fn start(client: &mut EventsClient<Channel>, names: Vec<v1::CircuitName>) -> Started {
+    let request = v1::WatchRequest {
+        names,
+        snapshot_only: false,
+        changes_only: true,
+        vocabulary: VOCABULARY,
+        selector: None,
+    };
+    Ok(client.watch(request).await?.into_inner())
+}
+
+fn is_denied(started: &Started) -> bool {
+    matches!(started, Err(status) if status.code() == Code::PermissionDenied)
 }
 
 /// The circuits that the client has registered, and that the cluster had and does not have any
@@ -182,7 +210,7 @@ pub(super) fn names(circuits: &[Arc<CachedCircuit>]) -> Vec<v1::CircuitName> {
 }
 
 /// Another node is tried after any error.
-pub(super) fn unavailable(status: tonic::Status) -> Unavailable {
+pub(super) fn unavailable(status: Status) -> Unavailable {
     match AttemptError::from(status) {
         AttemptError::NotApplied(unavailable) => unavailable,
         AttemptError::Unknown(message) => Unavailable::NotConnected(message),

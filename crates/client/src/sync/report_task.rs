@@ -18,12 +18,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use brama_core::reply::ItemReply;
+use brama_proto::convert::escaped;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::batch::{Batch, Origin, ReplySender};
 use super::cache_sync::sleep_until;
+use super::denied_scopes::{self, DeniedScopes};
 use super::rate_limit::RateLimit;
 use crate::cache::CachedCircuit;
 use crate::cache::client_state::ClientState;
@@ -101,6 +103,7 @@ impl ReportQueue {
             has_collected: false,
             collect_rates_at: None,
             rate_limit: RateLimit::default(),
+            denied: DeniedScopes::default(),
         };
         Self {
             sender,
@@ -190,6 +193,7 @@ struct ReportTask {
     /// When those of circuits with short windows are collected. `None`: there are no such circuits.
     collect_rates_at: Option<Instant>,
     rate_limit: RateLimit,
+    denied: DeniedScopes,
 }
 
 impl ReportTask {
@@ -341,6 +345,25 @@ impl ReportTask {
 
     /// Sends the items of a batch. Returns those of circuits that the cluster does not have.
     async fn send_items(&mut self, batch: Batch, queue: &mpsc::Receiver<Message>) -> Batch {
+        let mut not_found = Batch::default();
+        let mut parts = VecDeque::from(self.denied.set_apart(batch));
+        while let Some(part) = parts.pop_front() {
+            not_found.append(self.send_part(part, &mut parts, queue).await);
+        }
+        not_found
+    }
+
+    /// [`Self::send_items`] with one request. If the token lacks one of several scopes, the items
+    /// are added to `later`, by scope.
+    async fn send_part(
+        &mut self,
+        batch: Batch,
+        later: &mut VecDeque<Batch>,
+        queue: &mpsc::Receiver<Message>,
+    ) -> Batch {
+        let Some(first) = batch.items.first().map(|item| item.0.name.clone()) else {
+            return Batch::default();
+        };
         let outcomes = batch.outcomes();
         let counters = &self.client.reports;
         let mut not_found = Batch::default();
@@ -356,14 +379,28 @@ impl ReportTask {
             tokio::time::sleep(pauses.next().unwrap_or(MAX_PAUSE)).await;
             result = self.reporter.flush().await;
         }
+        let is_refused = matches!(result, Err(ReportError::Refused(_)));
         let result = match result {
             Ok(reply) => {
                 add(&counters.batches, 1);
+                self.denied.remove(&first);
                 Ok(reply.map(|reply| reply.items).unwrap_or_default())
             }
             Err(ReportError::OutcomeUnknown(error)) => {
                 tracing::warn!(%error, outcomes, "it is unknown whether the cluster counted outcomes");
                 add(&counters.unknown, outcomes);
+                Err(error)
+            }
+            Err(ReportError::Refused(error @ Error::Denied { .. })) if self.reporter.lacked_rights() => {
+                if denied_scopes::has_several_scopes(&batch) {
+                    later.extend(denied_scopes::by_scope(batch));
+                    return not_found;
+                }
+                if self.denied.insert(&first) {
+                    let circuit = escaped(&first);
+                    tracing::warn!(%error, circuit, "the cluster refuses the outcomes of this scope");
+                }
+                add(&counters.refused, outcomes);
                 Err(error)
             }
             Err(ReportError::Refused(error) | ReportError::Pending(error)) => {
@@ -378,6 +415,14 @@ impl ReportTask {
             }
         };
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let denial = match &result {
+            Err(Error::Denied { message }) if is_refused => Some(message.clone()),
+            _ => None,
+        };
+        let failure = || match denial.clone() {
+            Some(message) => Error::Denied { message },
+            None => unknown(&error),
+        };
         let is_acknowledged = result.is_ok();
         let mut replies = result.unwrap_or_default().into_iter();
         for (item, origin) in batch.items.into_iter().zip(batch.origins) {
@@ -388,7 +433,7 @@ impl ReportTask {
             }
             match (origin, reply) {
                 (Origin::Caller(sender), reply) => {
-                    let _ = sender.send(reply.ok_or_else(|| unknown(&error)));
+                    let _ = sender.send(reply.ok_or_else(failure));
                     if is_not_found {
                         add(&counters.not_found, item.0.summary.calls());
                     }
