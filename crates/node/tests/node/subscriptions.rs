@@ -22,6 +22,19 @@ use v1::watch_response::Message as Watched;
 const FREQUENT_PROGRESS: (&str, &str) = ("events.progress_interval", "100ms");
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_subscription_from_now_begins_after_all_acknowledged_changes() {
+    let cluster = TestCluster::start().await;
+    let name = name("now");
+    cluster.register(0, &name, never_opens()).await;
+    for n in 0..200 {
+        let written = cluster.fail(n % 3, &name).await.header.unwrap().revision;
+        let now = subscribe(&cluster, (n + 1) % 3, v1::SubscribeRequest::default()).await;
+        assert!(now.revision >= written, "{} < {written}", now.revision);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn subscriptions_begin_now_at_the_oldest_event_or_after_a_cursor_of_any_node() {
     let cluster = TestCluster::start_with(&[FREQUENT_PROGRESS]).await;
     let name = name("positions");

@@ -3,8 +3,10 @@
 use std::collections::{HashSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 use brama_core::access::Rights;
@@ -40,6 +42,8 @@ const SNAPSHOT_PAGE: usize = 100;
 /// From this `vocabulary` on, clients that watch some circuits also get the events without a
 /// circuit that may change their policies.
 const POLICY_CHANGES: u32 = 4;
+/// How long a subscription that begins now waits until this node is up to date.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -58,6 +62,14 @@ impl Events for Api {
         self.check_joined()?;
         // Before its recovery, a node may be behind the events that it has already sent.
         self.replica.recovered(deadline).await.map_err(errors::read)?;
+        if message.from.is_none() && self.replica.has_quorum() {
+            // "Now" is after all acknowledged changes. If the leader does not confirm them, the
+            // subscription begins a little earlier.
+            let _ = self
+                .replica
+                .linearize(deadline.min(Instant::now() + CATCH_UP_TIME))
+                .await;
+        }
         self.check_rights_again()?;
         let cluster = self.cluster_id()?;
         let position = self.position(cluster, message.from)?;
@@ -90,7 +102,7 @@ impl Events for Api {
         // the snapshot.
         let frozen = self.replica.read(Machine::freeze);
         let revision = if mutants::active(Mutant::WatchInTwoMoments) {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
             self.replica.read(Machine::revision)
         } else {
             frozen.reader().revision()
