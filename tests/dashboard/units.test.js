@@ -7,7 +7,7 @@ import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
 import { duration, parseDuration, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
-import { changesIn } from "../../crates/node/assets/dashboard/policy.js";
+import { changeText, changesIn } from "../../crates/node/assets/dashboard/policy.js";
 import { stretches } from "../../crates/node/assets/dashboard/state.js";
 
 test("durations are written as they are read", () => {
@@ -209,4 +209,10 @@ test("server-sent events can arrive in any pieces", async () => {
       { type: "progress", id: "", data: { n: 2 } },
     ]);
   }
+});
+
+test("a change of a policy has old and new values", () => {
+  const change = { before: { max_attempts: 5 }, after: { max_attempts: 3, window: { calls: 2 } } };
+  assert.equal(changeText(change), "max_attempts from 5 to 3, window from inherited to 2 calls");
+  assert.equal(changeText({}), "");
 });

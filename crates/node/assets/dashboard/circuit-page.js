@@ -4,7 +4,7 @@ import { Badge, Name } from "./dialog.js";
 import { ago, clock, number, visible } from "./format.js";
 import { History } from "./history.js";
 import { keyOf } from "./model.js";
-import { effectiveValues } from "./policy.js";
+import { changeText, effectiveValues } from "./policy.js";
 import { STATES, classFigures, failures, happened, meaning, windowFigures } from "./state.js";
 import { html, useEffect, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
@@ -105,6 +105,7 @@ function Policy({ circuit, act }) {
   return html`
     <section>
       <h2>Policy</h2>
+      ${policy?.warnings?.map((text) => html`<p class="banner">Warning: ${text}</p>`)}
       <table>
         <thead><tr><th scope="col">Option</th><th scope="col">Value</th><th scope="col">From</th></tr></thead>
         <tbody>
@@ -154,7 +155,7 @@ function Events({ events, isLoading, now }) {
           <li key=${event.revision}>
             <time datetime=${event.time} title=${ago(now - Date.parse(event.time))}>${clock(event.time)}</time>
             <span class=${event.type}>${happened(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}</span>
-            <bdi class="reason">${event.reason}</bdi>
+            <bdi class="reason">${event.reason ?? changeText(event.policy_change ?? {})}</bdi>
           </li>
         `)}
       </ol>

@@ -213,6 +213,17 @@ export function setValues(policy) {
 }
 
 /**
+ * The old and new values of changed options. An absent option is inherited.
+ * @param {{ before?: Policy, after?: Policy }} change
+ */
+export function changeText({ before = {}, after = {} }) {
+  const value = (/** @type {Policy} */ policy, /** @type {string} */ name) =>
+    setValues(policy).find(({ option }) => option.name === name)?.text ?? "inherited";
+  const names = setValues({ ...before, ...after }).map(({ option }) => option.name);
+  return names.map((name) => `${name} from ${value(before, name)} to ${value(after, name)}`).join(", ");
+}
+
+/**
  * The options that are set or have an effect.
  * @param {EffectivePolicy} policy
  * @param {string[]} own The names of the options that are not inherited.

@@ -15,7 +15,7 @@
  * @typedef {{ source: string, profile?: string, options: string[] }} InheritedOptions
  *
  * @typedef {Policy & { max_attempts: number, expiry: Expiry, own: string[], profile?: string,
- *   inherited?: InheritedOptions[] }} EffectivePolicy
+ *   inherited?: InheritedOptions[], warnings?: string[] }} EffectivePolicy
  *
  * @typedef {{ calls: number, failures: number, slow: number, reported_failures: number }} WindowFigures
  *
@@ -68,6 +68,7 @@
  * @property {State | "unspecified"} new_state
  * @property {number} failure_count
  * @property {string} cause
+ * @property {{ before?: Policy, after?: Policy }} [policy_change] Only the changed options.
  * @property {string} [reason]
  * @property {number} generation
  * @property {number} count
