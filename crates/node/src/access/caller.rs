@@ -312,7 +312,6 @@ pub(crate) fn token() -> Option<TokenId> {
 }
 
 /// Whether the caller has at least the role `operate`. Without access control, everybody has.
-#[allow(dead_code)]
 pub(crate) fn may_operate() -> bool {
     let has_role = |caller: &Caller| caller.rights().is_some_and(|rights| rights.role >= Role::Operate);
     CALLER.try_with(has_role).unwrap_or(true)

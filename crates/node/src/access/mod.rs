@@ -24,10 +24,9 @@ mod session;
 mod stream_guard;
 mod unprotected;
 
-#[allow(unused_imports)]
-pub(crate) use self::caller::may_operate;
 pub(crate) use self::caller::{
-    Caller, authorize, check_circuit, current, includes, is_public, limited, limited_rights, token,
+    Caller, authorize, check_circuit, current, includes, is_public, limited, limited_rights, may_operate,
+    token,
 };
 pub(crate) use self::claim::{TOKEN_COOKIE, token_cookie};
 pub(crate) use self::control::AccessControl;

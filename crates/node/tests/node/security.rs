@@ -5,6 +5,7 @@
 mod audit;
 mod credentials;
 mod migration;
+mod registration;
 mod requests;
 mod revocation;
 

@@ -27,7 +27,11 @@ impl Circuits for Api {
         request: Request<v1::RegisterRequest>,
     ) -> Result<Response<v1::RegisterResponse>, Status> {
         let (message, deadline) = open(request)?;
-        match self.apply(convert::register(message), deadline).await? {
+        let mut command = convert::register(message);
+        if let Ok(Command::Register(register)) = &mut command {
+            register.is_restricted = !access::may_operate();
+        }
+        match self.apply(command, deadline).await? {
             (
                 Reply::Registered {
                     created,
