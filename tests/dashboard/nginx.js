@@ -31,5 +31,5 @@ export async function startNginx(folder, port, nodes) {
     }`;
   await writeFile(join(folder, "users"), `${USER.username}:{PLAIN}${USER.password}\n`);
   await writeFile(join(folder, "nginx.conf"), config);
-  return spawn(process.env.NGINX ?? "nginx", ["-p", folder, "-e", "nginx.log", "-c", "nginx.conf"], { stdio: "inherit" });
+  return spawn(process.env.NGINX_BIN ?? "nginx", ["-p", folder, "-e", "nginx.log", "-c", "nginx.conf"], { stdio: "inherit" });
 }

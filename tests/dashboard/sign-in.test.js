@@ -92,7 +92,7 @@ test("people sign in with a token, which scripts cannot read", async () => {
   await context.close();
 });
 
-test("the dashboard works under a sub-path and behind Basic authentication", { skip: !process.env.NGINX }, async (t) => {
+test("the dashboard works under a sub-path and behind Basic authentication", { skip: !process.env.NGINX_BIN }, async (t) => {
   const files = join(folder, "cluster");
   const proxy = await startNginx(files, PORT + 5, PORTS);
   t.after(() => proxy.kill("SIGKILL"));
