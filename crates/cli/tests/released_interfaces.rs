@@ -100,6 +100,26 @@ fn every_configuration_key_works_in_files_in_the_environment_and_in_flags() {
     }
 }
 
+#[test]
+fn configurations_with_security_are_valid() {
+    let files = releases()
+        .into_iter()
+        .map(|release| release.join("secured/node1.toml"));
+    let files: Vec<_> = files.filter(|file| file.exists()).collect();
+    assert!(!files.is_empty());
+    let run = |folder: &Path, arguments: &[&str]| {
+        let output = run_with_timeout(brama().args(arguments).current_dir(folder), COMMAND_TIMEOUT);
+        CommandOutput::of(arguments, &output).expect(0);
+    };
+    for file in files {
+        let parent = tempfile::tempdir().expect("a folder");
+        run(parent.path(), &["init"]);
+        let folder = parent.path().join("brama");
+        fs::copy(file, folder.join("node1.toml")).expect("copied");
+        run(&folder, &["config", "check", "--config", "node1.toml"]);
+    }
+}
+
 /// The value and the origin of each setting, by key.
 fn settings(flags: &[String], environment: &[(String, String)]) -> BTreeMap<String, (String, String)> {
     let mut process = brama();

@@ -22,6 +22,7 @@ impl Cluster {
             );
             self.compare(node, "events", &self.expected["events"], &events.into());
             self.compare_state(node);
+            self.check_audit(node);
         }
         eventually(|| self.try_run(1, &["cluster", "upgrade"]).ok());
         self.run(2, &["register", "of_this_build", "--window", "2 calls"]);
@@ -77,6 +78,22 @@ impl Cluster {
                 &self.in_period(&circuit["told"]),
                 &self.in_period(&read),
             );
+        }
+    }
+
+    /// The audit has each manual command and each change of tokens that 0.6.0 stored.
+    fn check_audit(&self, node: u64) {
+        let audit = self.run(node, &["audit", "--since", "7d"]);
+        let circuits = self.expected["history"]["circuits"].as_array().expect("circuits");
+        let events = circuits
+            .iter()
+            .filter_map(|circuit| circuit["told"]["events"].as_array())
+            .flatten();
+        let manual: Vec<_> = events.filter(|event| event["cause"] == "manual").collect();
+        assert!(!manual.is_empty());
+        for old in manual {
+            let new = audit.iter().find(|event| event["revision"] == old["revision"]);
+            self.compare(node, "audit", old, new.unwrap_or(&Value::Null));
         }
     }
 
