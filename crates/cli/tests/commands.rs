@@ -193,7 +193,7 @@ fn every_command_prints_json_with_the_field_names_of_the_protocol() {
     assert_eq!(policy["own"], json!({ "expiry": { "ms": 2000 } }));
     assert_eq!(
         policy["global"],
-        json!({ "inactive_threshold_ms": 3_600_000, "cleanup_interval_ms": 1000 })
+        json!({ "inactive_threshold_ms": 3_600_000, "cleanup_interval_ms": 1000, "configured_inactive_threshold_ms": 2_592_000_000_u64 })
     );
     assert_eq!(policy["limits"]["max_circuits"], json!(100_000));
     assert_eq!(

@@ -53,8 +53,8 @@ pub struct Registered {
     /// invisible characters or kinds of blanks. Each counts its own calls, so most likely one name
     /// is a mistake.
     pub look_alikes: Vec<CircuitName>,
-    /// What an update has not changed: an operator has set it, and the token of this client lacks the
-    /// role `operate`.
+    /// What an update has not changed: an operator has set it, and the token of this client lacks
+    /// the role `operate`.
     pub kept: Option<Kept>,
 }
 

@@ -262,8 +262,8 @@ pub struct Register {
     /// Who sent the request.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub caller: Caller,
-    /// Whether the caller lacks the role `operate`. Then [`IfExists::Update`] keeps the options that
-    /// `Configure` has set, and does not shorten a manual opening.
+    /// Whether the caller lacks the role `operate`. Then [`IfExists::Update`] keeps the options
+    /// that `Configure` has set, and does not shorten a manual opening.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub is_restricted: bool,
 }
@@ -416,8 +416,8 @@ pub struct ReportItem {
 /// A due timer. It has an effect only if it is still due at the time of the log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
-    /// The open period of a circuit has ended. From [`FeatureLevel::SEVENTH`] on, also the wait of a
-    /// closed circuit for reporters.
+    /// The open period of a circuit has ended. From [`FeatureLevel::SEVENTH`] on, also the wait of
+    /// a closed circuit for reporters.
     Expiry {
         /// The circuit.
         circuit: CircuitId,

@@ -19,7 +19,8 @@ pub(crate) struct Controls {
     /// registered, or stored below feature level 7.
     #[serde(with = "crate::feature_level::since_7")]
     pub(crate) configured: Option<OptionSet>,
-    /// The modes that return when `mode` ends: the last one first. Each ends before the previous one.
+    /// The modes that return when `mode` ends: the last one first. Each ends before the previous
+    /// one.
     #[serde(with = "crate::feature_level::since_7")]
     pub(crate) replaced_modes: Vec<Arc<ModeSetting>>,
 }

@@ -90,10 +90,11 @@ async fn circuits_open_within_one_bucket_of_opossum() {
     let circuits: Vec<Circuit> = (1..=recorded.len())
         .map(|seed| client.circuit(format!("trace {seed}")))
         .collect();
-    let registrations = circuits
-        .iter()
-        .map(|circuit| circuit.register_with(policy.clone()));
-    try_join_all(registrations).await.unwrap();
+    // All at once would exceed the timeout of a request on a busy machine.
+    for chunk in circuits.chunks(50) {
+        let registrations = chunk.iter().map(|circuit| circuit.register_with(policy.clone()));
+        try_join_all(registrations).await.unwrap();
+    }
 
     let traces = (1..).map(|seed| trace(seed).peekable());
     let mut traces: Vec<_> = circuits.iter().zip(traces).collect();

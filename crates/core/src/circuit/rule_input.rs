@@ -78,7 +78,8 @@ impl<'a> Calls<'a> {
         self.order.as_deref().filter(|_| self.sample.is_none())
     }
 
-    /// The summary of the first calls of the [parts](Self::parts). `None`: their order is not known.
+    /// The summary of the first calls of the [parts](Self::parts). `None`: their order is not
+    /// known.
     pub(super) fn first(&self, mut calls: u64) -> Option<Summary> {
         let mut first = Summary::default();
         for part in self.parts() {

@@ -38,8 +38,8 @@ impl Machine {
         let rule_state = circuit.rule_state.as_deref();
         let now = self.state.time;
         let mut ramp_ends_at = circuit.ramp_ends_at(now);
-        // Clients read the status right after a change of the cluster's policy. The step that updates
-        // this circuit can come later.
+        // Clients read the status right after a change of the cluster's policy. The step that
+        // updates this circuit can come later.
         if self.state.feature_level >= FeatureLevel::SEVENTH
             && self.state.sweeps.update_expiries_from.is_some()
             && let Some(changed) = circuit.changed_ramp_end(&policy, now)

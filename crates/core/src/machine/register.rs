@@ -92,7 +92,8 @@ impl Machine {
         let profile = self.state.profiles.find(&register.name, &register.metadata);
         if self.check_overrides(profile, &before, &after).is_err() {
             self.check_overrides(profile, &before, &requested)?;
-            // The requested range of the expiry conflicts only with the end that an operator has set.
+            // The requested range of the expiry conflicts only with the end that an operator has
+            // set.
             (after.initial_expiry_ms, after.max_expiry_ms) = (before.initial_expiry_ms, before.max_expiry_ms);
         }
         let source = self.policies.intern(&after);

@@ -1,5 +1,5 @@
-//! Compares the machine with an [exact breaker](breaker), for bursts, silences and steady traffic in
-//! any batches.
+//! Compares the machine with an [exact breaker](breaker), for bursts, silences and steady traffic
+//! in any batches.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod breaker;
@@ -78,7 +78,8 @@ proptest! {
     }
 
     /// Any traffic. Near a threshold the last tenth of the window decides, so the machine must open
-    /// if all exact windows of nine to ten tenths do for the whole wait, and only if one of them does.
+    /// if all exact windows of nine to ten tenths do for the whole wait, and only if one of them
+    /// does.
     #[test]
     fn a_window_of_time_is_between_two_exact_ones(calls in traffic(2000), rule in rule(), sizes in sizes()) {
         let (window_ms, wait) = (2000, 200);

@@ -75,6 +75,7 @@ const COMPLETE: &str = r#"
     honor_retry_after = true
     inactive_threshold = "1h"
     cleanup_interval = "1s"
+    configured_inactive_threshold = "2days"
     [log]
     format = "json"
     level = "debug"
@@ -238,7 +239,7 @@ fn every_key_of_a_complete_file_is_read_and_listed() {
     let global = GlobalOptions {
         inactive_threshold_ms: Some(3_600_000),
         cleanup_interval_ms: Some(1000),
-        configured_inactive_threshold_ms: None,
+        configured_inactive_threshold_ms: Some(172_800_000),
     };
     assert_eq!(config.defaults.global, global);
     assert_eq!(
@@ -561,7 +562,7 @@ fn invalid_values_are_rejected_with_key_origin_and_what_is_allowed() {
         ("defaults.backoff_factor", "0.5", "defaults.backoff_factor"),
         ("defaults.max_attempts", "many", "a whole number, or off"),
         ("defaults.window", "500ms", "between 1s and 1h"),
-        ("defaults.window", "5 calls", "10 ..= 100000 calls"),
+        ("defaults.window", "1 calls", "2 ..= 100000 calls"),
         ("defaults.window", "100", "100 calls"),
         ("defaults.failure_rate_threshold", "50", "a share such as 50%"),
         ("defaults.slow_call_duration", "31days", "or \"off\""),

@@ -242,7 +242,7 @@ async fn acquire_admits_a_share_of_the_calls_during_the_ramp() {
         if answer.admitted {
             admitted += 1;
         } else {
-            assert!(answer.retry_after_ms.unwrap() > 3_000_000 && answer.reason.is_some());
+            assert!((1..=100).contains(&answer.retry_after_ms.unwrap()) && answer.reason.is_some());
         }
     }
     // Less than 1 % of the ramp has passed.

@@ -499,10 +499,12 @@ async fn certificates_and_their_ca_are_replaced_without_a_failed_call() {
         }
         calls
     };
+    let connected = tokio::sync::Notify::new();
     let on_new_connections = async || {
         let mut calls = 0;
         while !stop.load(Relaxed) {
             call(cluster.channel(calls % 3, token).await).await;
+            connected.notify_waiters();
             calls += 1;
         }
         calls
@@ -511,7 +513,10 @@ async fn certificates_and_their_ca_are_replaced_without_a_failed_call() {
         let reload = async || {
             for i in 0..3 {
                 cluster.cluster.node(i).reload_certificates().await;
-                tokio::time::sleep(Duration::from_millis(100)).await;
+                // Each node gets a new connection in this state, however slow the machine is.
+                for _ in 0..4 {
+                    connected.notified().await;
+                }
             }
         };
         let old = std::fs::read_to_string(certificates.path("ca.crt")).unwrap();

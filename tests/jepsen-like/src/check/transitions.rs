@@ -3,7 +3,10 @@
 
 use brama_proto::v1::{Cause, Event, EventType, State};
 
+use super::levels::{FeatureLevel, Levels};
+use super::policies::{Policies, PolicyPart};
 use super::{Evidence, show};
+use crate::circuits::CircuitIndex;
 use crate::controls::Mode;
 use crate::findings::Findings;
 use crate::time::{Micros, of_timestamp};
@@ -13,8 +16,39 @@ struct CircuitState {
     state: State,
     generation: u64,
     openings: u32,
-    /// When the current ramp ends, and the openings in a row before it.
-    ramp: Option<(Micros, u32)>,
+    ramp: Option<Ramp>,
+}
+
+/// A ramp, as the event of its closing describes it.
+#[derive(Clone, Copy)]
+struct Ramp {
+    revision: u64,
+    began_at: Micros,
+    ends_at: Micros,
+    /// The openings in a row before it.
+    openings: u32,
+}
+
+impl Ramp {
+    /// The other ends that changes of policies before `revision` can have set. They have no event.
+    fn changed_ends(
+        &self,
+        evidence: &Evidence,
+        policies: &Policies,
+        circuit: CircuitIndex,
+        revision: u64,
+    ) -> Vec<Micros> {
+        let since = evidence
+            .events
+            .range(self.revision..revision)
+            .map(|(_, seen)| &seen.event);
+        since
+            .filter(|event| matches!(event.r#type(), EventType::Configured | EventType::ProfileChanged))
+            .filter_map(|event| policies.at(circuit, event.revision + 1, PolicyPart::Ramp))
+            .flatten()
+            .map(|rules| self.began_at + rules.added.ramp_ms * 1000)
+            .collect()
+    }
 }
 
 pub(super) fn check(evidence: &Evidence) -> Findings {
@@ -32,11 +66,16 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
         time = time.max(at);
     }
     let mut transitions = 0;
-    for (_, events) in evidence.by_circuit() {
+    let (levels, policies) = (Levels::of(evidence), Policies::of(evidence));
+    for (index, events) in evidence.by_circuit() {
         let mut circuit: Option<CircuitState> = None;
         for seen in events {
             let event = &*seen.event;
-            if let Some(problem) = problem(circuit.as_ref(), event) {
+            let changed_ends = |ramp: &Ramp| match levels.at(event.revision) {
+                FeatureLevel::Seventh => ramp.changed_ends(evidence, &policies, index, event.revision),
+                _ => Vec::new(),
+            };
+            if let Some(problem) = problem(circuit.as_ref(), event, changed_ends) {
                 findings.broken("G9", format!("{}: {problem}", show(event)));
             }
             transitions += u32::from(event.previous_state != event.new_state);
@@ -57,12 +96,17 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
 }
 
 /// The ramp after an event. Openings, manual operations and another registration end it.
-fn ramp(before: Option<&CircuitState>, event: &Event) -> Option<(Micros, u32)> {
+fn ramp(before: Option<&CircuitState>, event: &Event) -> Option<Ramp> {
     let before = before?;
     match event.r#type() {
         EventType::CircuitClosed => {
             let ends_at = event.ramp_ends_at.as_ref().map(of_timestamp)?;
-            Some((ends_at, before.openings))
+            Some(Ramp {
+                revision: event.revision,
+                began_at: event.time.as_ref().map_or(0, of_timestamp),
+                ends_at,
+                openings: before.openings,
+            })
         }
         EventType::CircuitOpened | EventType::CircuitReset | EventType::Registration => None,
         // After a mode that let all calls pass, the dependency has the full load already.
@@ -79,7 +123,11 @@ pub(super) fn ends_full_load(event: &Event) -> bool {
 }
 
 /// Returns why `event` cannot follow; `None` if it can.
-fn problem(before: Option<&CircuitState>, event: &Event) -> Option<String> {
+fn problem(
+    before: Option<&CircuitState>,
+    event: &Event,
+    changed_ends: impl Fn(&Ramp) -> Vec<Micros>,
+) -> Option<String> {
     let kind = event.r#type();
     let (from, to) = (event.previous_state(), event.new_state());
     let is_gone = before.is_none_or(|before| before.state == State::Unspecified);
@@ -113,9 +161,14 @@ fn problem(before: Option<&CircuitState>, event: &Event) -> Option<String> {
         (EventType::CircuitOpened, State::Open) => before.openings.max(1),
         (EventType::CircuitOpened, _) => {
             let at = event.time.as_ref().map_or(0, of_timestamp);
-            let ramp = before.ramp.filter(|(ends_at, _)| at < *ends_at);
-            // An opening during a ramp is the next one in a row.
-            before.openings.max(ramp.map_or(0, |(_, openings)| openings)) + 1
+            before.ramp.map_or(before.openings + 1, |ramp| {
+                // An opening during a ramp is the next one in a row.
+                let with_end = |end| before.openings.max(if at < end { ramp.openings } else { 0 }) + 1;
+                let mut changed = changed_ends(&ramp).into_iter().map(with_end);
+                changed
+                    .find(|openings| *openings == event.openings_in_a_row)
+                    .unwrap_or(with_end(ramp.ends_at))
+            })
         }
         (EventType::CircuitClosed | EventType::CircuitReset, _) => 0,
         _ => before.openings,

@@ -278,8 +278,8 @@ impl ReferenceModel {
         self.other_rules(at, &[], None, &Call::default(), policy)
     }
 
-    /// Adds an item call by call, until a rule opens the circuit. Returns the number of these calls,
-    /// if their order is known.
+    /// Adds an item call by call, until a rule opens the circuit. Returns the number of these
+    /// calls, if their order is known.
     fn keep_calls(
         &mut self,
         at: usize,

@@ -80,7 +80,7 @@ fn invalid_policies_are_rejected() {
         (|p| p.probe_timeout_ms = Some(0), "policy.probe_timeout_ms"),
         (|p| p.probe_timeout_ms = Some(u64::MAX), "policy.probe_timeout_ms"),
         (|p| p.window = Some(v1::Window { kind: None }), "policy.window"),
-        (|p| p.window = calls(9), "policy.window"),
+        (|p| p.window = calls(1), "policy.window"),
         (|p| p.window = calls(100_001), "policy.window"),
         (|p| p.window = window_ms(999), "policy.window"),
         (|p| p.window = window_ms(3_600_001), "policy.window"),

@@ -186,7 +186,7 @@ fn the_event_of_an_opening_has_the_exact_figures() {
     let opened = |rule| {
         let rate = AddedOptions {
             window: Some(Window::Calls(10)),
-            minimum_calls: Some(4),
+            minimum_calls: Some(5),
             failure_rate: Some(500),
             ..AddedOptions::default()
         };
