@@ -37,9 +37,12 @@ const RULED_CIRCUITS: usize = 8;
 const INHERITING_CIRCUITS: usize = 2;
 const PROFILES: [&str; 3] = ["base", "one", "two"];
 
+/// `BRAMA_HISTORIES=40..1000` chooses other seeds.
 #[test]
 fn histories_of_the_product_are_accepted() {
-    for seed in 0..40 {
+    let seeds = std::env::var("BRAMA_HISTORIES").unwrap_or("0..40".to_owned());
+    let (first, end) = seeds.split_once("..").expect("a range");
+    for seed in first.parse().unwrap()..end.parse().unwrap() {
         let findings = Product::run(seed, 1500, Fault::None);
         assert_eq!(findings.all_broken().count(), 0, "seed {seed}: {findings}");
         let gave_up = findings

@@ -244,11 +244,11 @@ impl State {
         at: Moment,
     ) -> (Option<Change<Length>>, Vec<Outcome>) {
         if self.level < FeatureLevel::Seventh || counted.details.sample.is_some() {
-            return self.count_probes(counted, at);
+            return self.count_probes(counted.outcomes, counted, at);
         }
         let mut runs = counted.outcomes.chunk_by(|a, b| a == b);
         while let Some(outcomes) = runs.next() {
-            match self.count_probes(&Counted { outcomes, ..*counted }, at) {
+            match self.count_probes(outcomes, counted, at) {
                 (None, _) => {}
                 (closed @ Some(Change::Closed { .. }), mut rest) => {
                     rest.extend(runs.flatten());
@@ -262,8 +262,12 @@ impl State {
 
     /// The same for outcomes whose order the cluster does not keep: the successes before the
     /// first failure count first, then all failures and slow calls, then the other successes.
-    fn count_probes(&mut self, counted: &Counted<'_>, at: Moment) -> (Option<Change<Length>>, Vec<Outcome>) {
-        let outcomes = counted.outcomes;
+    fn count_probes(
+        &mut self,
+        outcomes: &[Outcome],
+        counted: &Counted<'_>,
+        at: Moment,
+    ) -> (Option<Change<Length>>, Vec<Outcome>) {
         let successes = |outcomes: &[Outcome]| {
             let successes = outcomes.iter().filter(|outcome| **outcome == Outcome::Success);
             successes.count()
@@ -330,7 +334,8 @@ impl State {
         if self.level != FeatureLevel::First {
             circuit.failures += failed;
         }
-        let asked = counted.asked_to_wait();
+        // The item's `retry_after` applies at its first failed probe, also if that is a slow one.
+        let asked = counted.asked_to_wait().filter(|_| probes > 0);
         (failed == missing || asked.is_some()).then(|| {
             self.open_by_failure(asked, at);
             Change::Opened {
