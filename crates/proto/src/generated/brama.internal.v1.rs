@@ -239,8 +239,8 @@ pub struct Commands {
     /// not known.
     #[prost(uint32, tag = "2")]
     pub timeout_ms: u32,
-    /// For each command, the id of its caller's token, or 0 for none. The leader refuses commands whose
-    /// tokens have ended. Empty: no command has a token.
+    /// For each command, the id of its caller's token, or 0 for none. The leader refuses commands
+    /// whose tokens have ended. Empty: no command has a token.
     #[prost(fixed64, repeated, tag = "3")]
     pub token: ::prost::alloc::vec::Vec<u64>,
 }

@@ -3794,9 +3794,9 @@ pub struct ClusterStatusResponse {
     /// What is not protected on this node, or needs attention soon, for people.
     #[prost(string, repeated, tag = "30")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// While security.mode is "migrate": clients of this node that "required" would refuse, if they are
-    /// connected or have called in the last 10 minutes. At most 256. Empty for callers with limited
-    /// scopes.
+    /// While security.mode is "migrate": clients of this node that "required" would refuse, if they
+    /// are connected or have called in the last 10 minutes. At most 256. Empty for callers with
+    /// limited scopes.
     #[prost(message, repeated, tag = "31")]
     pub unprotected_callers: ::prost::alloc::vec::Vec<UnprotectedCaller>,
 }
