@@ -22,6 +22,8 @@ pub mod ports;
 pub mod processes;
 pub mod spec;
 
+use std::fs::OpenOptions;
+use std::io::Write;
 use std::time::Duration;
 
 /// The timeout for what takes milliseconds, or at most a few seconds, on an idle machine.
@@ -32,4 +34,22 @@ pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, future)
         .await
         .unwrap_or_else(|_| panic!("timeout after {TIMEOUT:?}: {what}"))
+}
+
+/// Records that the current test checks nothing, or less than it could, because of `reason`.
+///
+/// Cargo hides the output of a test that passes. So this also appends the line `NAME<TAB>REASON` to
+/// the file `$BRAMA_SKIPPED`, which `scripts/test` prints at its end. Call it on the thread of the
+/// test, which has its name. Panics if the file cannot be written.
+pub fn skip(reason: &str) {
+    let line = format!(
+        "{}\t{reason}\n",
+        std::thread::current().name().unwrap_or("a test")
+    );
+    eprint!("SKIPPED: {line}");
+    if let Some(path) = std::env::var_os("BRAMA_SKIPPED") {
+        let file = OpenOptions::new().create(true).append(true).open(path);
+        file.and_then(|mut file| file.write_all(line.as_bytes()))
+            .expect("$BRAMA_SKIPPED is writable");
+    }
 }
