@@ -1,0 +1,72 @@
+# What the scripts share. For `source`, from the project's folder.
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+PATH=$PATH:/usr/sbin
+
+# `debug_cargo COMMAND ARGUMENT..`: Cargo for the debug build that all scripts share.
+#
+# It selects the whole workspace, and callers select at least one test. With another selection,
+# dependencies get other features and are compiled again. Clippy compiles our own crates, so that
+# lints need no second pass over all code.
+debug_cargo() {
+  local wrapper=
+  if clippy-driver --version > /dev/null 2>&1; then wrapper=clippy-driver; fi
+  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$1" --workspace --locked "${@:2}"
+}
+
+# Builds the programs in $target/debug, unless BRAMA_BUILT says that scripts/test has done so.
+build_programs() {
+  [ -n "${BRAMA_BUILT:-}" ] || debug_cargo build --bins --test start
+}
+
+# Exports BRAMA_BIN. If it is not set, it becomes the debug build.
+need_brama() {
+  [ -n "${BRAMA_BIN:-}" ] || build_programs
+  export BRAMA_BIN=${BRAMA_BIN:-$target/debug/brama}
+}
+
+# `skip NAME REASON`: records a test that does not run. scripts/test lists these at its end.
+skip() {
+  echo "SKIPPED: $1: $2"
+  printf '%s\t%s\n' "$1" "$2" >> "${BRAMA_SKIPPED:-/dev/null}"
+}
+
+is_installed() {
+  case $1 in
+    etcd-server) command -v etcd ;;
+    iproute2) command -v ip ;;
+    nftables) command -v nft ;;
+    nodejs) command -v node ;;
+    python3-venv) python3 -c 'import venv, ensurepip' ;;
+    *) command -v "$1" ;;
+  esac > /dev/null 2>&1
+}
+
+# `have PACKAGE..`: whether the programs of these Debian packages are there. Root installs missing
+# ones, unless BRAMA_INSTALL is `no`.
+have() {
+  local package
+  for package in "$@"; do
+    is_installed "$package" && continue
+    [ "${BRAMA_INSTALL:-}" != no ] && [ "$(id -u)" = 0 ] && is_installed apt-get || return 1
+    echo "installing $package (apt-get install) ..."
+    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$package"; } > /dev/null || return 1
+  done
+}
+
+# `need PACKAGE..`: like `have`, but ends the script as skipped if one is missing.
+need() {
+  have "$@" && return
+  skip "$0" "it needs programs (Debian: apt-get install $*)"
+  exit 0
+}
+
+# `python_environment FOLDER REQUIREMENTS`: installs packages from PyPI into FOLDER, once.
+python_environment() {
+  need python3-venv
+  cmp -s "$2" "$1/installed" && return
+  echo "installing $2 into $1 ..."
+  python3 -m venv --clear "$1"
+  "$1/bin/pip" install --quiet --disable-pip-version-check -r "$2"
+  cp "$2" "$1/installed"
+}
