@@ -177,7 +177,7 @@ impl JournalFile {
         let mut groups = Vec::new();
         let mut at = FILE_HEADER;
         let never_used = self.generation == 0;
-        while let Some(start) = self.next_group(content, at, identity).filter(|_| !never_used) {
+        while !never_used && let Some(start) = self.next_group(content, at, identity) {
             if let Some((group, end)) = read_group(content, start, self.generation, identity) {
                 groups.push(group);
                 at = end;
