@@ -32,10 +32,10 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::builder::ClientBuilder;
 use crate::call_error::{CallError, NotMade};
-use crate::classified::Classified;
+use crate::calls::permit::Permit;
 use crate::connectivity::Health;
 use crate::error::Error;
-use crate::permit::Permit;
+use crate::outcome::classified::Classified;
 use crate::requests::{Register, Registered};
 use crate::sync::report_task::ReportStats;
 

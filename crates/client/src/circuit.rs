@@ -1,6 +1,6 @@
 //! A handle for one circuit, and requests about it.
 //!
-//! [`crate::admission`] decides whether a call is allowed, and [`crate::call`] makes guarded calls.
+//! [`crate::calls::admission`] decides whether a call is allowed, and [`crate::calls::guarded`] makes guarded calls.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,15 +15,14 @@ use brama_proto::v1::circuits_client::CircuitsClient;
 use tokio::time::Instant;
 
 use crate::cache::CachedCircuit;
-use crate::class;
 use crate::client::Client;
 use crate::error::Error;
+use crate::outcome::class;
 use crate::registration::send_register;
-use crate::report::Item;
+use crate::reports::item::Item;
 use crate::requests::{Config, Configure, Consistency, Register, Registered};
 use crate::transport::channel::Channel;
 use crate::transport::from_proto;
-use crate::transport::retry::Idempotency;
 
 /// One circuit of the cluster, registered or not. Clones are cheap.
 ///
@@ -217,8 +216,7 @@ impl Circuit {
             actor,
             origin,
         };
-        let send = async |mut c: Circuits, request| c.unregister(request).await;
-        let response = self.client.call(Idempotency::Idempotent, request, send).await?;
+        let response = self.client.call(request).await?;
         Ok(response.existed)
     }
 
@@ -239,8 +237,7 @@ impl Circuit {
             name: Some((&self.name).into()),
             consistency: consistency.to_proto(),
         };
-        let send = async |mut c: Circuits, request| c.status(request).await;
-        let response = self.client.call(Idempotency::ReadOnly, request, send).await?;
+        let response = self.client.call(request).await?;
         self.circuit_in(response.circuit)
     }
 
@@ -261,8 +258,7 @@ impl Circuit {
             name: Some((&self.name).into()),
             consistency: consistency.to_proto(),
         };
-        let send = async |mut c: Circuits, request| c.available(request).await;
-        from_proto::availability(self.client.call(Idempotency::ReadOnly, request, send).await?)
+        from_proto::availability(self.client.call(request).await?)
     }
 
     /// The policy of the circuit: the options set on the circuit itself, and the policy in effect.
@@ -298,11 +294,7 @@ impl Circuit {
             actor,
             origin,
         };
-        let send = async |mut c: Circuits, request| c.open_circuit(request).await;
-        let response = self
-            .client
-            .call(Idempotency::NotIdempotent, request, send)
-            .await?;
+        let response = self.client.call(request).await?;
         self.circuit_in(response.circuit)
     }
 
@@ -319,11 +311,7 @@ impl Circuit {
             actor,
             origin,
         };
-        let send = async |mut c: Circuits, request| c.close_circuit(request).await;
-        let response = self
-            .client
-            .call(Idempotency::NotIdempotent, request, send)
-            .await?;
+        let response = self.client.call(request).await?;
         self.circuit_in(response.circuit)
     }
 
@@ -340,11 +328,7 @@ impl Circuit {
             actor,
             origin,
         };
-        let send = async |mut c: Circuits, request| c.reset_circuit(request).await;
-        let response = self
-            .client
-            .call(Idempotency::NotIdempotent, request, send)
-            .await?;
+        let response = self.client.call(request).await?;
         self.circuit_in(response.circuit)
     }
 }

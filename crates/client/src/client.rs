@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-#[cfg(feature = "testing")]
 use brama_core::ClusterTime;
-use brama_core::policy::{EffectivePolicy, GlobalOptions, Policy};
+use brama_core::policy::{EffectivePolicy, GlobalOptions};
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Name};
+#[cfg(feature = "testing")]
+use brama_proto::rpc::{Idempotency, Rpc};
 use brama_proto::v1;
-use brama_proto::v1::circuits_client::CircuitsClient;
 use futures::{Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status};
+use tonic::Response;
 
 use crate::builder::{ClientBuilder, clamp};
 use crate::cache::CachedCircuit;
@@ -25,17 +25,16 @@ use crate::caller;
 use crate::circuit::Circuit;
 use crate::connectivity::{Health, HealthEvent};
 use crate::error::Error;
+use crate::events::subscribe::{Events, Subscription};
+use crate::events::watch::Watch;
+use crate::reports::session::Reporter;
 use crate::requests::{Config, Configure, List, Page};
 use crate::selection;
-use crate::session::Reporter;
-use crate::subscribe::{Events, Subscription};
 use crate::sync::cache_sync::CacheSync;
 use crate::sync::report_task::{ReportQueue, ReportStats};
-use crate::transport::channel::Channel;
 use crate::transport::from_proto;
 use crate::transport::pool::Pool;
-use crate::transport::retry::{self, Idempotency, RequestError};
-use crate::watch::Watch;
+use crate::transport::retry::{self, RequestError};
 
 /// A page of the longest list is larger than tonic's default limit of 4 MiB.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
@@ -168,11 +167,7 @@ impl Client {
             consistency: list.consistency.to_proto(),
             selector: Some(selection::to_proto(&selector)?),
         };
-        let response = self
-            .call(Idempotency::ReadOnly, request, async |mut c, request| {
-                c.list(request).await
-            })
-            .await?;
+        let response = self.call(request).await?;
         let mut circuits = from_proto::circuits(response.circuits)?;
         // A node of an older version does not know selectors.
         circuits.retain(|circuit| selection::matches(&selector, circuit));
@@ -351,72 +346,6 @@ impl Client {
         self.timeout
     }
 
-    /// The policy of a circuit, or the cluster's defaults.
-    pub(crate) async fn get_config(&self, name: Option<&CircuitName>) -> Result<Config, Error> {
-        let request = v1::GetConfigRequest {
-            name: name.map(Into::into),
-            consistency: None,
-        };
-        let response = self
-            .call(Idempotency::ReadOnly, request, async |mut c, request| {
-                c.get_config(request).await
-            })
-            .await?;
-        Ok(Config {
-            own: from_proto::policy(response.own)?,
-            policy: from_proto::effective(response.policy)?,
-            global: brama_proto::convert::global_options(response.global.unwrap_or_default()),
-        })
-    }
-
-    /// Changes the policy of a circuit, or the cluster's defaults.
-    pub(crate) async fn set_config(
-        &self,
-        name: Option<&CircuitName>,
-        options: Configure,
-        global: Option<v1::GlobalOptions>,
-    ) -> Result<(EffectivePolicy, bool), Error> {
-        let clear = options.clear.iter().map(|option| option.name());
-        self.send_config(name, &options.set, clear, global).await
-    }
-
-    /// As [`Client::set_config`]. `clear`: the names of options to inherit again.
-    pub(crate) async fn send_config(
-        &self,
-        name: Option<&CircuitName>,
-        set: &Policy,
-        clear: impl Iterator<Item = &'static str>,
-        global: Option<v1::GlobalOptions>,
-    ) -> Result<(EffectivePolicy, bool), Error> {
-        let request = self.config_request(name, set, clear, global);
-        // Not idempotent: between two attempts, somebody else may have set other values.
-        let response = self
-            .call(Idempotency::NotIdempotent, request, async |mut c, request| {
-                c.configure(request).await
-            })
-            .await?;
-        Ok((from_proto::effective(response.policy)?, response.changed))
-    }
-
-    pub(crate) fn config_request(
-        &self,
-        name: Option<&CircuitName>,
-        set: &Policy,
-        clear: impl Iterator<Item = &'static str>,
-        global: Option<v1::GlobalOptions>,
-    ) -> v1::ConfigureRequest {
-        let (actor, origin) = self.caller();
-        v1::ConfigureRequest {
-            name: name.map(Into::into),
-            policy: Some(set.into()),
-            clear: clear.map(str::to_owned).collect(),
-            global,
-            actor,
-            origin,
-            if_revision: None,
-        }
-    }
-
     /// Waits until a node accepts a connection.
     pub(crate) async fn wait_for_connection(&self) -> Result<(), Error> {
         retry::call(
@@ -430,46 +359,18 @@ impl Client {
         .map_err(Error::from)
     }
 
-    /// Calls a method of the service `Circuits`, with retries until the client's timeout.
-    pub(crate) async fn call<M, R, F>(
-        &self,
-        idempotency: Idempotency,
-        request: M,
-        send: F,
-    ) -> Result<R, RequestError>
-    where
-        M: Clone,
-        F: AsyncFn(CircuitsClient<Channel>, Request<M>) -> Result<Response<R>, Status>,
-    {
-        self.call_until(idempotency, Instant::now() + self.timeout, request, send)
-            .await
+    /// Sends a request, with retries until the client's timeout.
+    pub(crate) async fn call<R: Rpc>(&self, request: R) -> Result<R::Response, RequestError> {
+        self.call_until(Instant::now() + self.timeout, request).await
     }
 
     /// As [`Client::call`], with retries until `deadline`.
-    pub(crate) async fn call_until<M, R, F>(
+    pub(crate) async fn call_until<R: Rpc>(
         &self,
-        idempotency: Idempotency,
         deadline: Instant,
-        request: M,
-        send: F,
-    ) -> Result<R, RequestError>
-    where
-        M: Clone,
-        F: AsyncFn(CircuitsClient<Channel>, Request<M>) -> Result<Response<R>, Status>,
-    {
-        let send = &send;
-        retry::call(
-            &self.parts.pool,
-            idempotency,
-            deadline,
-            request,
-            |channel, request| {
-                send(
-                    CircuitsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES),
-                    request,
-                )
-            },
-        )
-        .await
+        request: R,
+    ) -> Result<R::Response, RequestError> {
+        let send = |channel, request| R::send(channel, request, MAX_RESPONSE_BYTES);
+        retry::call(self.pool(), request.idempotency(), deadline, request, send).await
     }
 }

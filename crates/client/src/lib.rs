@@ -42,59 +42,36 @@
 //! - The client uses one node, and continues with the next one when it fails. Requests that may
 //!   have been applied are retried only if applying them twice changes nothing.
 
-mod admission;
 pub mod blocking;
 mod builder;
-mod bulk;
 mod cache;
-mod call;
-#[cfg(feature = "tower")]
-mod call_classified;
 mod call_error;
 mod caller;
+mod calls;
 mod circuit;
-mod class;
-mod classified;
 mod client;
-mod compare_and_set;
 mod connectivity;
 mod control;
 mod cursor;
 mod error;
-mod failure;
+mod events;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-#[cfg(feature = "macros")]
-mod global;
-mod inherit;
-#[cfg(feature = "tower")]
-mod layer;
-#[cfg(feature = "macros")]
-mod macro_reason;
 #[cfg(feature = "metrics")]
 mod metrics;
-mod permit;
+mod outcome;
 mod policy_differences;
-mod profiles;
 mod random;
-mod reason;
 mod registration;
-mod report;
-mod report_details;
+mod reports;
 mod requests;
-#[cfg(feature = "tower")]
-mod retry_after;
 mod selection;
-mod session;
-mod subscribe;
 mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod time;
 mod transport;
-mod url_secrets;
-mod watch;
-mod within;
 
 pub use brama_core::bulk::BulkAction;
 pub use brama_core::circuit::StateName;
@@ -116,33 +93,33 @@ pub use brama_core::report::{CallResults, Order, Outcome, ReportDetails, Sample}
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};
 
-pub use crate::admission::{Decision, TryAcquire};
 pub use crate::builder::ClientBuilder;
-pub use crate::bulk::{Bulk, BulkResult, Preview};
-#[cfg(feature = "tower")]
-pub use crate::call_classified::HttpStatusAndHeaders;
 pub use crate::call_error::{CallError, NotMade, Rejection};
-pub use crate::circuit::Circuit;
-pub use crate::classified::Classified;
-pub use crate::client::Client;
-pub use crate::connectivity::{Health, HealthEvent, Mode, OnUnreachable};
-pub use crate::cursor::Cursor;
-pub use crate::error::Error;
-pub use crate::failure::Failure;
-#[cfg(feature = "macros")]
-pub use crate::global::{Installed, install, installed};
+pub use crate::calls::admission::{Decision, TryAcquire};
 #[cfg(feature = "tower")]
-pub use crate::layer::{
+pub use crate::calls::classified::HttpStatusAndHeaders;
+#[cfg(feature = "macros")]
+pub use crate::calls::global::{Installed, install, installed};
+#[cfg(feature = "tower")]
+pub use crate::calls::layer::{
     CircuitLayer, Classify, ErrorIsFailure, GrpcStatus, Guarded, GuardedFuture, HttpStatus, HttpStatusBy,
 };
-pub use crate::permit::{OwnedPermit, Permit};
-pub use crate::report::Item;
+pub use crate::calls::permit::{OwnedPermit, Permit};
+pub use crate::calls::within::{Elapsed, WithinError};
+pub use crate::circuit::Circuit;
+pub use crate::client::Client;
+pub use crate::connectivity::{Health, HealthEvent, Mode, OnUnreachable};
+pub use crate::control::bulk::{Bulk, BulkResult, Preview};
+pub use crate::cursor::Cursor;
+pub use crate::error::Error;
+pub use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
+pub use crate::events::watch::{Watch, WatchItem};
+pub use crate::outcome::classified::Classified;
+pub use crate::outcome::failure::Failure;
+pub use crate::reports::item::Item;
+pub use crate::reports::session::{ReportError, Reporter};
 pub use crate::requests::{Config, Configure, Consistency, List, Page, Register, Registered};
-pub use crate::session::{ReportError, Reporter};
-pub use crate::subscribe::{ClientEvent, Events, From, Subscription};
 pub use crate::sync::report_task::ReportStats;
-pub use crate::watch::{Watch, WatchItem};
-pub use crate::within::{Elapsed, WithinError};
 /// Guards a function with a circuit.
 ///
 /// ```
@@ -213,7 +190,7 @@ pub use brama_macros::circuit_breaker;
 #[cfg(feature = "macros")]
 #[doc(hidden)]
 pub mod __guard {
-    pub use crate::global::{acquire, acquire_blocking, complete};
-    pub use crate::macro_reason::{ErrorRef, ReasonOfError, ReasonOfPointer, ReasonOfText};
-    pub use crate::within::within;
+    pub use crate::calls::global::{acquire, acquire_blocking, complete};
+    pub use crate::calls::within::within;
+    pub use crate::outcome::macro_reason::{ErrorRef, ReasonOfError, ReasonOfPointer, ReasonOfText};
 }

@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use brama_core::CircuitName;
-use brama_core::policy::{AddedOption, ClassRule, EffectivePolicy, Expiry, Policy, PolicyOption, Window};
-use brama_proto::convert::escaped;
+use brama_core::policy::spec::{Kind, OPTIONS, Value};
+use brama_core::policy::{EffectivePolicy, Policy};
+use brama_proto::convert::{class_rule_text, escaped, option_text};
 
 pub(crate) fn warn(name: &CircuitName, in_code: &Policy, in_cluster: &EffectivePolicy) {
     let differences = differences(in_code, in_cluster);
@@ -23,188 +24,38 @@ pub(crate) fn warn(name: &CircuitName, in_code: &Policy, in_cluster: &EffectiveP
 
 /// The options that the code sets, and that have another value in the cluster.
 fn differences(in_code: &Policy, in_cluster: &EffectivePolicy) -> Vec<String> {
-    use AddedOption as A;
-    use PolicyOption as O;
-    // Without `..`, so that a new option cannot be forgotten.
-    let Policy {
-        max_attempts,
-        expiry,
-        expiry_strategy,
-        initial_expiry_ms,
-        max_expiry_ms,
-        backoff_factor,
-        half_open_max_probes,
-        half_open_successes,
-        probe_timeout_ms,
-        window,
-        minimum_calls,
-        failure_rate_threshold,
-        failure_count_threshold,
-        slow_call_duration_ms,
-        slow_call_rate_threshold,
-        slow_as_failure,
-        min_reporters,
-        ref classes,
-        half_open_failures,
-        half_open_timeout_ms,
-        half_open_timeout_to,
-        ramp_duration_ms,
-        ramp_min,
-        expiry_jitter,
-        honor_retry_after,
-    } = *in_code;
-    let max = |value: u32| match value {
-        u32::MAX => OFF.to_owned(),
-        max => max.to_string(),
-    };
-    let time = |value: u64| format!("{:?}", Duration::from_millis(value));
-    let time_or_off = |value: u64| if value == 0 { OFF.to_owned() } else { time(value) };
-    let range = |value: Option<u64>| value.map_or_else(|| "none".to_owned(), time);
-    let of = in_cluster;
-    let first = [
-        compare(O::MaxAttempts.name(), max_attempts, of.max_attempts, max),
-        compare(O::Expiry.name(), expiry, of.expiry, |value| match value {
-            Expiry::Ms(ms) => time(ms),
-            Expiry::Never => "never".to_owned(),
-        }),
-        compare(
-            O::ExpiryStrategy.name(),
-            expiry_strategy,
-            of.expiry_strategy,
-            |value| format!("{value:?}").to_lowercase(),
-        ),
-        compare(
-            O::InitialExpiry.name(),
-            initial_expiry_ms.map(Some),
-            of.initial_expiry_ms,
-            range,
-        ),
-        compare(
-            O::MaxExpiry.name(),
-            max_expiry_ms.map(Some),
-            of.max_expiry_ms,
-            range,
-        ),
-        compare(O::BackoffFactor.name(), backoff_factor, of.backoff_factor, text),
-        compare(
-            O::HalfOpenMaxProbes.name(),
-            half_open_max_probes,
-            of.half_open_max_probes,
-            text,
-        ),
-        compare(
-            O::HalfOpenSuccesses.name(),
-            half_open_successes,
-            of.half_open_successes,
-            text,
-        ),
-        compare(
-            O::ProbeTimeout.name(),
-            probe_timeout_ms,
-            of.probe_timeout_ms,
-            time,
-        ),
-    ];
-    let added = [
-        compare(A::Window.name(), window, of.window, |value| match value {
-            Window::Ms(ms) => time(ms),
-            Window::Calls(calls) => format!("{calls} calls"),
-        }),
-        compare(A::MinimumCalls.name(), minimum_calls, of.minimum_calls, text),
-        compare(
-            A::FailureRateThreshold.name(),
-            failure_rate_threshold,
-            of.failure_rate_threshold,
-            |value| if value == 0.0 { OFF.to_owned() } else { text(value) },
-        ),
-        compare(
-            A::FailureCountThreshold.name(),
-            failure_count_threshold,
-            of.failure_count_threshold,
-            |value| if value == 0 { OFF.to_owned() } else { text(value) },
-        ),
-        compare(
-            A::SlowCallDuration.name(),
-            slow_call_duration_ms,
-            of.slow_call_duration_ms,
-            time_or_off,
-        ),
-        compare(
-            A::SlowCallRateThreshold.name(),
-            slow_call_rate_threshold,
-            of.slow_call_rate_threshold,
-            text,
-        ),
-        compare(A::SlowAsFailure.name(), slow_as_failure, of.slow_as_failure, text),
-        compare(A::MinReporters.name(), min_reporters, of.min_reporters, text),
-        compare(A::Classes.name(), classes.as_ref(), &of.classes, |value| {
-            let rules = value.iter().map(|(class, rule)| match rule {
-                ClassRule::MaxAttempts(attempts) => format!("{class}: {}", max(*attempts)),
-                ClassRule::Ignored => format!("{class}: ignored"),
-                rule => format!("{class}: {rule:?}"),
-            });
-            let rules: Vec<_> = rules.collect();
-            format!("({})", rules.join(", "))
-        }),
-        compare(
-            A::HalfOpenFailures.name(),
-            half_open_failures,
-            of.half_open_failures,
-            text,
-        ),
-        compare(
-            A::HalfOpenTimeout.name(),
-            half_open_timeout_ms,
-            of.half_open_timeout_ms,
-            time_or_off,
-        ),
-        compare(
-            A::HalfOpenTimeoutTo.name(),
-            half_open_timeout_to,
-            of.half_open_timeout_to,
-            |value| value.name().to_owned(),
-        ),
-        compare(
-            A::RampDuration.name(),
-            ramp_duration_ms,
-            of.ramp_duration_ms,
-            time_or_off,
-        ),
-        compare(A::RampMin.name(), ramp_min, of.ramp_min, text),
-        compare(A::ExpiryJitter.name(), expiry_jitter, of.expiry_jitter, text),
-        compare(
-            A::HonorRetryAfter.name(),
-            honor_retry_after,
-            of.honor_retry_after,
-            text,
-        ),
-    ];
-    first.into_iter().chain(added).flatten().collect()
+    let in_cluster = in_cluster.to_policy();
+    let differences = OPTIONS.iter().filter_map(|option| {
+        let found = option.value(&in_cluster);
+        let wanted = option.value(in_code).filter(|wanted| Some(*wanted) != found)?;
+        let found = found.map_or_else(|| "none".to_owned(), |found| text(option.kind, found));
+        Some(format!(
+            "{} is {found}, not {}",
+            option.name,
+            text(option.kind, wanted)
+        ))
+    });
+    differences.collect()
 }
 
-/// The value of an option that does nothing.
-const OFF: &str = "off";
-
-fn text(value: impl ToString) -> String {
-    value.to_string()
-}
-
-/// Both values, if the code sets another one than the cluster has.
-fn compare<T: Copy + PartialEq>(
-    option: &str,
-    in_code: Option<T>,
-    in_cluster: T,
-    show: impl Fn(T) -> String,
-) -> Option<String> {
-    let in_code = in_code.filter(|value| *value != in_cluster)?;
-    let (in_code, in_cluster) = (show(in_code), show(in_cluster));
-    Some(format!("{option} is {in_cluster}, not {in_code}"))
+/// A value, close to how code writes it.
+fn text(kind: Kind, value: Value<'_>) -> String {
+    match value {
+        Value::Fraction(number) if *number != 0.0 => number.to_string(),
+        Value::Classes(rules) => {
+            let rules = rules
+                .iter()
+                .map(|(class, rule)| class.to_string() + &class_rule_text("", *rule).replace('=', ": "));
+            format!("({})", rules.collect::<Vec<_>>().join(", "))
+        }
+        _ => option_text(kind, value, |ms| format!("{:?}", Duration::from_millis(ms))),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use brama_core::circuit::StateName;
-    use brama_core::policy::ExpiryStrategy;
+    use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Window};
 
     use super::*;
 
@@ -267,7 +118,7 @@ mod tests {
                 "half_open_timeout_to is open, not closed",
                 "ramp_duration is off, not 30s",
                 "ramp_min is 0.1, not 0.2",
-                "expiry_jitter is 0, not 0.3",
+                "expiry_jitter is off, not 0.3",
                 "honor_retry_after is false, not true",
             ]
         );

@@ -6,6 +6,7 @@ use std::time::Duration;
 use brama_core::command::IfExists;
 use brama_core::reply::Kept;
 use brama_proto::convert::{circuit_name, escaped, metadata_message, option_names, policy};
+use brama_proto::rpc::Rpc as _;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::{VOCABULARY, v1};
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use crate::error::Error;
 use crate::policy_differences;
 use crate::requests::{Register, Registered};
 use crate::transport::pool::Pool;
-use crate::transport::retry::{self, Idempotency, pauses};
+use crate::transport::retry::{self, pauses};
 
 /// The longest time of one attempt of [`send_unanswered`].
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,11 +33,10 @@ pub(crate) async fn send_register(
     deadline: Instant,
 ) -> Result<Registered, Error> {
     let name = circuit.name();
-    let (if_exists, idempotency) = match register.if_exists {
-        // A second attempt would find the circuit of the first one, and fail.
-        IfExists::Refuse => (v1::IfExists::Unspecified, Idempotency::NotIdempotent),
-        IfExists::Keep => (v1::IfExists::Keep, Idempotency::Idempotent),
-        IfExists::Update => (v1::IfExists::Update, Idempotency::Idempotent),
+    let if_exists = match register.if_exists {
+        IfExists::Refuse => v1::IfExists::Unspecified,
+        IfExists::Keep => v1::IfExists::Keep,
+        IfExists::Update => v1::IfExists::Update,
     };
     let (actor, origin) = caller::fields(circuit.caller());
     let request = v1::RegisterRequest {
@@ -50,7 +50,7 @@ pub(crate) async fn send_register(
     };
     let response = retry::call(
         pool,
-        idempotency,
+        request.idempotency(),
         deadline,
         request,
         |channel, request| async move { CircuitsClient::new(channel).register(request).await },

@@ -3,11 +3,11 @@
 //! Each node has its own counters. They are not part of the replicated state, of snapshots or of
 //! hashes: a node that installed a snapshot did not apply the entries before it.
 
-use crate::classes::without_failures;
 use crate::command::Command;
 use crate::event::{Cause, Event, EventKind, EventSubkind, RuleKind};
 use crate::reply::{Answer, ItemReply};
 use crate::report::{Summary, Totals};
+use crate::rules::classes::without_failures;
 
 /// Counts since the machine was created.
 #[derive(Clone, Debug, Default)]
@@ -23,27 +23,40 @@ pub struct ApplyCounters {
     repeated: u64,
 }
 
-/// Names of commands, in the order of [`command_index`].
-const COMMANDS: [&str; 18] = [
-    "bootstrap",
-    "register",
-    "unregister",
-    "configure",
-    "report",
-    "acquire",
-    "open",
-    "close",
-    "reset",
-    "fire",
-    "raise_feature_level",
-    "set_mode",
-    "bulk",
-    "put_profile",
-    "remove_profile",
-    "create_token",
-    "revoke_token",
-    "record_action",
-];
+/// Defines `COMMANDS`, the names in metrics, and `command_index`, the position among them.
+macro_rules! commands {
+    ($($variant:ident = $name:literal,)*) => {
+        const COMMANDS: [&str; [$($name),*].len()] = [$($name),*];
+
+        fn command_index(command: &Command) -> usize {
+            enum Index { $($variant),* }
+            match command {
+                $(Command::$variant { .. } => Index::$variant as usize,)*
+            }
+        }
+    };
+}
+
+commands! {
+    Bootstrap = "bootstrap",
+    Register = "register",
+    Unregister = "unregister",
+    Configure = "configure",
+    Report = "report",
+    Acquire = "acquire",
+    Open = "open",
+    Close = "close",
+    Reset = "reset",
+    Fire = "fire",
+    RaiseFeatureLevel = "raise_feature_level",
+    SetMode = "set_mode",
+    Bulk = "bulk",
+    PutProfile = "put_profile",
+    RemoveProfile = "remove_profile",
+    CreateToken = "create_token",
+    RevokeToken = "revoke_token",
+    RecordAction = "record_action",
+}
 
 /// Results of report items.
 const ITEM_RESULTS: [&str; 3] = ["counted", "late", "not_found"];
@@ -149,28 +162,5 @@ impl ApplyCounters {
 
     pub(crate) fn count_repeated(&mut self) {
         self.repeated += 1;
-    }
-}
-
-fn command_index(command: &Command) -> usize {
-    match command {
-        Command::Bootstrap(_) => 0,
-        Command::Register(_) => 1,
-        Command::Unregister { .. } => 2,
-        Command::Configure(_) => 3,
-        Command::Report(_) => 4,
-        Command::Acquire { .. } => 5,
-        Command::Open { .. } => 6,
-        Command::Close { .. } => 7,
-        Command::Reset { .. } => 8,
-        Command::Fire { .. } => 9,
-        Command::RaiseFeatureLevel { .. } => 10,
-        Command::SetMode(_) => 11,
-        Command::Bulk(_) => 12,
-        Command::PutProfile(_) => 13,
-        Command::RemoveProfile(_) => 14,
-        Command::CreateToken(_) => 15,
-        Command::RevokeToken(_) => 16,
-        Command::RecordAction(_) => 17,
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::Caller;
+use crate::caller::Caller;
 use crate::ids::CircuitName;
 use crate::mode::Mode;
 use crate::policy::{AddedOption, Expiry, Policy, PolicyOption};

@@ -21,8 +21,10 @@
 //!
 //! [`counting`] counts outcomes, and [`rules`] applies the rules beyond `max_attempts`.
 
+pub(crate) mod controls;
 mod counting;
 mod policy_changes;
+pub(crate) mod policy_source;
 mod rule_input;
 mod rules;
 mod shown;
@@ -38,17 +40,17 @@ pub use crate::state::StateName;
 pub(crate) use self::counting::ReportEffect;
 pub(crate) use self::rules::{Decision, RuleEffect};
 pub(crate) use self::shown::ShownState;
-use crate::controls::Controls;
+use crate::circuit::controls::Controls;
+use crate::circuit::policy_source::PolicySource;
 use crate::event::{Cause, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, PermitId};
-use crate::jitter::{Draw, lengthened};
 use crate::policy::{EffectivePolicy, Expiry, Policy};
-use crate::policy_source::PolicySource;
 use crate::query::WindowFigures;
 use crate::report::Totals;
-use crate::rule_set::RuleSet;
-use crate::rule_state::{Ramp, RuleState};
+use crate::rules::jitter::{Draw, lengthened};
+use crate::rules::rule_set::RuleSet;
+use crate::rules::rule_state::{Ramp, RuleState};
 use crate::shared_metadata::SharedMetadata;
 use crate::time::{ClusterTime, OptionalTime};
 
@@ -120,7 +122,7 @@ pub(crate) struct Circuit {
     pub(crate) failure_count: u32,
     pub(crate) openings_in_a_row: u32,
     /// The options that are set on the circuit itself, and its profile. `None` if there are none.
-    #[serde(with = "crate::policy_source::as_overrides")]
+    #[serde(with = "crate::circuit::policy_source::as_overrides")]
     pub(crate) policy_source: Option<Arc<PolicySource>>,
     pub(crate) metadata: SharedMetadata,
     pub(crate) totals: Totals,
@@ -249,7 +251,7 @@ impl Circuit {
             StateName::Open => self.openings_in_a_row.max(1),
             StateName::Closed | StateName::HalfOpen => self.openings_in_a_row.max(before).saturating_add(1),
         };
-        let jitter = if level < FeatureLevel::THIRD {
+        let jitter = if !level.has_jitter() {
             0
         } else {
             rules.draw.fraction()
@@ -265,10 +267,10 @@ impl Circuit {
                 opened_at: now,
                 expires_at,
                 reason,
-                follows_policy: expiry.is_none() && level >= FeatureLevel::SECOND,
+                follows_policy: expiry.is_none() && level.openings_follow_policy(),
                 jitter,
                 opened_by: match cause {
-                    _ if level < FeatureLevel::SEVENTH => OpenedBy::Unknown,
+                    _ if !level.remembers_controls() => OpenedBy::Unknown,
                     Cause::Manual => OpenedBy::Operator,
                     _ if expiry.is_some() => OpenedBy::RetryAfter,
                     _ => OpenedBy::Policy,

@@ -259,7 +259,7 @@ pub fn peek_time(bytes: &[u8]) -> Result<ClusterTime, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::Caller;
+    use crate::caller::Caller;
 
     #[test]
     fn truncated_and_extended_commands_are_rejected() {

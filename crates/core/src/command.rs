@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::caller::Caller;
 pub use crate::ids::{CircuitId, ClusterId, PermitId};
 
 use crate::access::{Credential, Rights};
@@ -144,7 +145,13 @@ impl Command {
                 let levels = due.iter().map(Due::needs);
                 levels.max().unwrap_or(FeatureLevel::FIRST)
             }
-            _ => FeatureLevel::FIRST,
+            Self::Register(_)
+            | Self::Unregister { .. }
+            | Self::Report(_)
+            | Self::Acquire { .. }
+            | Self::Open { .. }
+            | Self::Close { .. }
+            | Self::Reset { .. } => FeatureLevel::FIRST,
         };
         self.policy().map_or(own, |policy| own.max(policy.needs()))
     }
@@ -163,9 +170,7 @@ impl Command {
             _ => None,
         }
     }
-}
 
-impl Command {
     /// Who sent the request. `None`: events do not say it.
     pub fn caller_mut(&mut self) -> Option<&mut Caller> {
         match self {
@@ -197,19 +202,6 @@ impl Batch {
         let levels = self.commands.iter().map(Command::needs);
         levels.max().unwrap_or(FeatureLevel::FIRST)
     }
-}
-
-/// Who sent a request. It is shown in events, and decides nothing.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Caller {
-    /// A person or a program, e.g. `alice`. At most 255 bytes.
-    pub actor: Option<Arc<str>>,
-    /// Where the request came from, e.g. `brama@host-7` or `deploy pipeline`. At most 255 bytes.
-    pub origin: Option<Arc<str>>,
-    /// Whether a node has verified the first words of both: the name of a token, and the address of
-    /// the client. Otherwise, they are what the client states.
-    #[serde(with = "crate::feature_level::since_5_or_left_out")]
-    pub verified: bool,
 }
 
 /// The initial configuration of a cluster.
@@ -463,7 +455,7 @@ impl Due {
             Self::Openings => FeatureLevel::SECOND,
             Self::HalfOpen { .. } => FeatureLevel::THIRD,
             Self::ModeEnd { .. } | Self::Bulk => FeatureLevel::FOURTH,
-            _ => FeatureLevel::FIRST,
+            Self::Expiry { .. } | Self::Probe { .. } | Self::Sessions | Self::Cleanup => FeatureLevel::FIRST,
         }
     }
 }

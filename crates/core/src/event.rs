@@ -8,7 +8,9 @@ mod details;
 
 pub use self::details::{DecidingRule, EventDetails, ModeChange, RuleKind, ShadowStates};
 
+use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, PermitId};
+use crate::named_enum::named_enum;
 use crate::shared_metadata::SharedMetadata;
 use crate::state::StateName;
 use crate::time::ClusterTime;
@@ -86,193 +88,145 @@ impl Default for Event {
     }
 }
 
-/// Kinds of events that were added after the first release.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum EventSubkind {
-    /// The feature level of the cluster was raised to `count`. Kind: `Configured`.
-    ClusterUpgraded,
-    /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
-    /// `expires_at` (`None`: never). Kind: `Configured`.
-    ExpiryChanged,
-    /// A rule would open the circuit, but its failures come from fewer reporters than
-    /// `min_reporters`. The clients with these sessions stop calling until `expires_at`, which is
-    /// the length of a first open period later. Kind: `Configured`.
-    ReporterSuspect,
-    /// A report item had neither successes nor failures, but slow, ignored or rejected calls,
-    /// results of slow calls, or calls for the rates. `count`: 0. Kind: `Success`.
-    CallsReported,
-    /// The mode of the circuit was set or has ended: see [`EventDetails::mode`]. Kind: that of a
-    /// transition to `new_state`, also if this was the state before. The generation stays.
-    ModeChanged,
-    /// A profile was created, changed or removed: see [`EventDetails::profile`]. The policy of
-    /// every circuit may have changed. Kind: `Configured`, without a circuit.
-    ProfileChanged,
-    /// The circuit has a mode, and the state underneath changed to open: see
-    /// [`EventDetails::shadow`]. Clients do not obey it. Kind: `Configured`, like the following
-    /// ones.
-    ShadowOpened,
-    /// The same for half-open.
-    ShadowHalfOpened,
-    /// The same for closed.
-    ShadowClosed,
-    /// The circuit has a mode, and was reset underneath.
-    ShadowReset,
-    /// The circuit has a mode. Without it, the event would be `ReporterSuspect`.
-    ShadowReporterSuspect,
-    /// A token was created: see [`EventDetails::token`]. Kind: `Configured`, without a circuit,
-    /// like the following ones.
-    TokenCreated,
-    /// A token was revoked.
-    TokenRevoked,
-    /// An administrator changes members or leadership of the cluster. The reason says how.
-    ClusterChanged,
-}
-
-/// What happened. Programs match on all kinds, so new kinds are added as an [`EventSubkind`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum EventKind {
-    /// A circuit was registered.
-    Registration,
-    /// A circuit was unregistered on request.
-    ConnectionUnregistered,
-    /// A circuit was removed because it was idle.
-    ConnectionRemoved,
-    /// A policy was changed, or the metadata of a registered circuit.
-    Configured,
-    /// A report item had successes.
-    Success,
-    /// A report item had failures.
-    Failure,
-    /// A circuit opened, or the open period of an open circuit was restarted on request.
-    CircuitOpened,
-    /// A circuit half-opened.
-    CircuitHalfOpened,
-    /// A circuit closed.
-    CircuitClosed,
-    /// A circuit was reset.
-    CircuitReset,
-    /// A call got a permit for a probe.
-    ProbeGranted,
-    /// A permit expired before its probe was reported.
-    ProbeExpired,
-}
-
-/// Why an event happened.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cause {
-    /// A request of a client: register, report, acquire or configure.
-    Request,
-    /// A rule of the policy opened the circuit: see [`EventDetails::rule`]. Without it, the circuit
-    /// reached `max_attempts` consecutive failures.
-    Threshold,
-    /// A deadline has passed.
-    Expiry,
-    /// The outcome of a probe.
-    Probe,
-    /// A manual command: `open_circuit`, `close_circuit`, `reset_circuit`, `set_mode` or
-    /// `unregister`.
-    Manual,
-    /// The circuit was idle for longer than `inactive_threshold`.
-    Cleanup,
-}
-
-impl EventKind {
-    /// All kinds, ordered by number.
-    pub const ALL: [Self; 12] = [
-        Self::Registration,
-        Self::ConnectionUnregistered,
-        Self::ConnectionRemoved,
-        Self::Configured,
-        Self::Success,
-        Self::Failure,
-        Self::CircuitOpened,
-        Self::CircuitHalfOpened,
-        Self::CircuitClosed,
-        Self::CircuitReset,
-        Self::ProbeGranted,
-        Self::ProbeExpired,
-    ];
-
-    /// The name in filters, on the command line and in the documentation.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Registration => "registration",
-            Self::ConnectionUnregistered => "connection_unregistered",
-            Self::ConnectionRemoved => "connection_removed",
-            Self::Configured => "configured",
-            Self::Success => "success",
-            Self::Failure => "failure",
-            Self::CircuitOpened => "circuit_opened",
-            Self::CircuitHalfOpened => "circuit_half_opened",
-            Self::CircuitClosed => "circuit_closed",
-            Self::CircuitReset => "circuit_reset",
-            Self::ProbeGranted => "probe_granted",
-            Self::ProbeExpired => "probe_expired",
-        }
+named_enum! {
+    /// Kinds of events that were added after the first release.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum EventSubkind {
+        /// The feature level of the cluster was raised to `count`. Kind: `Configured`.
+        ClusterUpgraded = "cluster_upgraded",
+        /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
+        /// `expires_at` (`None`: never). Kind: `Configured`.
+        ExpiryChanged = "expiry_changed",
+        /// A rule would open the circuit, but its failures come from fewer reporters than
+        /// `min_reporters`. The clients with these sessions stop calling until `expires_at`, which
+        /// is the length of a first open period later. Kind: `Configured`.
+        ReporterSuspect = "reporter_suspect",
+        /// A report item had neither successes nor failures, but slow, ignored or rejected calls,
+        /// results of slow calls, or calls for the rates. `count`: 0. Kind: `Success`.
+        CallsReported = "calls_reported",
+        /// The mode of the circuit was set or has ended: see [`EventDetails::mode`]. Kind: that of
+        /// a transition to `new_state`, also if this was the state before. The generation stays.
+        ModeChanged = "mode_changed",
+        /// A profile was created, changed or removed: see [`EventDetails::profile`]. The policy of
+        /// every circuit may have changed. Kind: `Configured`, without a circuit.
+        ProfileChanged = "profile_changed",
+        /// The circuit has a mode, and the state underneath changed to open: see
+        /// [`EventDetails::shadow`]. Clients do not obey it. Kind: `Configured`, like the following
+        /// ones.
+        ShadowOpened = "shadow_opened",
+        /// The same for half-open.
+        ShadowHalfOpened = "shadow_half_opened",
+        /// The same for closed.
+        ShadowClosed = "shadow_closed",
+        /// The circuit has a mode, and was reset underneath.
+        ShadowReset = "shadow_reset",
+        /// The circuit has a mode. Without it, the event would be `ReporterSuspect`.
+        ShadowReporterSuspect = "shadow_reporter_suspect",
+        /// A token was created: see [`EventDetails::token`]. Kind: `Configured`, without a circuit,
+        /// like the following ones.
+        TokenCreated = "token_created",
+        /// A token was revoked.
+        TokenRevoked = "token_revoked",
+        /// An administrator changes members or leadership of the cluster. The reason says how.
+        ClusterChanged = "cluster_changed",
     }
 }
 
-impl Cause {
-    /// All causes, ordered by number.
-    pub const ALL: [Self; 6] = [
-        Self::Request,
-        Self::Threshold,
-        Self::Expiry,
-        Self::Probe,
-        Self::Manual,
-        Self::Cleanup,
-    ];
-
-    /// The name in filters, on the command line and in the documentation.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Request => "request",
-            Self::Threshold => "threshold",
-            Self::Expiry => "expiry",
-            Self::Probe => "probe",
-            Self::Manual => "manual",
-            Self::Cleanup => "cleanup",
-        }
+named_enum! {
+    /// What happened. Programs match on all kinds, so new kinds are added as an [`EventSubkind`].
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    pub enum EventKind {
+        /// A circuit was registered.
+        Registration = "registration",
+        /// A circuit was unregistered on request.
+        ConnectionUnregistered = "connection_unregistered",
+        /// A circuit was removed because it was idle.
+        ConnectionRemoved = "connection_removed",
+        /// A policy was changed, or the metadata of a registered circuit.
+        Configured = "configured",
+        /// A report item had successes.
+        Success = "success",
+        /// A report item had failures.
+        Failure = "failure",
+        /// A circuit opened, or the open period of an open circuit was restarted on request.
+        CircuitOpened = "circuit_opened",
+        /// A circuit half-opened.
+        CircuitHalfOpened = "circuit_half_opened",
+        /// A circuit closed.
+        CircuitClosed = "circuit_closed",
+        /// A circuit was reset.
+        CircuitReset = "circuit_reset",
+        /// A call got a permit for a probe.
+        ProbeGranted = "probe_granted",
+        /// A permit expired before its probe was reported.
+        ProbeExpired = "probe_expired",
     }
+}
+
+named_enum! {
+    /// Why an event happened.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum Cause {
+        /// A request of a client: register, report, acquire or configure.
+        Request = "request",
+        /// A rule of the policy opened the circuit: see [`EventDetails::rule`]. Without it, the
+        /// circuit reached `max_attempts` consecutive failures.
+        Threshold = "threshold",
+        /// A deadline has passed.
+        Expiry = "expiry",
+        /// The outcome of a probe.
+        Probe = "probe",
+        /// A manual command: `open_circuit`, `close_circuit`, `reset_circuit`, `set_mode` or
+        /// `unregister`.
+        Manual = "manual",
+        /// The circuit was idle for longer than `inactive_threshold`.
+        Cleanup = "cleanup",
+    }
+}
+
+/// What an event is about. That decides who sees it, and whose policy it changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    Circuit,
+    AllPolicies,
+    Cluster,
+    Administration,
 }
 
 impl EventSubkind {
-    /// All subkinds, ordered by number.
-    pub const ALL: [Self; 14] = [
-        Self::ClusterUpgraded,
-        Self::ExpiryChanged,
-        Self::ReporterSuspect,
-        Self::CallsReported,
-        Self::ModeChanged,
-        Self::ProfileChanged,
-        Self::ShadowOpened,
-        Self::ShadowHalfOpened,
-        Self::ShadowClosed,
-        Self::ShadowReset,
-        Self::ShadowReporterSuspect,
-        Self::TokenCreated,
-        Self::TokenRevoked,
-        Self::ClusterChanged,
-    ];
+    /// The feature level that added the subkind. Its number is also the `vocabulary` of clients.
+    pub const fn level(self) -> FeatureLevel {
+        self.properties().0
+    }
 
-    /// The name in filters, on the command line and in the documentation.
-    pub const fn name(self) -> &'static str {
+    /// The [`Event::kind`] of an event with this subkind and this new state.
+    pub fn kind(self, new_state: Option<StateName>) -> EventKind {
+        self.properties().2.unwrap_or(match new_state {
+            Some(StateName::Open) => EventKind::CircuitOpened,
+            Some(StateName::HalfOpen) => EventKind::CircuitHalfOpened,
+            Some(StateName::Closed) | None => EventKind::CircuitClosed,
+        })
+    }
+
+    /// Level, subject and kind. Without a kind, it is that of a transition to the new state.
+    const fn properties(self) -> (FeatureLevel, Subject, Option<EventKind>) {
+        let configured = Some(EventKind::Configured);
         match self {
-            Self::ClusterUpgraded => "cluster_upgraded",
-            Self::ExpiryChanged => "expiry_changed",
-            Self::ReporterSuspect => "reporter_suspect",
-            Self::CallsReported => "calls_reported",
-            Self::ModeChanged => "mode_changed",
-            Self::ProfileChanged => "profile_changed",
-            Self::ShadowOpened => "shadow_opened",
-            Self::ShadowHalfOpened => "shadow_half_opened",
-            Self::ShadowClosed => "shadow_closed",
-            Self::ShadowReset => "shadow_reset",
-            Self::ShadowReporterSuspect => "shadow_reporter_suspect",
-            Self::TokenCreated => "token_created",
-            Self::TokenRevoked => "token_revoked",
-            Self::ClusterChanged => "cluster_changed",
+            Self::ClusterUpgraded => (FeatureLevel::SECOND, Subject::Cluster, configured),
+            Self::ExpiryChanged => (FeatureLevel::SECOND, Subject::Circuit, configured),
+            Self::ReporterSuspect => (FeatureLevel::THIRD, Subject::Circuit, configured),
+            Self::CallsReported => (FeatureLevel::THIRD, Subject::Circuit, Some(EventKind::Success)),
+            Self::ModeChanged => (FeatureLevel::FOURTH, Subject::Circuit, None),
+            Self::ProfileChanged => (FeatureLevel::FOURTH, Subject::AllPolicies, configured),
+            Self::ShadowOpened
+            | Self::ShadowHalfOpened
+            | Self::ShadowClosed
+            | Self::ShadowReset
+            | Self::ShadowReporterSuspect => (FeatureLevel::FOURTH, Subject::Circuit, configured),
+            Self::TokenCreated | Self::TokenRevoked | Self::ClusterChanged => {
+                (FeatureLevel::FIFTH, Subject::Administration, configured)
+            }
         }
     }
 }
@@ -334,6 +288,24 @@ impl Event {
     /// The name of the subkind or kind, in filters, on the command line and in the documentation.
     pub fn type_name(&self) -> &'static str {
         self.subkind.map_or(self.kind.name(), EventSubkind::name)
+    }
+
+    /// Whether the policy of every circuit may be another one after this event.
+    pub fn changes_all_policies(&self) -> bool {
+        self.subject() == Subject::AllPolicies
+    }
+
+    /// Whether the event is about tokens or members. Callers with limited scopes do not see it.
+    pub fn is_administrative(&self) -> bool {
+        self.subject() == Subject::Administration
+    }
+
+    fn subject(&self) -> Subject {
+        match self.subkind {
+            Some(subkind) => subkind.properties().1,
+            None if self.name.is_none() && self.kind == EventKind::Configured => Subject::AllPolicies,
+            None => Subject::Circuit,
+        }
     }
 
     /// Whether the event changed the state of a registered circuit.

@@ -9,7 +9,7 @@ use imbl::Vector;
 use crate::event::Event;
 use crate::limits::Limits;
 use crate::query::Compacted;
-use crate::recent_changes::RecentChanges;
+use crate::tables::recent_changes::RecentChanges;
 
 /// Events in a chunk, which fills a page of memory. If events were allocated one by one, the memory
 /// of the log would become fragmented, and grow although the number of events does not

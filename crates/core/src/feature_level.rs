@@ -12,6 +12,8 @@
 //!    that changes no decision can be left out instead of refused: `since_N_or_left_out`.
 //! 3. Return the new level from [`Command::needs`](crate::Command::needs) for commands that use the
 //!    field, and keep the old behaviour while the machine's level is lower.
+//! 4. Name the new behaviour in `features!`. A tuning value goes into the command, so that it can
+//!    change without a level.
 //!
 //! So the same types read and write every level, and the encodings of earlier levels never change
 //! (`src/pinned.rs` checks them). A build rejects data of a level that it does not support, instead
@@ -103,6 +105,54 @@ impl FeatureLevel {
             _ => "a newer Brama",
         }
     }
+}
+
+macro_rules! features {
+    ($($(#[$doc:meta])* $name:ident: $since:ident,)*) => {
+        /// What a level means. Code asks these questions and does not compare levels.
+        impl FeatureLevel {
+            $($(#[$doc])* pub const fn $name(self) -> bool {
+                self.0 >= Self::$since.0
+            })*
+        }
+    };
+}
+
+features! {
+    /// The state hash contains no texts of refusals.
+    hashes_refusals_without_text: SECOND,
+    /// A change of the policy also applies to open circuits.
+    openings_follow_policy: SECOND,
+    /// The defaults of `initial_expiry` and `max_expiry` adapt to the values that are set.
+    adapts_expiry_range: SECOND,
+    /// A failed probe increases the failure count.
+    counts_failed_probes: SECOND,
+    /// Log entries have a random number, for `expiry_jitter`.
+    has_jitter: THIRD,
+    /// Rates, classes and slow calls count, and `max_attempts` can be off.
+    has_rules: THIRD,
+    /// Events have details.
+    has_event_details: THIRD,
+    /// Effective policies say where each value comes from.
+    has_policy_origins: FOURTH,
+    /// Policies have revisions.
+    has_policy_revisions: FOURTH,
+    /// The cluster stores tokens and the actions of administrators.
+    has_tokens: FIFTH,
+    /// A step of a bulk command changes fewer circuits.
+    has_small_bulk_steps: SIXTH,
+    /// A window of calls has exactly the last calls, and a timer ends the wait for reporters.
+    has_exact_windows: SEVENTH,
+    /// The order of calls and the results of slow calls count.
+    has_call_results: SEVENTH,
+    /// A changed ramp applies at once.
+    ramps_follow_policy: SEVENTH,
+    /// Circuits remember what operators have set, what opened them, and replaced modes.
+    remembers_controls: SEVENTH,
+    /// Events have the values of changed options.
+    records_policy_changes: SEVENTH,
+    /// Rejected and ignored calls have an event.
+    records_all_calls: SEVENTH,
 }
 
 impl Default for FeatureLevel {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::Caller;
+use crate::caller::Caller;
 use crate::state::StateName;
 use crate::time::ClusterTime;
 

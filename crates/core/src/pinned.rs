@@ -16,9 +16,8 @@ use serde::{Serialize, forward_to_deserialize_any};
 
 use crate::access::{Credential, Rights, Role, Token, TokenInfo};
 use crate::bulk::{Bulk, BulkAction, BulkStatus};
-use crate::bulk_queue::{BulkQueue, PendingBulk};
+use crate::circuit::controls::Controls;
 use crate::circuit::{self, Circuit, Probes, State};
-use crate::classes::ClassCounts;
 use crate::codec::{
     decode_answer, decode_batch, decode_command, encode_answer, encode_batch, encode_command,
 };
@@ -26,7 +25,6 @@ use crate::command::{
     Batch, Bootstrap, Caller, Command, Configure, CreateToken, Due, IfExists, PutProfile, RecordAction,
     Register, RemoveProfile, ReportBatch, ReportItem, RevokeToken, SessionStamp, SetMode,
 };
-use crate::controls::Controls;
 use crate::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
@@ -38,17 +36,19 @@ use crate::policy::{
     AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin,
     Policy, PolicyOption, Window,
 };
-use crate::policy_interner::PolicyInterner;
 use crate::profile::Profile;
 use crate::query::{CircuitStatus, WindowFigures};
 use crate::reply::{Admission, Answer, BatchReply, ItemReply, Refusal, Reply};
 use crate::report::{ReportDetails, Sample};
-use crate::reporters::Reporters;
-use crate::rule_state::{Ramp, RuleState};
+use crate::rules::classes::ClassCounts;
+use crate::rules::reporters::Reporters;
+use crate::rules::rule_state::{Ramp, RuleState};
+use crate::rules::window::{WindowCounts, WindowOptions};
 use crate::selector::Selector;
 use crate::session::Session;
 use crate::state::StateName;
-use crate::window::{WindowCounts, WindowOptions};
+use crate::tables::bulk_queue::{BulkQueue, PendingBulk};
+use crate::tables::policy_interner::PolicyInterner;
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
 const LEVELS: [(FeatureLevel, &str); 7] = [

@@ -11,16 +11,21 @@ use serde::{Deserialize, Serialize};
 pub mod built_in;
 mod change;
 mod effective;
-mod options;
 mod origin;
+mod setters;
+#[doc(hidden)]
+pub mod spec;
+mod table;
 mod warnings;
 
 pub(crate) use self::change::OptionSet;
 pub use self::change::PolicyChange;
 pub use self::effective::EffectivePolicy;
-pub use self::options::{AddedOption, PolicyOption};
 pub(crate) use self::origin::inherited_options;
 pub use self::origin::{InheritedOptions, Origin};
+use self::spec::OptionSpec;
+pub use self::table::{AddedOption, PolicyOption};
+use self::table::{FIRST_OPTIONS, OPTIONS};
 
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
@@ -193,154 +198,48 @@ impl Policy {
     /// The options of the first release that are set, in the order of [`PolicyOption`]. See also
     /// [`Policy::added_options`].
     pub fn options(&self) -> Vec<PolicyOption> {
-        use PolicyOption as O;
-        let set = [
-            (O::MaxAttempts, self.max_attempts.is_some()),
-            (O::Expiry, self.expiry.is_some()),
-            (O::ExpiryStrategy, self.expiry_strategy.is_some()),
-            (O::InitialExpiry, self.initial_expiry_ms.is_some()),
-            (O::MaxExpiry, self.max_expiry_ms.is_some()),
-            (O::BackoffFactor, self.backoff_factor.is_some()),
-            (O::HalfOpenMaxProbes, self.half_open_max_probes.is_some()),
-            (O::HalfOpenSuccesses, self.half_open_successes.is_some()),
-            (O::ProbeTimeout, self.probe_timeout_ms.is_some()),
-        ];
-        set.into_iter()
-            .filter_map(|(option, is_set)| is_set.then_some(option))
-            .collect()
+        let set = OptionSet::of(self);
+        let options = PolicyOption::ALL.into_iter().take(FIRST_OPTIONS);
+        options.filter(|option| set.contains(*option as usize)).collect()
     }
 
     /// The other options that are set, in the order of [`AddedOption`].
     pub fn added_options(&self) -> Vec<AddedOption> {
+        let set = OptionSet::of(self);
         let options = AddedOption::ALL.into_iter();
-        options.filter(|option| self.has(*option)).collect()
+        options.filter(|option| set.contains(option.row())).collect()
     }
 
-    fn has(&self, option: AddedOption) -> bool {
-        match option {
-            AddedOption::Window => self.window.is_some(),
-            AddedOption::MinimumCalls => self.minimum_calls.is_some(),
-            AddedOption::FailureRateThreshold => self.failure_rate_threshold.is_some(),
-            AddedOption::FailureCountThreshold => self.failure_count_threshold.is_some(),
-            AddedOption::SlowCallDuration => self.slow_call_duration_ms.is_some(),
-            AddedOption::SlowCallRateThreshold => self.slow_call_rate_threshold.is_some(),
-            AddedOption::SlowAsFailure => self.slow_as_failure.is_some(),
-            AddedOption::MinReporters => self.min_reporters.is_some(),
-            AddedOption::Classes => self.classes.is_some(),
-            AddedOption::HalfOpenFailures => self.half_open_failures.is_some(),
-            AddedOption::HalfOpenTimeout => self.half_open_timeout_ms.is_some(),
-            AddedOption::HalfOpenTimeoutTo => self.half_open_timeout_to.is_some(),
-            AddedOption::RampDuration => self.ramp_duration_ms.is_some(),
-            AddedOption::RampMin => self.ramp_min.is_some(),
-            AddedOption::ExpiryJitter => self.expiry_jitter.is_some(),
-            AddedOption::HonorRetryAfter => self.honor_retry_after.is_some(),
-        }
+    /// The options that are set, each with the lowest feature level that has its value.
+    pub(crate) fn levels(&self) -> impl Iterator<Item = (&OptionSpec, FeatureLevel)> {
+        OPTIONS.iter().filter_map(|option| match option.value(self)? {
+            spec::Value::Window(Window::Calls(..10)) => Some((option, FeatureLevel::SEVENTH)),
+            _ => Some((option, option.level)),
+        })
     }
 
     /// The lowest feature level at which the policy can be stored.
     pub(crate) fn needs(&self) -> FeatureLevel {
-        if matches!(self.window, Some(Window::Calls(..10))) {
-            FeatureLevel::SEVENTH
-        } else if AddedOption::ALL.into_iter().any(|option| self.has(option)) {
-            FeatureLevel::THIRD
-        } else {
-            FeatureLevel::FIRST
-        }
-    }
-
-    /// This policy, with the options that `over` sets.
-    #[must_use]
-    pub fn overlaid(&self, over: &Self) -> Self {
-        Self {
-            max_attempts: over.max_attempts.or(self.max_attempts),
-            expiry: over.expiry.or(self.expiry),
-            expiry_strategy: over.expiry_strategy.or(self.expiry_strategy),
-            initial_expiry_ms: over.initial_expiry_ms.or(self.initial_expiry_ms),
-            max_expiry_ms: over.max_expiry_ms.or(self.max_expiry_ms),
-            backoff_factor: over.backoff_factor.or(self.backoff_factor),
-            half_open_max_probes: over.half_open_max_probes.or(self.half_open_max_probes),
-            half_open_successes: over.half_open_successes.or(self.half_open_successes),
-            probe_timeout_ms: over.probe_timeout_ms.or(self.probe_timeout_ms),
-            ..self.added_overlaid(over)
-        }
-    }
-
-    /// Only the [added](AddedOption) options of this policy, with those that `over` sets.
-    pub(crate) fn added_overlaid(&self, over: &Self) -> Self {
-        Self {
-            window: over.window.or(self.window),
-            minimum_calls: over.minimum_calls.or(self.minimum_calls),
-            failure_rate_threshold: over.failure_rate_threshold.or(self.failure_rate_threshold),
-            failure_count_threshold: over.failure_count_threshold.or(self.failure_count_threshold),
-            slow_call_duration_ms: over.slow_call_duration_ms.or(self.slow_call_duration_ms),
-            slow_call_rate_threshold: over.slow_call_rate_threshold.or(self.slow_call_rate_threshold),
-            slow_as_failure: over.slow_as_failure.or(self.slow_as_failure),
-            min_reporters: over.min_reporters.or(self.min_reporters),
-            classes: over.classes.as_ref().or(self.classes.as_ref()).cloned(),
-            half_open_failures: over.half_open_failures.or(self.half_open_failures),
-            half_open_timeout_ms: over.half_open_timeout_ms.or(self.half_open_timeout_ms),
-            half_open_timeout_to: over.half_open_timeout_to.or(self.half_open_timeout_to),
-            ramp_duration_ms: over.ramp_duration_ms.or(self.ramp_duration_ms),
-            ramp_min: over.ramp_min.or(self.ramp_min),
-            expiry_jitter: over.expiry_jitter.or(self.expiry_jitter),
-            honor_retry_after: over.honor_retry_after.or(self.honor_retry_after),
-            ..Self::default()
-        }
+        self.levels().map(|(_, level)| level).max().unwrap_or_default()
     }
 
     /// This policy, with all options of the first release as `first` has them: set or not. For
     /// clients that do not know the others.
     pub(crate) fn with_first_options_of(&self, first: &Self) -> Self {
-        Self {
-            max_attempts: first.max_attempts,
-            expiry: first.expiry,
-            expiry_strategy: first.expiry_strategy,
-            initial_expiry_ms: first.initial_expiry_ms,
-            max_expiry_ms: first.max_expiry_ms,
-            backoff_factor: first.backoff_factor,
-            half_open_max_probes: first.half_open_max_probes,
-            half_open_successes: first.half_open_successes,
-            probe_timeout_ms: first.probe_timeout_ms,
-            ..self.added_overlaid(first)
-        }
+        self.overlaid(first)
+            .with(OptionSet((1 << FIRST_OPTIONS) - 1), first)
     }
 
     /// Makes the circuit or the cluster inherit an option again.
     pub fn clear(&mut self, option: PolicyOption) {
-        match option {
-            PolicyOption::MaxAttempts => self.max_attempts = None,
-            PolicyOption::Expiry => self.expiry = None,
-            PolicyOption::ExpiryStrategy => self.expiry_strategy = None,
-            PolicyOption::InitialExpiry => self.initial_expiry_ms = None,
-            PolicyOption::MaxExpiry => self.max_expiry_ms = None,
-            PolicyOption::BackoffFactor => self.backoff_factor = None,
-            PolicyOption::HalfOpenMaxProbes => self.half_open_max_probes = None,
-            PolicyOption::HalfOpenSuccesses => self.half_open_successes = None,
-            PolicyOption::ProbeTimeout => self.probe_timeout_ms = None,
-            PolicyOption::InactiveThreshold | PolicyOption::CleanupInterval => {}
+        if !option.is_global() {
+            *self = self.with(OptionSet(1 << option as usize), &Self::default());
         }
     }
 
     /// [`Policy::clear`] for an added option.
     pub fn clear_added(&mut self, option: AddedOption) {
-        match option {
-            AddedOption::Window => self.window = None,
-            AddedOption::MinimumCalls => self.minimum_calls = None,
-            AddedOption::FailureRateThreshold => self.failure_rate_threshold = None,
-            AddedOption::FailureCountThreshold => self.failure_count_threshold = None,
-            AddedOption::SlowCallDuration => self.slow_call_duration_ms = None,
-            AddedOption::SlowCallRateThreshold => self.slow_call_rate_threshold = None,
-            AddedOption::SlowAsFailure => self.slow_as_failure = None,
-            AddedOption::MinReporters => self.min_reporters = None,
-            AddedOption::Classes => self.classes = None,
-            AddedOption::HalfOpenFailures => self.half_open_failures = None,
-            AddedOption::HalfOpenTimeout => self.half_open_timeout_ms = None,
-            AddedOption::HalfOpenTimeoutTo => self.half_open_timeout_to = None,
-            AddedOption::RampDuration => self.ramp_duration_ms = None,
-            AddedOption::RampMin => self.ramp_min = None,
-            AddedOption::ExpiryJitter => self.expiry_jitter = None,
-            AddedOption::HonorRetryAfter => self.honor_retry_after = None,
-        }
+        *self = self.with(OptionSet(1 << option.row()), &Self::default());
     }
 }
 

@@ -18,18 +18,22 @@ pub mod tally {
 
 #[doc(hidden)]
 impl Machine {
+    #[deprecated(note = "use `circuit_counts`")]
     pub fn census(&self) -> CircuitCounts {
         self.circuit_counts()
     }
 
+    #[deprecated(note = "use `apply_counters`")]
     pub fn tally(&self) -> &ApplyCounters {
         self.apply_counters()
     }
 
+    #[deprecated(note = "use `continue_apply_counters`")]
     pub fn continue_tally(&mut self, of: &Self) {
         self.continue_apply_counters(of);
     }
 
+    #[deprecated(note = "use `expired_deadlines`")]
     pub fn deadlines_met(&self) -> &[ClusterTime] {
         self.expired_deadlines()
     }
@@ -37,6 +41,7 @@ impl Machine {
 
 #[doc(hidden)]
 impl KeptEvent {
+    #[deprecated(note = "use `detached`")]
     pub fn alone(&self) -> Self {
         self.detached()
     }

@@ -22,10 +22,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::access::Tokens;
-use crate::bulk_queue::BulkQueue;
 use crate::circuit::Circuit;
-use crate::circuit_table::Circuits;
-use crate::cluster_state::{ClusterState, Sweeps};
 use crate::command::Bootstrap;
 use crate::event::Event;
 use crate::event_log::EventLog;
@@ -33,9 +30,12 @@ use crate::feature_level::{self, FeatureLevel};
 use crate::ids::CircuitId;
 use crate::mutants::{self, Mutant};
 use crate::policy::{GlobalOptions, Policy};
-use crate::policy_interner::PolicyInterner;
-use crate::profiles::Profiles;
 use crate::session::Session;
+use crate::tables::bulk_queue::BulkQueue;
+use crate::tables::circuit_table::Circuits;
+use crate::tables::cluster_state::{ClusterState, Sweeps};
+use crate::tables::policy_interner::PolicyInterner;
+use crate::tables::profile_table::Profiles;
 use crate::time::ClusterTime;
 
 const MAGIC: &[u8; 8] = b"BRAMASTA";

@@ -9,6 +9,7 @@
 mod access;
 pub mod api;
 pub mod config;
+mod errors;
 mod events;
 pub mod filter;
 mod health;
@@ -27,3 +28,6 @@ pub use lifecycle::Node;
 /// The name of [`system_clock`] in the first release.
 #[doc(hidden)]
 pub use system_clock as clock_source;
+
+/// The services' descriptors, for reflection and for the metrics of each method.
+const DESCRIPTORS: [&[u8]; 2] = [brama_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET];

@@ -30,8 +30,9 @@ use brama_core::FeatureLevel;
 use brama_core::command::Bootstrap;
 use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
 
+use crate::DESCRIPTORS;
 use crate::access::{self, AccessControl};
-use crate::api::grpc::{self, DESCRIPTORS};
+use crate::api::grpc;
 use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
@@ -250,7 +251,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Stops to record history, and closes its files. For a node that ends without
+    /// Stops recording history, and closes its files. For a node that ends without
     /// [`Node::stop`], because its data is deleted.
     pub async fn close_history(&self) {
         self.history.stop(Instant::now() + CLOSE_HISTORY_TIMEOUT).await;

@@ -11,6 +11,9 @@ use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "brama_";
 
+/// The file in the data directory with the token of the node's owner.
+pub const OWNER_FILE: &str = "owner.token";
+
 /// A new text for the token with this name.
 pub fn generate(name: &str) -> String {
     let secret: [u8; 32] = rand::random();

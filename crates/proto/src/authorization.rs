@@ -87,6 +87,11 @@ where
     }
 }
 
+/// Whether a token may be sent to this address.
+pub fn may_send_token(address: &Uri, is_encrypted: bool) -> bool {
+    is_encrypted || is_loopback(address)
+}
+
 /// Whether an address leads to this machine. Only there, tokens may be sent without encryption.
 pub fn is_loopback(address: &Uri) -> bool {
     let host = address.host().unwrap_or_default();

@@ -10,6 +10,9 @@ pub mod encoded;
 #[cfg(feature = "json")]
 pub mod json;
 pub mod reason;
+pub mod rpc;
+#[cfg(feature = "server")]
+pub mod status;
 pub mod transport;
 
 /// The protocol of clients, see `proto/brama/v1`.

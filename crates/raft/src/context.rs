@@ -14,7 +14,7 @@ pub(crate) struct NodeContext {
     pub(crate) incarnation: Incarnation,
     /// Random for each process. Two processes with the same data directory differ in it.
     pub(crate) process_id: u128,
-    /// Cancelled when the node stops to accept proposals.
+    /// Cancelled when the node stops accepting proposals.
     pub(crate) closing: CancellationToken,
     /// Cancelled when all tasks have to end.
     pub(crate) stop: CancellationToken,

@@ -16,6 +16,7 @@
 mod consensus;
 mod consistency;
 mod context;
+mod disk_monitor;
 pub mod environment;
 pub mod errors;
 pub mod failpoints;

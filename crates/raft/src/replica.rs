@@ -68,7 +68,7 @@ struct Parts {
     leader: LeaderWatch,
     /// Kept so that tasks that follow the leadership outlive the task that sets it. If that one
     /// fails, the node reports it, and not one of the others.
-    _leadership: watch::Sender<Leadership>,
+    leadership: watch::Sender<Leadership>,
     proposer: Proposer,
     admin: Arc<ClusterAdmin>,
     checker: Arc<ConsistencyChecker>,
@@ -342,7 +342,7 @@ impl Replica {
         self.parts.state.applied()
     }
 
-    /// Changes when this node becomes leader, or stops to be.
+    /// Changes when this node becomes leader, or stops leading.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.parts.leader.leadership()
     }

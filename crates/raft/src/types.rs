@@ -31,6 +31,16 @@ pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Type
 /// openraft, as this crate uses it. Cheap to clone.
 pub(crate) type RaftHandle = openraft::Raft<TypeConfig, StateStore>;
 
+/// Creates a log id. In standard Raft a term has one leader, so a log id contains no node.
+pub(crate) fn log_id_from_pair(term: u64, index: u64) -> LogId {
+    LogId::new(term.into(), index)
+}
+
+/// The term and index of a log id.
+pub(crate) fn pair_of_log_id(log_id: &LogId) -> (u64, u64) {
+    (log_id.leader_id.term, log_id.index)
+}
+
 /// The content of a normal log entry: a [`brama_core::Batch`], as the core encodes it. The leader
 /// encodes it once, and each node decodes it when it is applied.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ use super::CachedCircuit;
 use super::admitted_call::AdmittedCall;
 use super::outcomes::Outcomes;
 use super::packed_state::PackedState;
-use crate::class;
+use crate::outcome::class;
 
 /// When a call was admitted, or for a watched call its place in [`super::slow_calls`], which has
 /// the time. It has 8 bytes, so that a permit stays small.

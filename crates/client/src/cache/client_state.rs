@@ -15,7 +15,7 @@ use super::rate_sample::RateReports;
 use super::slow_calls::SlowCallTimers;
 use super::{CachedCircuit, ClusterClock};
 use crate::connectivity::{Connectivity, OnUnreachable};
-use crate::session::SessionIds;
+use crate::reports::session::SessionIds;
 
 #[derive(Debug)]
 pub(crate) struct ClientState {

@@ -20,7 +20,7 @@ use super::admitted_call::AdmittedCall;
 use super::packed_state::PackedState;
 use super::{CachedCircuit, CircuitDetails, ClusterClock, LockedState};
 use crate::random;
-use crate::report::fitting_reason;
+use crate::reports::item::fitting_reason;
 
 /// The time after a circuit closed in which clients allow a rising share of the calls.
 #[derive(Clone, Copy, Debug, PartialEq)]

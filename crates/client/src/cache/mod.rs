@@ -2,7 +2,7 @@
 //! outcomes of calls that are not reported yet.
 //!
 //! ```text
-//!  events of a watch ──► update ──► packed state, details ──► crate::admission
+//!  events of a watch ──► update ──► packed state, details ──► crate::calls::admission
 //!
 //!  successes that cannot matter ──► counters ─┐ collected
 //!  all other outcomes ──────────────────► pending outcomes ──► crate::sync::report_task

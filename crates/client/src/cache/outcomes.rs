@@ -18,7 +18,7 @@ use super::pending_outcomes::PendingOutcomes;
 use super::rate_sample::ReportKind;
 use super::slow_calls::EndedCall;
 use super::{CachedCircuit, LockedState};
-use crate::report::{Item, fitting_reason};
+use crate::reports::item::{Item, fitting_reason};
 
 /// Outcomes of calls, with what the last failed call says.
 #[derive(Clone, Debug, Default)]

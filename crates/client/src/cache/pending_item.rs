@@ -8,7 +8,7 @@ use brama_core::report::{CallResults, Order, ReportDetails, Summary};
 use brama_core::{CircuitName, Metadata};
 
 use super::outcomes::Outcomes;
-use crate::report_details::joined_order;
+use crate::reports::details::joined_order;
 
 /// Outcomes of calls that were admitted in the same generation.
 #[derive(Debug, Default)]

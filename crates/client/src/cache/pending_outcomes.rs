@@ -14,7 +14,7 @@ use super::failure_rule::FailureRule;
 use super::outcomes::Outcomes;
 use super::pending_item::PendingItem;
 use super::rate_sample::UnreportedCalls;
-use crate::report::Item;
+use crate::reports::item::Item;
 
 /// Items that one circuit may have waiting. All outcomes of a generation are one item, and each
 /// probe is an item of its own. So this covers a hundred state changes without contact to the

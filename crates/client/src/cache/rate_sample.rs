@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 
 use super::pending_item::PendingItem;
 use super::pending_outcomes::PendingOutcomes;
-use crate::report_details::{joined_order, known_order};
+use crate::reports::details::{joined_order, known_order};
 
 /// The shortest interval of regular reports that a window causes.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

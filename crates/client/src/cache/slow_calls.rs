@@ -21,7 +21,7 @@ use super::admitted_call::AdmittedCall;
 use super::call_time::StartTime;
 use super::outcomes::Outcomes;
 use super::{CachedCircuit, LockedState};
-use crate::sync::cache_sync::sleep_until;
+use crate::time::sleep_until;
 
 const INDEX_BITS: u32 = 14;
 /// Calls in progress that one circuit watches. Further ones are judged when they end.

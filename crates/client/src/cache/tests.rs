@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 use super::rate_sample::ReportKind;
 use super::*;
-use crate::report::Item;
+use crate::reports::item::Item;
 
 pub(crate) fn circuit(on_unreachable: OnUnreachable) -> Arc<CachedCircuit> {
     let client = Arc::new(ClientState::new(on_unreachable));

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::cache::CachedCircuit;
 use crate::error::Error;
-use crate::report::Item;
+use crate::reports::item::Item;
 
 /// Bytes of the items in one batch. This is half of what a request may have, because the size of an
 /// item is an estimate.

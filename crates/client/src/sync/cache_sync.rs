@@ -26,6 +26,7 @@ use crate::cache::client_state::ClientState;
 use crate::cache::registry::Registry;
 use crate::cache::{CachedCircuit, ClusterClock};
 use crate::registration;
+use crate::time::sleep_until;
 use crate::transport::attempt_error::Unavailable;
 use crate::transport::from_proto;
 use crate::transport::pool::Pool;
@@ -391,12 +392,4 @@ impl SyncLoop {
 /// A dead node is noticed after two pings.
 fn ping_interval(unreachable_after: Duration) -> Duration {
     (unreachable_after / 4).clamp(Duration::from_millis(50), Duration::from_secs(5))
-}
-
-/// `None`: never.
-pub(crate) async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
-    }
 }

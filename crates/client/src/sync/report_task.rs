@@ -24,7 +24,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::batch::{Batch, Origin, ReplySender};
-use super::cache_sync::sleep_until;
 use super::denied_scopes::{self, DeniedScopes};
 use super::rate_limit::RateLimit;
 use crate::cache::CachedCircuit;
@@ -34,8 +33,9 @@ use crate::cache::registry::Registry;
 use crate::error::Error;
 use crate::random;
 use crate::registration::register_for_report;
-use crate::report::Item;
-use crate::session::{ReportError, Reporter};
+use crate::reports::item::Item;
+use crate::reports::session::{ReportError, Reporter};
+use crate::time::sleep_until;
 use crate::transport::retry::pauses;
 
 /// Messages in the queue. Its length is limited, so that a client does not grow while the cluster

@@ -2,11 +2,12 @@
 
 use brama_core::command::Command;
 use brama_core::reply::Reply;
+use brama_proto::status::refusal;
 use brama_proto::v1::control_server::Control;
 use brama_proto::{convert, v1};
 use tonic::Request;
 
-use super::services::{RpcResult, Services, refused, unexpected};
+use super::services::{RpcResult, Services, unexpected};
 use crate::random;
 
 #[tonic::async_trait]
@@ -43,7 +44,7 @@ impl Control for Services {
     ) -> RpcResult<v1::PreviewBulkResponse> {
         self.check_reachable()?;
         let command = request.into_inner().command.unwrap_or_default();
-        let bulk = convert::bulk(command, 0).map_err(refused)?;
+        let bulk = convert::bulk(command, 0).map_err(refusal)?;
         // All circuits are on one page, so there are no page tokens.
         let preview = self
             .state

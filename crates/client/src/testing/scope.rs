@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::RwLock;
 use tokio::runtime::{Handle, Id};
 
-use crate::global::Installed;
+use crate::calls::global::Installed;
 
 /// Runtimes whose client is kept. More do not run at the same time.
 const MAX_RUNTIMES: usize = 1024;

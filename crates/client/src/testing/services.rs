@@ -1,31 +1,27 @@
 //! The gRPC services of the fake cluster.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 
 use brama_core::command::{ClusterId, Command, PermitId};
-use brama_core::cursor::{self, CursorError};
+use brama_core::cursor;
 use brama_core::event::{Event, EventName};
 use brama_core::query::ListQuery;
 use brama_core::reply::{Admission, BatchReply, Reply};
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Refusal};
-use brama_proto::reason::{ERROR_DOMAIN, ErrorReason};
+use brama_proto::reason::ErrorReason;
+use brama_proto::status::{self, refusal};
 use brama_proto::v1::circuits_server::Circuits;
 use brama_proto::v1::events_server::Events;
 use brama_proto::{convert, v1};
 use futures::{Stream, StreamExt};
-use prost::Message as _;
-use prost_types::Any;
 use tonic::{Code, Request, Response, Status, Streaming};
-use tonic_types::{ErrorDetails, StatusExt, pb};
 
 use super::cluster_state::ClusterState;
 use crate::cache::Ramp;
 use crate::random;
-use crate::transport::attempt_error::CIRCUIT_TYPE_URL;
-use crate::transport::to_proto;
 
 /// The only node of the fake cluster.
 #[derive(Clone, Debug)]
@@ -40,26 +36,22 @@ impl Services {
     pub(super) fn apply(&self, command: Result<Command, Refusal>) -> Result<(Reply, u64), Status> {
         self.check_reachable()?;
         let applied = command.and_then(|command| self.state.apply(command));
-        applied.map_err(refused)
+        applied.map_err(refusal)
     }
 
     pub(super) fn check_reachable(&self) -> Result<(), Status> {
         if *self.state.reachable().borrow() {
             return Ok(());
         }
-        Err(status(
+        Err(status::plain(
             Code::Unavailable,
             ErrorReason::NoLeader,
             "the fake cluster is unreachable",
         ))
     }
 
-    fn manual_transition(
-        &self,
-        name: Option<&v1::CircuitName>,
-        command: impl FnOnce(CircuitName) -> Command,
-    ) -> RpcResult<v1::ManualResponse> {
-        match self.apply(convert::circuit_name(name).map(command))? {
+    fn manual_transition(&self, command: Result<Command, Refusal>) -> RpcResult<v1::ManualResponse> {
+        match self.apply(command)? {
             (Reply::Changed { circuit }, _) => Ok(Response::new(v1::ManualResponse {
                 header: None,
                 circuit: Some((&*circuit).into()),
@@ -84,7 +76,7 @@ impl Services {
         };
         let item: v1::ReportItemResponse = reply.items.first().map(Into::into).unwrap_or_default();
         if item.result() == v1::ItemResult::NotFound {
-            return Err(status(
+            return Err(status::plain(
                 Code::NotFound,
                 ErrorReason::CircuitNotFound,
                 "no such circuit",
@@ -202,11 +194,7 @@ impl Circuits for Services {
     }
 
     async fn unregister(&self, request: Request<v1::UnregisterRequest>) -> RpcResult<v1::UnregisterResponse> {
-        let message = request.into_inner();
-        let reason = convert::reason(message.reason);
-        let caller = convert::caller(message.actor, message.origin);
-        let name = convert::circuit_name(message.name.as_ref());
-        match self.apply(name.map(|name| Command::Unregister { name, reason, caller }))? {
+        match self.apply(convert::unregister(request.into_inner()))? {
             (Reply::Unregistered { existed }, _) => {
                 let header = None;
                 Ok(Response::new(v1::UnregisterResponse { header, existed }))
@@ -230,7 +218,7 @@ impl Circuits for Services {
         self.check_reachable()?;
         let response = match request.into_inner().name {
             Some(name) => {
-                let name = convert::circuit_name(Some(&name)).map_err(refused)?;
+                let name = convert::circuit_name(Some(&name)).map_err(refusal)?;
                 let found = self.state.read(|machine| machine.circuit_config(&name));
                 let (own, policy) = found.ok_or_else(|| not_found(&name))?;
                 v1::GetConfigResponse {
@@ -254,7 +242,7 @@ impl Circuits for Services {
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {
         self.check_reachable()?;
-        let name = convert::circuit_name(request.into_inner().name.as_ref()).map_err(refused)?;
+        let name = convert::circuit_name(request.into_inner().name.as_ref()).map_err(refusal)?;
         let found = self.state.read(|machine| machine.status(&name));
         let circuit = found.ok_or_else(|| not_found(&name))?;
         Ok(Response::new(v1::StatusResponse {
@@ -268,7 +256,7 @@ impl Circuits for Services {
         let message = request.into_inner();
         let query = ListQuery {
             scope: message.scope,
-            states: convert::states(&message.states).map_err(refused)?,
+            states: convert::states(&message.states).map_err(refusal)?,
             identifier_prefix: message.identifier_prefix,
             selector: selector(message.selector)?.unwrap_or_default(),
             rights: None,
@@ -285,24 +273,16 @@ impl Circuits for Services {
 
     async fn available(&self, request: Request<v1::AvailableRequest>) -> RpcResult<v1::AvailableResponse> {
         self.check_reachable()?;
-        let name = convert::circuit_name(request.into_inner().name.as_ref()).map_err(refused)?;
+        let name = convert::circuit_name(request.into_inner().name.as_ref()).map_err(refusal)?;
         let now = self.state.now();
         let found = self.state.read(|machine| machine.available(&name, now));
         let circuit = found.ok_or_else(|| not_found(&name))?;
-        Ok(Response::new(v1::AvailableResponse {
-            header: None,
-            available: circuit.available,
-            state: v1::State::from(circuit.state).into(),
-            generation: circuit.generation,
-            retry_after_ms: circuit.retry_after_ms,
-            reason: circuit.reason.as_deref().map(str::to_owned),
-            opened_at: circuit.opened_at.map(convert::timestamp),
-        }))
+        Ok(Response::new(circuit.into()))
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> RpcResult<v1::AcquireResponse> {
         let message = request.into_inner();
-        let permit = convert::permit_id(&message.permit_id).map_err(refused)?;
+        let permit = convert::permit_id(&message.permit_id).map_err(refusal)?;
         let permit = permit.unwrap_or_else(|| PermitId(random::random()));
         let name = convert::circuit_name(message.name.as_ref());
         let circuit = name.clone();
@@ -314,20 +294,7 @@ impl Circuits for Services {
         if let Some(rejection) = circuit.ok().and_then(|name| self.reject_by_ramp(&name)) {
             admission = rejection;
         }
-        Ok(Response::new(v1::AcquireResponse {
-            header: None,
-            admitted: admission.admitted,
-            state: v1::State::from(admission.state).into(),
-            generation: admission.generation,
-            permit_id: admission
-                .permit
-                .map(|(permit, _)| to_proto::permit(permit))
-                .unwrap_or_default(),
-            permit_expires_at: admission.permit.map(|(_, until)| convert::timestamp(until)),
-            retry_after_ms: admission.retry_after_ms,
-            reason: admission.reason.as_deref().map(str::to_owned),
-            opened_at: admission.opened_at.map(convert::timestamp),
-        }))
+        Ok(Response::new(admission.into()))
     }
 
     async fn report(&self, request: Request<v1::ReportRequest>) -> RpcResult<v1::ReportResponse> {
@@ -365,44 +332,21 @@ impl Circuits for Services {
     }
 
     async fn open_circuit(&self, request: Request<v1::OpenCircuitRequest>) -> RpcResult<v1::ManualResponse> {
-        let message = request.into_inner();
-        let expiry = convert::expiry(message.expiry, "expiry").map_err(refused)?;
-        let reason = convert::reason(message.reason);
-        let caller = convert::caller(message.actor, message.origin);
-        self.manual_transition(message.name.as_ref(), |name| Command::Open {
-            name,
-            expiry,
-            reason,
-            caller,
-        })
+        self.manual_transition(convert::open_circuit(request.into_inner()))
     }
 
     async fn close_circuit(
         &self,
         request: Request<v1::CloseCircuitRequest>,
     ) -> RpcResult<v1::ManualResponse> {
-        let message = request.into_inner();
-        let reason = convert::reason(message.reason);
-        let caller = convert::caller(message.actor, message.origin);
-        self.manual_transition(message.name.as_ref(), |name| Command::Close {
-            name,
-            reason,
-            caller,
-        })
+        self.manual_transition(convert::close_circuit(request.into_inner()))
     }
 
     async fn reset_circuit(
         &self,
         request: Request<v1::ResetCircuitRequest>,
     ) -> RpcResult<v1::ManualResponse> {
-        let message = request.into_inner();
-        let reason = convert::reason(message.reason);
-        let caller = convert::caller(message.actor, message.origin);
-        self.manual_transition(message.name.as_ref(), |name| Command::Reset {
-            name,
-            reason,
-            caller,
-        })
+        self.manual_transition(convert::reset_circuit(request.into_inner()))
     }
 }
 
@@ -415,7 +359,7 @@ impl Events for Services {
         self.check_reachable()?;
         let message = request.into_inner();
         if !message.filter.is_empty() {
-            return Err(status(
+            return Err(status::plain(
                 Code::Unimplemented,
                 ErrorReason::Refused,
                 "the fake cluster does not support filter expressions: use `filter_with`",
@@ -423,7 +367,7 @@ impl Events for Services {
         }
         let names = names(&message.names)?;
         let events = message.events.iter().map(|name| {
-            let problem = || refused(invalid("events", format!("has the unknown event {name:?}")));
+            let problem = || status::invalid("events", &format!("has the unknown event {name:?}"));
             EventName::parse(name).ok_or_else(problem)
         });
         let events: Vec<_> = events.collect::<Result<_, _>>()?;
@@ -434,10 +378,12 @@ impl Events for Services {
         let position = match message.from {
             None => *self.state.revision().borrow(),
             Some(From::Oldest(_)) => oldest - 1,
-            Some(From::After(text)) => cursor::decode(cluster, &text).map_err(bad_cursor)?,
+            Some(From::After(text)) => {
+                cursor::decode(cluster, &text).map_err(|error| status::cursor("after", error))?
+            }
         };
         if position < oldest - 1 {
-            return Err(compacted(cluster, oldest));
+            return Err(status::compacted(cursor::encode(cluster, oldest - 1), oldest));
         }
         let selects = move |event: &Event| {
             let name = event.name.as_ref();
@@ -512,114 +458,17 @@ impl Events for Services {
 
 fn names(names: &[v1::CircuitName]) -> Result<HashSet<CircuitName>, Status> {
     let names = names.iter().map(|name| convert::circuit_name(Some(name)));
-    names.collect::<Result<_, _>>().map_err(refused)
+    names.collect::<Result<_, _>>().map_err(refusal)
 }
 
 fn selector(message: Option<v1::Selector>) -> Result<Option<Selector>, Status> {
-    message.map(convert::selector).transpose().map_err(refused)
-}
-
-/// The same error as that of a node.
-pub(super) fn refused(refusal: Refusal) -> Status {
-    let text = refusal.to_string();
-    match refusal {
-        Refusal::InvalidArgument { field, problem } => {
-            let mut details = ErrorDetails::with_bad_request_violation(field, problem);
-            details.set_error_info(
-                ErrorReason::InvalidArgument.as_str_name(),
-                ERROR_DOMAIN,
-                HashMap::new(),
-            );
-            Status::with_error_details(Code::InvalidArgument, text, details)
-        }
-        Refusal::SessionExpired { .. } => {
-            status(Code::FailedPrecondition, ErrorReason::SessionExpired, &text)
-        }
-        Refusal::StaleSequence { .. } => status(Code::FailedPrecondition, ErrorReason::StaleSequence, &text),
-        Refusal::CircuitNotFound { .. } => status(Code::NotFound, ErrorReason::CircuitNotFound, &text),
-        Refusal::AlreadyRegistered { circuit } => already_registered((&*circuit).into(), text),
-        Refusal::TooManyCircuits { .. } => {
-            status(Code::ResourceExhausted, ErrorReason::TooManyCircuits, &text)
-        }
-        Refusal::TooManySessions { .. } => {
-            status(Code::ResourceExhausted, ErrorReason::TooManySessions, &text)
-        }
-        Refusal::TooManyBulkCommands { .. } => {
-            status(Code::ResourceExhausted, ErrorReason::TooManyBulkCommands, &text)
-        }
-        Refusal::TooManyProfiles { .. } => {
-            status(Code::ResourceExhausted, ErrorReason::TooManyProfiles, &text)
-        }
-        Refusal::PolicyChanged { found, .. } => {
-            let metadata = HashMap::from([("revision".to_owned(), found.to_string())]);
-            let reason = ErrorReason::PolicyChanged.as_str_name();
-            let details = ErrorDetails::with_error_info(reason, ERROR_DOMAIN, metadata);
-            Status::with_error_details(Code::FailedPrecondition, text, details)
-        }
-        _ => status(Code::FailedPrecondition, ErrorReason::Refused, &text),
-    }
-}
-
-/// The existing circuit is attached as a detail.
-fn already_registered(circuit: v1::Circuit, message: String) -> Status {
-    let code = Code::AlreadyExists;
-    let info = pb::ErrorInfo {
-        reason: ErrorReason::AlreadyRegistered.as_str_name().to_owned(),
-        domain: ERROR_DOMAIN.to_owned(),
-        metadata: HashMap::new(),
-    };
-    let detail = |type_url: &str, value| Any {
-        type_url: type_url.to_owned(),
-        value,
-    };
-    let details = pb::Status {
-        code: code.into(),
-        message: message.clone(),
-        details: vec![
-            detail("type.googleapis.com/google.rpc.ErrorInfo", info.encode_to_vec()),
-            detail(CIRCUIT_TYPE_URL, circuit.encode_to_vec()),
-        ],
-    };
-    Status::with_details(code, message, details.encode_to_vec().into())
-}
-
-/// The cursor is invalid, or of another cluster.
-fn bad_cursor(error: CursorError) -> Status {
-    match error {
-        CursorError::Foreign => status(
-            Code::InvalidArgument,
-            ErrorReason::CursorForeign,
-            &error.to_string(),
-        ),
-        _ => refused(invalid("after", error.to_string())),
-    }
-}
-
-/// The requested events are no longer kept.
-fn compacted(cluster: ClusterId, oldest: u64) -> Status {
-    let oldest_cursor = cursor::encode(cluster, oldest - 1);
-    let metadata = HashMap::from([("oldest_cursor".to_owned(), oldest_cursor)]);
-    let reason = ErrorReason::EventsCompacted.as_str_name();
-    let details = ErrorDetails::with_error_info(reason, ERROR_DOMAIN, metadata);
-    let text = format!("events before revision {oldest} are no longer kept");
-    Status::with_error_details(Code::OutOfRange, text, details)
-}
-
-fn invalid(field: &str, problem: String) -> Refusal {
-    Refusal::InvalidArgument {
-        field: field.to_owned(),
-        problem,
-    }
+    message.map(convert::selector).transpose().map_err(refusal)
 }
 
 fn not_found(name: &CircuitName) -> Status {
-    let text = format!("no circuit is registered as {name}");
-    status(Code::NotFound, ErrorReason::CircuitNotFound, &text)
-}
-
-fn status(code: Code, reason: ErrorReason, text: &str) -> Status {
-    let details = ErrorDetails::with_error_info(reason.as_str_name(), ERROR_DOMAIN, HashMap::new());
-    Status::with_error_details(code, text, details)
+    refusal(Refusal::CircuitNotFound {
+        name: name.to_string(),
+    })
 }
 
 pub(super) fn unexpected(reply: &Reply) -> Status {

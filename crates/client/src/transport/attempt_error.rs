@@ -18,7 +18,7 @@ use crate::cursor::Cursor;
 use crate::error::Error;
 
 /// The type of the circuit that is attached to `ALREADY_REGISTERED`.
-pub(crate) const CIRCUIT_TYPE_URL: &str = "type.googleapis.com/brama.v1.Circuit";
+const CIRCUIT_TYPE_URL: &str = "type.googleapis.com/brama.v1.Circuit";
 
 /// Why one attempt to send a request failed.
 #[derive(Debug)]

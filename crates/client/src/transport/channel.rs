@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use brama_proto::authorization::{Authorized, BearerToken, is_loopback};
+use brama_proto::authorization::{Authorized, BearerToken, may_send_token};
+pub(crate) use brama_proto::rpc::Channel;
 use brama_proto::transport::Proxied;
 #[cfg(feature = "tls")]
 use brama_tls::{ClientFiles, ClientTls};
@@ -11,9 +12,6 @@ use http::Uri;
 use tonic::transport::Endpoint;
 
 use crate::error::Error;
-
-/// A connection that sends the token of this program with each request.
-pub(crate) type Channel = Authorized<Proxied<tonic::transport::Channel>>;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -101,7 +99,7 @@ impl Credentials {
 
     /// Refuses to send a token over a network without encryption.
     pub(crate) fn check(&self, address: &Uri) -> Result<(), Error> {
-        if self.token.is_none() || self.encrypts() || is_loopback(address) {
+        if self.token.is_none() || may_send_token(address, self.encrypts()) {
             return Ok(());
         }
         Err(Error::InvalidArgument {

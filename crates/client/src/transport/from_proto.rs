@@ -154,7 +154,7 @@ pub(crate) fn knows(event: &v1::Event) -> bool {
 /// older clients.
 pub(crate) fn event(event: v1::Event) -> Result<Event, Error> {
     let details = convert::event_details(&event);
-    let (kind, subkind) = kind(event.r#type, event.new_state)?;
+    let (kind, subkind) = kind(&event)?;
     let cause = cause(event.cause)?;
     let permit = match event.permit_id.as_slice() {
         [] => None,
@@ -199,87 +199,17 @@ fn optional_state(number: i32) -> Result<Option<StateName>, Error> {
     }
 }
 
-/// `new_state`: that of the event.
-fn kind(number: i32, new_state: i32) -> Result<(EventKind, Option<EventSubkind>), Error> {
-    let Ok(kind) = v1::EventType::try_from(number) else {
-        return Ok((EventKind::Configured, None));
-    };
-    let kind = match kind {
-        v1::EventType::Registration => EventKind::Registration,
-        v1::EventType::ConnectionUnregistered => EventKind::ConnectionUnregistered,
-        v1::EventType::ConnectionRemoved => EventKind::ConnectionRemoved,
-        v1::EventType::Configured => EventKind::Configured,
-        v1::EventType::Success => EventKind::Success,
-        v1::EventType::Failure => EventKind::Failure,
-        v1::EventType::CircuitOpened => EventKind::CircuitOpened,
-        v1::EventType::CircuitHalfOpened => EventKind::CircuitHalfOpened,
-        v1::EventType::CircuitClosed => EventKind::CircuitClosed,
-        v1::EventType::CircuitReset => EventKind::CircuitReset,
-        v1::EventType::ProbeGranted => EventKind::ProbeGranted,
-        v1::EventType::ProbeExpired => EventKind::ProbeExpired,
-        v1::EventType::ClusterUpgraded => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ClusterUpgraded)));
-        }
-        v1::EventType::ExpiryChanged => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ExpiryChanged)));
-        }
-        v1::EventType::ReporterSuspect => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ReporterSuspect)));
-        }
-        v1::EventType::CallsReported => {
-            return Ok((EventKind::Success, Some(EventSubkind::CallsReported)));
-        }
-        v1::EventType::ModeChanged => {
-            // The kind of the transition that a client makes.
-            let kind = match v1::State::try_from(new_state) {
-                Ok(v1::State::Open) => EventKind::CircuitOpened,
-                Ok(v1::State::HalfOpen) => EventKind::CircuitHalfOpened,
-                _ => EventKind::CircuitClosed,
-            };
-            return Ok((kind, Some(EventSubkind::ModeChanged)));
-        }
-        v1::EventType::ProfileChanged => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ProfileChanged)));
-        }
-        v1::EventType::ShadowOpened => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ShadowOpened)));
-        }
-        v1::EventType::ShadowHalfOpened => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ShadowHalfOpened)));
-        }
-        v1::EventType::ShadowClosed => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ShadowClosed)));
-        }
-        v1::EventType::ShadowReset => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ShadowReset)));
-        }
-        v1::EventType::ShadowReporterSuspect => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ShadowReporterSuspect)));
-        }
-        v1::EventType::TokenCreated => {
-            return Ok((EventKind::Configured, Some(EventSubkind::TokenCreated)));
-        }
-        v1::EventType::TokenRevoked => {
-            return Ok((EventKind::Configured, Some(EventSubkind::TokenRevoked)));
-        }
-        v1::EventType::ClusterChanged => {
-            return Ok((EventKind::Configured, Some(EventSubkind::ClusterChanged)));
-        }
-        v1::EventType::Unspecified => return Err(missing("event type")),
-    };
-    Ok((kind, None))
+fn kind(event: &v1::Event) -> Result<(EventKind, Option<EventSubkind>), Error> {
+    if event.r#type == i32::from(v1::EventType::Unspecified) {
+        return Err(missing("event type"));
+    }
+    Ok(convert::event_kind(event).unwrap_or((EventKind::Configured, None)))
 }
 
 fn cause(number: i32) -> Result<Cause, Error> {
-    Ok(match v1::Cause::try_from(number).unwrap_or(v1::Cause::Request) {
-        v1::Cause::Request => Cause::Request,
-        v1::Cause::Threshold => Cause::Threshold,
-        v1::Cause::Expiry => Cause::Expiry,
-        v1::Cause::Probe => Cause::Probe,
-        v1::Cause::Manual => Cause::Manual,
-        v1::Cause::Cleanup => Cause::Cleanup,
-        v1::Cause::Unspecified => return Err(missing("cause")),
-    })
+    let sent = v1::Cause::try_from(number).unwrap_or(v1::Cause::Request);
+    let found = Cause::ALL.into_iter().find(|cause| sent == (*cause).into());
+    found.ok_or_else(|| missing("cause"))
 }
 
 fn permit(bytes: &[u8]) -> Result<PermitId, Error> {

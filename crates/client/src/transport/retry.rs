@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use backon::{BackoffBuilder, ExponentialBuilder};
+use brama_proto::rpc::Idempotency;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
@@ -32,17 +33,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// The node's deadline is this much earlier than the client's, so that its error arrives. It says
 /// more than a timeout of the client.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(50);
-
-/// Whether a request can be applied twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Idempotency {
-    /// It changes nothing.
-    ReadOnly,
-    /// Applying it twice is the same as applying it once.
-    Idempotent,
-    /// It must not be applied twice, so it is retried only if it was not applied.
-    NotIdempotent,
-}
 
 /// The error of a request after all attempts.
 #[derive(Debug)]
@@ -78,9 +68,10 @@ where
     let mut may_be_applied = false;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
-        let timeout = match idempotency {
-            Idempotency::ReadOnly | Idempotency::Idempotent => left.min(ATTEMPT_TIMEOUT),
-            Idempotency::NotIdempotent => left,
+        let timeout = if idempotency.is_repeatable() {
+            left.min(ATTEMPT_TIMEOUT)
+        } else {
+            left
         };
         let last = match attempt(pool, node, timeout, request.clone(), &send).await {
             Ok(response) => return Ok(response),
@@ -94,7 +85,7 @@ where
                 may_be_applied = idempotency != Idempotency::ReadOnly;
                 pool.drop_connection(node);
                 let message = format!("{}: {message}", pool.address(node));
-                if idempotency == Idempotency::NotIdempotent {
+                if !idempotency.is_repeatable() {
                     pool.advance(node);
                     let error = Error::OutcomeUnknown {
                         waited: started.elapsed(),

@@ -7,7 +7,6 @@ use super::rules::{RuleEffect, run_limit};
 use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
 use crate::event::Cause;
-use crate::feature_level::FeatureLevel;
 use crate::ids::PermitId;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
@@ -81,13 +80,13 @@ impl Run {
 }
 
 impl Circuit {
-    /// Applies the outcomes of a report item. `reporter`: see [`crate::reporters`].
+    /// Applies the outcomes of a report item. `reporter`: see [`crate::rules::reporters`].
     pub(crate) fn report(&mut self, item: &ReportItem, reporter: u128, rules: Rules<'_>) -> ReportEffect {
         let has_more = !rules.rule_set.is_empty
             || item.details.is_some()
             || item.summary.slow > 0
             || self.rule_state.as_ref().is_some_and(|state| state.matters());
-        let mut more = (has_more && rules.level >= FeatureLevel::THIRD)
+        let mut more = (has_more && rules.level.has_rules())
             .then(|| RuleInput::new(item, reporter, rules.policy, rules.level));
         let summary = more.as_ref().map_or(&item.summary, |more| &more.calls.summary);
         let reason = item.reason.as_ref();
@@ -272,7 +271,7 @@ impl Circuit {
             let counted = saturating_u32(failures).min(missing);
             let retry_after = more.as_ref().and_then(|more| more.retry_after(policy));
             probes.failures = probes.failures.saturating_add(counted);
-            if rules.level >= FeatureLevel::SECOND {
+            if rules.level.counts_failed_probes() {
                 self.failure_count = self.failure_count.saturating_add(counted);
             }
             if counted == missing || retry_after.is_some() {
@@ -309,7 +308,7 @@ impl Rules<'_> {
     /// The number of consecutive failures that opens the circuit.
     pub(super) fn max_attempts(&self) -> u64 {
         let max = self.policy.max_attempts;
-        if self.level < FeatureLevel::THIRD {
+        if !self.level.has_rules() {
             return u64::from(max);
         }
         run_limit(max)

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use crate::classes::{FailuresCount, without_failures};
 use crate::command::ReportItem;
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::{EffectivePolicy, Expiry};
 use crate::report::{Order, Sample, Summary};
+use crate::rules::classes::{FailuresCount, without_failures};
 
 /// What the rules need of a report item.
 #[derive(Clone, Debug)]
@@ -104,9 +104,9 @@ impl<'a> RuleInput<'a> {
         let details = item.details.as_deref();
         let classes = details.map_or(&[][..], |details| &details.classes);
         let sample = details.and_then(|details| details.sample);
-        let of_level_7 = details.filter(|_| level >= FeatureLevel::SEVENTH);
-        let order = of_level_7.map(|details| &details.order);
-        let results = of_level_7.and_then(|details| details.results.as_deref());
+        let with_results = details.filter(|_| level.has_call_results());
+        let order = with_results.map(|details| &details.order);
+        let results = with_results.and_then(|details| details.results.as_deref());
         Self {
             calls: Calls::new(&item.summary, classes, sample, order, policy),
             results: results.map(|ended| {

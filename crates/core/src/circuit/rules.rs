@@ -9,12 +9,12 @@ use std::sync::Arc;
 use super::counting::{EnoughReporters, Run, saturating_u32};
 use super::rule_input::{RuleInput, longest_expiry};
 use super::{Circuit, Rules, Transition};
-use crate::classes::FailuresCount;
 use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::ids::Name;
 use crate::policy::{ClassRule, EffectivePolicy, Expiry};
 use crate::report::Summary;
-use crate::reporters::{RunReporters, distinct};
+use crate::rules::classes::FailuresCount;
+use crate::rules::reporters::{RunReporters, distinct};
 use crate::time::{ClusterTime, OptionalTime};
 
 /// What the rules found, besides the transition.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Circuit, State};
-use crate::controls::Controls;
+use crate::circuit::controls::Controls;
 use crate::limits::MAX_REPLACED_MODES;
 use crate::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
 use crate::policy::OptionSet;

@@ -6,14 +6,13 @@
 use super::rule_input::{Calls, RuleInput};
 use super::{Decision, Rules};
 use crate::event::{DecidingRule, RuleKind};
-use crate::feature_level::FeatureLevel;
 use crate::policy::Window;
 use crate::query::WindowFigures;
 use crate::report::{Sample, Summary};
-use crate::reporters::distinct;
-use crate::rule_state::RuleState;
+use crate::rules::reporters::distinct;
+use crate::rules::rule_state::RuleState;
+use crate::rules::window::{WindowCounts, WindowOptions};
 use crate::time::OptionalTime;
-use crate::window::{WindowCounts, WindowOptions};
 
 /// The rules for the calls in the window, in the order in which they are checked.
 const WINDOW_RULES: [RuleKind; 3] = [
@@ -59,7 +58,7 @@ impl RuleState {
         if self.window.as_ref().map(|window| window.options()) != needed {
             self.begin_window(needed);
         }
-        let is_exact = needed?.has_calls && rules.level >= FeatureLevel::SEVENTH;
+        let is_exact = needed?.has_calls && rules.level.has_exact_windows();
         if is_exact
             && let Some(convert) = self.window.as_mut()?.keep_last_calls()
             && let Some(reporters) = &mut self.reporters
@@ -164,7 +163,7 @@ impl RuleState {
                 }
                 if !waits(kind, window, rules) {
                     holds = true;
-                } else if rules.level >= FeatureLevel::SEVENTH {
+                } else if rules.level.has_exact_windows() {
                     check_at = check_at.into_iter().chain([window.wait_ends_at()]).min();
                 }
             }
@@ -332,7 +331,7 @@ fn window_rule(kind: RuleKind, figures: &WindowFigures, rules: Rules<'_>) -> Opt
 /// few as nine tenths of its length.
 fn minimum_calls(rules: Rules<'_>) -> u64 {
     let full = match rules.policy.window {
-        Window::Calls(calls) if rules.level >= FeatureLevel::SEVENTH => calls,
+        Window::Calls(calls) if rules.level.has_exact_windows() => calls,
         Window::Calls(calls) => calls - calls / 10,
         Window::Ms(_) => u32::MAX,
     };

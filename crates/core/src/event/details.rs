@@ -5,9 +5,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::access::TokenInfo;
-use crate::command::Caller;
+use crate::caller::Caller;
 use crate::ids::Name;
 use crate::mode::Mode;
+use crate::named_enum::named_enum;
 use crate::policy::PolicyChange;
 use crate::report::{ReportDetails, Summary};
 use crate::state::StateName;
@@ -98,45 +99,24 @@ pub struct DecidingRule {
     pub calls: u64,
 }
 
-/// The rules that open a closed circuit. If several hold, the first of them is named.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum RuleKind {
-    /// Consecutive failures of a class: [`ClassRule::MaxAttempts`](crate::policy::ClassRule).
-    ClassAttempts,
-    /// Consecutive failures: `max_attempts`.
-    MaxAttempts,
-    /// A failure with a time after which to try again: `honor_retry_after`.
-    RetryAfter,
-    /// Failures in the window: `failure_count_threshold`.
-    FailureCount,
-    /// The share of failures in the window: `failure_rate_threshold`.
-    FailureRate,
-    /// The share of slow calls in the window: `slow_call_rate_threshold`.
-    SlowCallRate,
-}
-
-impl RuleKind {
-    /// All rules, in the order in which they are checked.
-    pub const ALL: [Self; 6] = [
-        Self::ClassAttempts,
-        Self::MaxAttempts,
-        Self::RetryAfter,
-        Self::FailureCount,
-        Self::FailureRate,
-        Self::SlowCallRate,
-    ];
-
-    /// The name in filters, on the command line and in the documentation.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::ClassAttempts => "class_max_attempts",
-            Self::MaxAttempts => "max_attempts",
-            Self::RetryAfter => "retry_after",
-            Self::FailureCount => "failure_count",
-            Self::FailureRate => "failure_rate",
-            Self::SlowCallRate => "slow_call_rate",
-        }
+named_enum! {
+    /// The rules that open a closed circuit. If several hold, the first of them is named. Rules are
+    /// checked in this order.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum RuleKind {
+        /// Consecutive failures of a class: [`ClassRule::MaxAttempts`](crate::policy::ClassRule).
+        ClassAttempts = "class_max_attempts",
+        /// Consecutive failures: `max_attempts`.
+        MaxAttempts = "max_attempts",
+        /// A failure with a time after which to try again: `honor_retry_after`.
+        RetryAfter = "retry_after",
+        /// Failures in the window: `failure_count_threshold`.
+        FailureCount = "failure_count",
+        /// The share of failures in the window: `failure_rate_threshold`.
+        FailureRate = "failure_rate",
+        /// The share of slow calls in the window: `slow_call_rate_threshold`.
+        SlowCallRate = "slow_call_rate",
     }
 }
 

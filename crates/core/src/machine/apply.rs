@@ -30,7 +30,7 @@ impl Machine {
 
     fn apply_decoded(&mut self, term: u64, batch: &Batch, entry: &[u8]) -> Vec<Answer> {
         self.state.time = self.state.time.max(batch.time);
-        self.random = if self.state.feature_level < FeatureLevel::THIRD {
+        self.random = if !self.state.feature_level.has_jitter() {
             0
         } else {
             batch.random

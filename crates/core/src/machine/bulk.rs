@@ -6,13 +6,12 @@ use super::Machine;
 use super::configure::apply_to;
 use super::modes::mode_setting;
 use crate::bulk::{Bulk, BulkAction, BulkStatus, Preview};
-use crate::bulk_queue::PendingBulk;
 use crate::circuit::Circuit;
 use crate::event::Cause;
-use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName};
 use crate::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
 use crate::reply::{Answer, Refusal, Reply};
+use crate::tables::bulk_queue::PendingBulk;
 use crate::time::ClusterTime;
 
 /// The work of one step. A unit takes about 0.1 µs: a comparison of a circuit with a binding of a
@@ -102,7 +101,7 @@ impl Machine {
             return;
         };
         let (bulk, started_at, mut status) = (pending.command.clone(), pending.started_at, pending.status);
-        let max_step = match self.state.feature_level >= FeatureLevel::SIXTH {
+        let max_step = match self.state.feature_level.has_small_bulk_steps() {
             true => MAX_BULK_STEP,
             false => MAX_FIRE,
         };

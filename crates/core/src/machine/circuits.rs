@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{EventRecorder, Machine, PolicyResolver};
+use crate::caller::Caller;
 use crate::circuit::{Circuit, Rules, State, Transition};
-use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, PermitId};
-use crate::jitter::Draw;
 use crate::mode::Mode;
 use crate::mutants::{self, Mutant};
 use crate::policy::EffectivePolicy;
 use crate::reply::{Admission, Answer, Refusal, Reply};
+use crate::rules::jitter::Draw;
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -56,7 +55,7 @@ impl Machine {
 
     /// The details of an event that a request caused.
     pub(super) fn details_of(&self, caller: &Caller) -> EventDetails {
-        if self.state.feature_level < FeatureLevel::THIRD {
+        if !self.state.feature_level.has_event_details() {
             return EventDetails::default();
         }
         EventDetails {

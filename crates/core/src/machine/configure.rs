@@ -6,7 +6,6 @@ use super::Machine;
 use super::profiles::check_revision;
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName};
 use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::reply::{Answer, Refusal, Reply};
@@ -48,7 +47,7 @@ impl Machine {
 
     /// Remembers that an operator has set these options, also if they had these values already.
     pub(super) fn mark_configured(&mut self, id: CircuitId, set: &Policy) {
-        if self.state.feature_level < FeatureLevel::SEVENTH || set.is_empty() {
+        if !self.state.feature_level.remembers_controls() || set.is_empty() {
             return;
         }
         self.change(id, |circuit, _| {
@@ -60,7 +59,7 @@ impl Machine {
     /// The details of the event of a changed policy.
     pub(super) fn details_of_change(&self, caller: &Caller, change: PolicyChange) -> EventDetails {
         let has_values =
-            self.state.feature_level >= FeatureLevel::SEVENTH && change != PolicyChange::default();
+            self.state.feature_level.records_policy_changes() && change != PolicyChange::default();
         EventDetails {
             policy_change: has_values.then(|| Box::new(change)),
             ..self.details_of(caller)
@@ -84,7 +83,7 @@ impl Machine {
         self.change(id, |circuit, events| {
             circuit.active_at = now;
             circuit.policy_source = source;
-            if level >= FeatureLevel::SEVENTH {
+            if level.remembers_controls() {
                 let cleared = OptionSet::of(&before).without(OptionSet::of(overrides));
                 circuit.set_configured(Some(circuit.configured().unwrap_or_default().without(cleared)));
             }
@@ -97,7 +96,7 @@ impl Machine {
                 ..circuit.event(EventKind::Configured, Cause::Request)
             };
             events.record(event, Some(circuit));
-            if level >= FeatureLevel::FOURTH {
+            if level.has_policy_revisions() {
                 circuit.set_policy_revision(circuit.revision);
             }
         });
@@ -117,7 +116,7 @@ impl Machine {
         }
         let inherited = self.state.inherited_policy(&after);
         let level = self.state.feature_level;
-        if level < FeatureLevel::SECOND {
+        if !level.adapts_expiry_range() {
             EffectivePolicy::resolve_values(level, &[&inherited]).validate()?;
         } else {
             after.check_change(&before, &inherited)?;
@@ -126,8 +125,8 @@ impl Machine {
         if changed {
             let change = PolicyChange::of(&before, &after).with_global(&self.state.global_options, &options);
             let moves_ramps =
-                level >= FeatureLevel::SEVENTH && after.ramp_duration_ms != before.ramp_duration_ms;
-            if moves_ramps || (level >= FeatureLevel::SECOND && after.expiry_differs(&before)) {
+                level.ramps_follow_policy() && after.ramp_duration_ms != before.ramp_duration_ms;
+            if moves_ramps || (level.openings_follow_policy() && after.expiry_differs(&before)) {
                 self.state.sweeps.update_expiries_from = Some(CircuitId(0));
             }
             self.state.global_policy = Arc::new(after);
@@ -140,7 +139,7 @@ impl Machine {
                 ..Event::default()
             };
             self.events().record(event, None);
-            if level >= FeatureLevel::FOURTH {
+            if level.has_policy_revisions() {
                 self.state.policy_revision = self.state.events.revision();
             }
         }
@@ -170,7 +169,7 @@ impl Machine {
         before: &Policy,
         after: &Policy,
     ) -> Result<(), Refusal> {
-        if self.state.feature_level < FeatureLevel::SECOND {
+        if !self.state.feature_level.adapts_expiry_range() {
             return self.state.resolve_policy(profile, after).validate();
         }
         let inherited = self.state.inherited_policy(&self.state.global_policy);

@@ -12,15 +12,15 @@
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::circuit::controls::Controls;
 use crate::circuit::{Circuit, State};
-use crate::controls::Controls;
 use crate::event::Event;
 use crate::feature_level::{self, FeatureLevel};
 use crate::ids::CircuitId;
 use crate::mode::ModeSetting;
 use crate::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use crate::report::Totals;
-use crate::rule_state::RuleState;
+use crate::rules::rule_state::RuleState;
 use crate::time::ClusterTime;
 
 /// The largest buffer that is reused for the next entry.
@@ -76,7 +76,7 @@ impl Digest {
     pub(super) fn answer(&mut self, answer: &Answer) {
         let (revision, items) = match answer {
             Ok(Reply::Reported(BatchReply { revision, items })) => (revision, items),
-            Err(refusal) if self.level > FeatureLevel::FIRST => {
+            Err(refusal) if self.level.hashes_refusals_without_text() => {
                 self.refusal(refusal);
                 return;
             }
@@ -208,7 +208,7 @@ impl Digest {
             configured,
             replaced_modes,
         } = controls;
-        if self.level >= FeatureLevel::SEVENTH {
+        if self.level.remembers_controls() {
             // The hash has had each replaced mode as the current one.
             self.words([
                 configured.map_or(0, |options| options.0 + 1),
@@ -332,19 +332,19 @@ fn micros(at: Option<ClusterTime>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::caller::Caller;
+    use crate::circuit::policy_source::PolicySource;
     use crate::circuit::{self};
-    use crate::command::Caller;
     use crate::event::{Cause, EventKind, EventSubkind};
     use crate::ids::{CircuitName, PermitId};
     use crate::metadata::Metadata;
     use crate::mode::Mode;
     use crate::policy::EffectivePolicy;
-    use crate::policy_source::PolicySource;
     use crate::report::Sample;
-    use crate::rule_state::Ramp;
+    use crate::rules::rule_state::Ramp;
+    use crate::rules::window::{WindowCounts, WindowOptions};
     use crate::shared_metadata::SharedMetadata;
     use crate::state::StateName;
-    use crate::window::{WindowCounts, WindowOptions};
 
     fn rule_state(circuit: &mut Circuit) -> &mut RuleState {
         circuit.rule_state.get_or_insert_default()

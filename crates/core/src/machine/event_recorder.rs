@@ -3,10 +3,10 @@
 use super::digest::Digest;
 use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
-use crate::cluster_state::ClusterState;
 use crate::event::Event;
 use crate::event_log::EventLog;
 use crate::limits::Limits;
+use crate::tables::cluster_state::ClusterState;
 use crate::time::ClusterTime;
 
 /// Appends events to the event log, and updates everything that depends on them: the counters, the

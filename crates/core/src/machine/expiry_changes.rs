@@ -11,12 +11,11 @@
 
 use super::{Machine, PolicyResolver};
 use crate::circuit::Circuit;
-use crate::cluster_state::ClusterState;
-use crate::feature_level::FeatureLevel;
 use crate::ids::CircuitId;
 use crate::limits::MAX_FIRE;
-use crate::policy_interner::PolicyInterner;
 use crate::state::StateName;
+use crate::tables::cluster_state::ClusterState;
+use crate::tables::policy_interner::PolicyInterner;
 use crate::time::ClusterTime;
 
 /// The work of one step: a circuit counts as 1, as does each comparison of a circuit with a binding
@@ -96,7 +95,7 @@ enum ChangedEnd {
 }
 
 fn ramp_follows_policy(circuit: &Circuit, state: &ClusterState) -> bool {
-    state.feature_level >= FeatureLevel::SEVENTH && circuit.has_ramp(state.time)
+    state.feature_level.ramps_follow_policy() && circuit.has_ramp(state.time)
 }
 
 /// When the state or the ramp of a circuit ends by its current policy, if that differs from what is

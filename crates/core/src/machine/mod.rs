@@ -47,13 +47,13 @@ use self::event_recorder::EventRecorder;
 use self::policy_resolver::PolicyResolver;
 use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
-use crate::circuit_table::{CircuitTable, Circuits};
-use crate::cluster_state::ClusterState;
 use crate::event::Event;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, ClusterId};
-use crate::policy_interner::PolicyInterner;
 use crate::snapshot::Frozen;
+use crate::tables::circuit_table::{CircuitTable, Circuits};
+use crate::tables::cluster_state::ClusterState;
+use crate::tables::policy_interner::PolicyInterner;
 use crate::time::ClusterTime;
 
 /// The replicated state of a cluster, and what a node derives from it.

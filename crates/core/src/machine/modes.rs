@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::Machine;
 use crate::command::{Caller, SetMode};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange};
-use crate::feature_level::FeatureLevel;
 use crate::ids::CircuitId;
 use crate::mode::{Mode, ModeSetting};
 use crate::reply::{Answer, Reply};
@@ -88,7 +87,7 @@ impl Machine {
         caller: &Caller,
     ) {
         let now = self.state.time;
-        let modes_return = self.state.feature_level >= FeatureLevel::SEVENTH;
+        let modes_return = self.state.feature_level.remembers_controls();
         let details = self.details_of(caller);
         self.change(id, |circuit, events| {
             let (previous_state, previous) = (circuit.shown_name(), circuit.mode());

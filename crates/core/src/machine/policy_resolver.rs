@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use crate::circuit::Circuit;
-use crate::cluster_state::ClusterState;
+use crate::circuit::policy_source::PolicySource;
 use crate::feature_level::FeatureLevel;
 use crate::policy::{EffectivePolicy, Policy};
-use crate::policy_interner::PolicyInterner;
-use crate::policy_source::PolicySource;
-use crate::profiles::Profiles;
-use crate::rule_set::RuleSet;
+use crate::rules::rule_set::RuleSet;
+use crate::tables::cluster_state::ClusterState;
+use crate::tables::policy_interner::PolicyInterner;
+use crate::tables::profile_table::Profiles;
 
 /// The number of results that are cached. Reports of circuits with different policies alternate.
 const MAX_CACHED: usize = 16;

@@ -12,7 +12,7 @@ use super::Machine;
 use crate::circuit::Circuit;
 use crate::command::{Command, ReportBatch, ReportItem};
 use crate::ids::CircuitId;
-use crate::name_index::hash;
+use crate::tables::name_index::hash;
 
 /// Prefetching fewer items or commands costs more than it saves.
 const MIN_ITEMS: usize = 4;

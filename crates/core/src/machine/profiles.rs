@@ -13,8 +13,8 @@ use crate::ids::{CircuitId, Name};
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
 use crate::policy::{EffectivePolicy, Policy, PolicyChange};
 use crate::profile::{Profile, ProfileStatus};
-use crate::profiles::Profiles;
 use crate::reply::{Answer, Refusal, Reply};
+use crate::tables::profile_table::Profiles;
 
 impl Machine {
     pub(super) fn put_profile(&mut self, put: &PutProfile) -> Answer {

@@ -4,7 +4,6 @@ use super::Machine;
 use crate::circuit::{Circuit, ShownState, State};
 use crate::circuit_counts::CircuitCounts;
 use crate::event_log::KeptEvent;
-use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName};
 use crate::limits::Limits;
 use crate::mode::Mode;
@@ -40,7 +39,7 @@ impl Machine {
         let mut ramp_ends_at = circuit.ramp_ends_at(now);
         // Clients read the status right after a change of the cluster's policy. The step that
         // updates this circuit can come later.
-        if self.state.feature_level >= FeatureLevel::SEVENTH
+        if self.state.feature_level.ramps_follow_policy()
             && self.state.sweeps.update_expiries_from.is_some()
             && let Some(changed) = circuit.changed_ramp_end(&policy, now)
         {

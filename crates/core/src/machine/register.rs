@@ -4,7 +4,6 @@ use super::Machine;
 use crate::circuit::{Circuit, State};
 use crate::command::{IfExists, Register};
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::feature_level::FeatureLevel;
 use crate::ids::CircuitId;
 use crate::policy::{OptionSet, Policy, PolicyChange};
 use crate::reply::{Answer, Kept, Refusal, Reply};
@@ -79,7 +78,7 @@ impl Machine {
     /// Replaces the options and the metadata of a circuit.
     fn update_registration(&mut self, id: CircuitId, register: &Register) -> Result<Kept, Refusal> {
         let level = self.state.feature_level;
-        let is_restricted = register.is_restricted && level >= FeatureLevel::SEVENTH;
+        let is_restricted = register.is_restricted && level.remembers_controls();
         let before = self.overrides(id);
         let requested = if register.knows_added_options {
             register.policy.clone()
@@ -98,7 +97,7 @@ impl Machine {
         }
         let source = self.policies.intern(&after);
         let details = EventDetails {
-            by_registration: level >= FeatureLevel::SEVENTH,
+            by_registration: level.records_policy_changes(),
             ..self.details_of_change(&register.caller, PolicyChange::of(&before, &after))
         };
         let updated = self.change(id, |circuit, events| {
@@ -112,7 +111,7 @@ impl Machine {
                 };
                 events.record(event, Some(circuit));
             }
-            if before != after && level >= FeatureLevel::FOURTH {
+            if before != after && level.has_policy_revisions() {
                 circuit.set_policy_revision(circuit.revision);
                 let left = configured.map(|options| options.without(OptionSet::differing(&before, &after)));
                 circuit.set_configured(left.filter(|options| !options.is_empty()));

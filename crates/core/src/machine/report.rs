@@ -10,10 +10,10 @@ use crate::circuit::Rules;
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
 use crate::idempotency_key::{NEEDED_LEVEL, is_key};
 use crate::ids::CircuitId;
-use crate::jitter::Draw;
 use crate::mutants::{self, Mutant};
 use crate::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
-use crate::reporters::WITHOUT_SESSION;
+use crate::rules::jitter::Draw;
+use crate::rules::reporters::WITHOUT_SESSION;
 use crate::session::Session;
 
 impl Machine {

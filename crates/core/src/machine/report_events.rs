@@ -14,7 +14,7 @@ use crate::metadata::Metadata;
 use crate::mode::Mode;
 use crate::policy::EffectivePolicy;
 use crate::report::{Order, ReportDetails, Summary};
-use crate::reporters::WITHOUT_SESSION;
+use crate::rules::reporters::WITHOUT_SESSION;
 use crate::shared_metadata::SharedMetadata;
 use crate::state::StateName;
 
@@ -54,7 +54,7 @@ pub(super) fn record_report(
     if item.summary.trailing_failures == 0 {
         outcomes.reverse();
     }
-    let mut details = if rules.level < FeatureLevel::THIRD {
+    let mut details = if !rules.level.has_event_details() {
         None
     } else {
         let late = effect.late && view.underlying != StateName::Open;
@@ -76,7 +76,7 @@ pub(super) fn record_report(
     let says_more = |details: &EventDetails| {
         let summary = details.summary.as_ref();
         // The history gets rejected and ignored calls from these events.
-        let has_all_calls = rules.level >= FeatureLevel::SEVENTH;
+        let has_all_calls = rules.level.records_all_calls();
         details.report.is_some()
             || summary.is_some_and(|summary| has_all_calls || summary.slow > 0 || summary.failures > 0)
     };
@@ -128,7 +128,7 @@ pub(super) fn record_decisions(
         let by_rule = transition.kind == EventKind::CircuitOpened && transition.cause == Cause::Threshold;
         let found = found.filter(|_| by_rule);
         let reason = found.map_or(reason, |found| &found.reason).clone();
-        let details = if by_rule && rules.level >= FeatureLevel::THIRD {
+        let details = if by_rule && rules.level.has_event_details() {
             opening_details(transition, found, rules.policy)
         } else {
             EventDetails::default()
@@ -187,7 +187,7 @@ fn report_details(
         // The same without a sample.
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
         report.order = Order::default();
-        report.results.take_if(|_| level < FeatureLevel::SEVENTH);
+        report.results.take_if(|_| !level.has_call_results());
         if let Some(results) = &mut report.results {
             results.order = Order::default();
         }

@@ -56,7 +56,7 @@ impl PolicyChange {
     }
 }
 
-/// Options of a [`Policy`], a bit for each.
+/// Options of a [`Policy`], a bit for each row of the table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OptionSet(pub(crate) u64);
 
@@ -64,6 +64,10 @@ impl OptionSet {
     /// The options that a policy sets.
     pub(crate) fn of(policy: &Policy) -> Self {
         Self::differing(policy, &Policy::default())
+    }
+
+    pub(super) fn contains(self, row: usize) -> bool {
+        self.0 >> row & 1 == 1
     }
 
     pub(crate) fn is_empty(self) -> bool {
@@ -77,52 +81,4 @@ impl OptionSet {
     pub(crate) fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
-}
-
-/// The bits are stored, so they never change.
-macro_rules! option_bits {
-    ($($bit:literal $field:ident,)*) => {
-        impl OptionSet {
-            /// The options with different values.
-            pub(crate) fn differing(a: &Policy, b: &Policy) -> Self {
-                Self(0 $(| u64::from(a.$field != b.$field) << $bit)*)
-            }
-        }
-
-        impl Policy {
-            /// This policy, with these options as `other` has them: set or not.
-            pub(crate) fn with(&self, options: OptionSet, other: &Self) -> Self {
-                let source = |bit: u32| if options.0 >> bit & 1 == 1 { other } else { self };
-                Self { $($field: Clone::clone(&source($bit).$field),)* }
-            }
-        }
-    };
-}
-
-option_bits! {
-    0 max_attempts,
-    1 expiry,
-    2 expiry_strategy,
-    3 initial_expiry_ms,
-    4 max_expiry_ms,
-    5 backoff_factor,
-    6 half_open_max_probes,
-    7 half_open_successes,
-    8 probe_timeout_ms,
-    9 window,
-    10 minimum_calls,
-    11 failure_rate_threshold,
-    12 failure_count_threshold,
-    13 slow_call_duration_ms,
-    14 slow_call_rate_threshold,
-    15 slow_as_failure,
-    16 min_reporters,
-    17 classes,
-    18 half_open_failures,
-    19 half_open_timeout_ms,
-    20 half_open_timeout_to,
-    21 ramp_duration_ms,
-    22 ramp_min,
-    23 expiry_jitter,
-    24 honor_retry_after,
 }

@@ -2,10 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::table::stored;
 use super::{
     AddedOption, ClassRules, Expiry, ExpiryStrategy, InheritedOptions, Policy, PolicyOption, Window, built_in,
 };
-use crate::feature_level::{self, FeatureLevel};
+use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::state::StateName;
@@ -35,55 +36,55 @@ pub struct EffectivePolicy {
     /// [`PolicyOption`].
     pub own: Vec<PolicyOption>,
     /// See [`Policy::window`].
-    #[serde(with = "since_3::window")]
+    #[serde(with = "stored::window")]
     pub window: Window,
     /// See [`Policy::minimum_calls`].
-    #[serde(with = "since_3::minimum_calls")]
+    #[serde(with = "stored::minimum_calls")]
     pub minimum_calls: u32,
     /// See [`Policy::failure_rate_threshold`].
-    #[serde(with = "since_3::failure_rate_threshold")]
+    #[serde(with = "stored::failure_rate_threshold")]
     pub failure_rate_threshold: f64,
     /// See [`Policy::failure_count_threshold`].
-    #[serde(with = "since_3::failure_count_threshold")]
+    #[serde(with = "stored::failure_count_threshold")]
     pub failure_count_threshold: u32,
     /// See [`Policy::slow_call_duration_ms`].
-    #[serde(with = "since_3::slow_call_duration_ms")]
+    #[serde(with = "stored::slow_call_duration_ms")]
     pub slow_call_duration_ms: u64,
     /// See [`Policy::slow_call_rate_threshold`].
-    #[serde(with = "since_3::slow_call_rate_threshold")]
+    #[serde(with = "stored::slow_call_rate_threshold")]
     pub slow_call_rate_threshold: f64,
     /// See [`Policy::slow_as_failure`].
-    #[serde(with = "since_3::slow_as_failure")]
+    #[serde(with = "stored::slow_as_failure")]
     pub slow_as_failure: bool,
     /// See [`Policy::min_reporters`].
-    #[serde(with = "since_3::min_reporters")]
+    #[serde(with = "stored::min_reporters")]
     pub min_reporters: u32,
     /// See [`Policy::classes`].
-    #[serde(with = "since_3::classes")]
+    #[serde(with = "stored::classes")]
     pub classes: ClassRules,
     /// See [`Policy::half_open_failures`].
-    #[serde(with = "since_3::half_open_failures")]
+    #[serde(with = "stored::half_open_failures")]
     pub half_open_failures: u32,
     /// See [`Policy::half_open_timeout_ms`].
-    #[serde(with = "since_3::half_open_timeout_ms")]
+    #[serde(with = "stored::half_open_timeout_ms")]
     pub half_open_timeout_ms: u64,
     /// See [`Policy::half_open_timeout_to`].
-    #[serde(with = "since_3::half_open_timeout_to")]
+    #[serde(with = "stored::half_open_timeout_to")]
     pub half_open_timeout_to: StateName,
     /// See [`Policy::ramp_duration_ms`].
-    #[serde(with = "since_3::ramp_duration_ms")]
+    #[serde(with = "stored::ramp_duration_ms")]
     pub ramp_duration_ms: u64,
     /// See [`Policy::ramp_min`].
-    #[serde(with = "since_3::ramp_min")]
+    #[serde(with = "stored::ramp_min")]
     pub ramp_min: f64,
     /// See [`Policy::expiry_jitter`].
-    #[serde(with = "since_3::expiry_jitter")]
+    #[serde(with = "stored::expiry_jitter")]
     pub expiry_jitter: f64,
     /// See [`Policy::honor_retry_after`].
-    #[serde(with = "since_3::honor_retry_after")]
+    #[serde(with = "stored::honor_retry_after")]
     pub honor_retry_after: bool,
     /// The [added](AddedOption) options that are set on the circuit itself, in their order.
-    #[serde(with = "since_3::own_added")]
+    #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub own_added: Vec<AddedOption>,
     /// The profile of the circuit.
     #[serde(with = "crate::feature_level::since_4")]
@@ -96,50 +97,6 @@ pub struct EffectivePolicy {
     /// has [`FeatureLevel::FOURTH`]. For [`Configure::if_revision`](crate::command::Configure).
     #[serde(with = "crate::feature_level::since_4")]
     pub revision: u64,
-}
-
-/// Encodings of the options that [`FeatureLevel::THIRD`] added. Below it they are not in the
-/// encoding, and read as their built-in values: they cannot be set then.
-mod since_3 {
-    use super::*;
-
-    macro_rules! options {
-        ($($name:ident: $type:ty = $built_in:expr;)*) => {
-            $(pub(super) mod $name {
-                use serde::{Deserializer, Serializer};
-
-                use super::*;
-
-                pub(crate) fn serialize<S: Serializer>(value: &$type, serializer: S) -> Result<S::Ok, S::Error> {
-                    feature_level::serialize_since(FeatureLevel::THIRD, value, serializer)
-                }
-
-                pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<$type, D::Error> {
-                    feature_level::deserialize_since(FeatureLevel::THIRD, deserializer, || $built_in)
-                }
-            })*
-        };
-    }
-
-    options! {
-        window: Window = built_in::WINDOW;
-        minimum_calls: u32 = built_in::MINIMUM_CALLS;
-        failure_rate_threshold: f64 = 0.0;
-        failure_count_threshold: u32 = 0;
-        slow_call_duration_ms: u64 = 0;
-        slow_call_rate_threshold: f64 = built_in::SLOW_CALL_RATE_THRESHOLD;
-        slow_as_failure: bool = false;
-        min_reporters: u32 = built_in::MIN_REPORTERS;
-        classes: ClassRules = ClassRules::new();
-        half_open_failures: u32 = built_in::HALF_OPEN_FAILURES;
-        half_open_timeout_ms: u64 = 0;
-        half_open_timeout_to: StateName = built_in::HALF_OPEN_TIMEOUT_TO;
-        ramp_duration_ms: u64 = 0;
-        ramp_min: f64 = built_in::RAMP_MIN;
-        expiry_jitter: f64 = 0.0;
-        honor_retry_after: bool = false;
-        own_added: Vec<AddedOption> = Vec::new();
-    }
 }
 
 impl Default for EffectivePolicy {
@@ -164,7 +121,7 @@ impl EffectivePolicy {
         };
         let max_ms = expiry_ms.map(|ms| ms.saturating_mul(built_in::MAX_EXPIRY_FACTOR).min(MAX_EXPIRY_MS));
         let (initial_expiry_ms, max_expiry_ms) = match (policy.initial_expiry_ms, policy.max_expiry_ms) {
-            (initial, max) if level < FeatureLevel::SECOND => (initial.or(expiry_ms), max.or(max_ms)),
+            (initial, max) if !level.adapts_expiry_range() => (initial.or(expiry_ms), max.or(max_ms)),
             (None, None) => (expiry_ms, max_ms),
             // If only one of them is set, the default of the other adapts to it.
             (Some(initial), None) => (Some(initial), max_ms.map(|max| max.max(initial))),
@@ -182,44 +139,9 @@ impl EffectivePolicy {
             set => set,
         };
         Self {
-            max_attempts: policy.max_attempts.unwrap_or(built_in::MAX_ATTEMPTS),
-            expiry,
-            expiry_strategy: policy.expiry_strategy.unwrap_or(built_in::EXPIRY_STRATEGY),
             initial_expiry_ms,
             max_expiry_ms,
-            backoff_factor: policy.backoff_factor.unwrap_or(built_in::BACKOFF_FACTOR),
-            half_open_max_probes: policy
-                .half_open_max_probes
-                .unwrap_or(built_in::HALF_OPEN_MAX_PROBES),
-            half_open_successes: policy
-                .half_open_successes
-                .unwrap_or(built_in::HALF_OPEN_SUCCESSES),
-            probe_timeout_ms: policy.probe_timeout_ms.unwrap_or(built_in::PROBE_TIMEOUT_MS),
-            own: Vec::new(),
-            window: policy.window.unwrap_or(built_in::WINDOW),
-            minimum_calls: policy.minimum_calls.unwrap_or(built_in::MINIMUM_CALLS),
-            failure_rate_threshold: policy.failure_rate_threshold.unwrap_or_default(),
-            failure_count_threshold: policy.failure_count_threshold.unwrap_or_default(),
-            slow_call_duration_ms: policy.slow_call_duration_ms.unwrap_or_default(),
-            slow_call_rate_threshold: policy
-                .slow_call_rate_threshold
-                .unwrap_or(built_in::SLOW_CALL_RATE_THRESHOLD),
-            slow_as_failure: policy.slow_as_failure.unwrap_or_default(),
-            min_reporters: policy.min_reporters.unwrap_or(built_in::MIN_REPORTERS),
-            classes: policy.classes.unwrap_or_default(),
-            half_open_failures: policy.half_open_failures.unwrap_or(built_in::HALF_OPEN_FAILURES),
-            half_open_timeout_ms: policy.half_open_timeout_ms.unwrap_or_default(),
-            half_open_timeout_to: policy
-                .half_open_timeout_to
-                .unwrap_or(built_in::HALF_OPEN_TIMEOUT_TO),
-            ramp_duration_ms: policy.ramp_duration_ms.unwrap_or_default(),
-            ramp_min: policy.ramp_min.unwrap_or(built_in::RAMP_MIN),
-            expiry_jitter: policy.expiry_jitter.unwrap_or_default(),
-            honor_retry_after: policy.honor_retry_after.unwrap_or_default(),
-            own_added: Vec::new(),
-            profile: None,
-            inherited: Vec::new(),
-            revision: 0,
+            ..Self::or_built_in(policy)
         }
     }
 

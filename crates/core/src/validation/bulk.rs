@@ -12,7 +12,7 @@ use crate::selector::{Pattern, Selector};
 use crate::state::StateName;
 use crate::validation::check_reason;
 use crate::validation::command::{check_clear, check_clears_no_global};
-use crate::validation::policy::check_duration;
+use crate::validation::option::check_duration;
 
 impl SetMode {
     pub(super) fn validate(&self) -> Result<(), Refusal> {

@@ -1,7 +1,6 @@
 //! Checks commands, apart from the state.
 
 use crate::command::{Caller, Command, Configure, Due, Register};
-use crate::feature_level::FeatureLevel;
 use crate::limits::{MAX_CALLER_BYTES, MAX_FIRE};
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use crate::reply::Refusal;
@@ -15,7 +14,7 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
             // The first level checks the effective policy of every circuit that is registered. It
             // must not refuse all of them.
             let level = first.feature_level;
-            if level < FeatureLevel::SECOND {
+            if !level.adapts_expiry_range() {
                 EffectivePolicy::resolve_values(level, &[&first.defaults]).validate()?;
             }
             first.global_defaults.validate()

@@ -2,7 +2,6 @@
 
 use crate::command::Command;
 use crate::feature_level::FeatureLevel;
-use crate::policy::Policy;
 use crate::reply::Refusal;
 
 impl Command {
@@ -37,22 +36,14 @@ impl Command {
 
     /// The path of the first field that needs this level.
     fn newest_field(&self, needed: FeatureLevel) -> String {
-        if needed == FeatureLevel::SEVENTH {
-            return match self.policy().is_some_and(|policy| policy.needs() == needed) {
-                true => "policy.window".to_owned(),
-                false => "global.configured_inactive_threshold_ms".to_owned(),
-            };
+        let mut options = self.policy().into_iter().flat_map(|policy| policy.levels());
+        if let Some((option, _)) = options.find(|(_, level)| *level == needed) {
+            return option.path.to_owned();
         }
-        let of_policy = |policy: &Policy| match policy.added_options().first() {
-            Some(option) => format!("policy.{}", option.field()),
-            None => "policy".to_owned(),
-        };
         match self {
-            Self::Bootstrap(first) if first.first_token.is_some() => "first_token".to_owned(),
-            Self::Bootstrap(first) => of_policy(&first.defaults),
-            Self::Register(register) => of_policy(&register.policy),
-            Self::Configure(configure) if configure.if_revision.is_some() => "if_revision".to_owned(),
-            Self::Configure(configure) => of_policy(&configure.set),
+            Self::Bootstrap(first) if first.global_defaults.needs() < needed => "first_token".to_owned(),
+            Self::Configure(configure) if configure.global.needs() < needed => "if_revision".to_owned(),
+            Self::Bootstrap(_) | Self::Configure(_) => "global.configured_inactive_threshold_ms".to_owned(),
             Self::SetMode(_) => "mode".to_owned(),
             Self::Bulk(_) => "selector".to_owned(),
             Self::PutProfile(_) | Self::RemoveProfile(_) => "profile".to_owned(),

@@ -11,10 +11,10 @@
 //! [`Refusal::InvalidArgument`]: crate::Refusal::InvalidArgument
 
 mod access;
-mod added_options;
 mod bulk;
 mod command;
 mod level;
+mod option;
 mod policy;
 mod profile;
 mod report;

@@ -1,9 +1,9 @@
 //! Checks policies.
 
-use crate::limits::{
-    MAX_EXPIRY_MS, MAX_HALF_OPEN_SUCCESSES, MAX_INACTIVE_THRESHOLD_MS, MAX_PROBES, MIN_CLEANUP_INTERVAL_MS,
-};
-use crate::policy::{EffectivePolicy, Expiry, GlobalOptions, Policy};
+use super::option::check_duration;
+use crate::limits::{MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS, MIN_CLEANUP_INTERVAL_MS};
+use crate::policy::spec::OPTIONS;
+use crate::policy::{EffectivePolicy, Expiry, GlobalOptions, Policy, PolicyOption};
 use crate::reply::Refusal;
 
 impl Policy {
@@ -12,38 +12,15 @@ impl Policy {
     /// # Errors
     /// [`Refusal::InvalidArgument`] that names `policy.<option>`.
     pub fn validate(&self) -> Result<(), Refusal> {
-        check_count("policy.max_attempts", self.max_attempts, u32::MAX)?;
-        if let Some(expiry) = self.expiry {
-            expiry.validate("policy.expiry")?;
+        for option in OPTIONS {
+            let Some(value) = option.value(self) else { continue };
+            option.check(value)?;
+            // The order of the checks is part of the state hash.
+            if option.name == PolicyOption::MaxExpiry.name() {
+                check_expiry_range(self.initial_expiry_ms, self.max_expiry_ms)?;
+            }
         }
-        check_duration(
-            "policy.initial_expiry_ms",
-            self.initial_expiry_ms,
-            1,
-            MAX_EXPIRY_MS,
-        )?;
-        check_duration("policy.max_expiry_ms", self.max_expiry_ms, 1, MAX_EXPIRY_MS)?;
-        check_expiry_range(self.initial_expiry_ms, self.max_expiry_ms)?;
-        if let Some(factor) = self.backoff_factor
-            && !(1.0..=100.0).contains(&factor)
-        {
-            return Err(Refusal::invalid(
-                "policy.backoff_factor",
-                format!("is {factor}, must be 1.0 ..= 100.0"),
-            ));
-        }
-        check_count(
-            "policy.half_open_max_probes",
-            self.half_open_max_probes,
-            MAX_PROBES,
-        )?;
-        check_count(
-            "policy.half_open_successes",
-            self.half_open_successes,
-            MAX_HALF_OPEN_SUCCESSES,
-        )?;
-        check_duration("policy.probe_timeout_ms", self.probe_timeout_ms, 1, MAX_EXPIRY_MS)?;
-        self.validate_added()
+        Ok(())
     }
 
     /// Checks a change of a policy, from `before` to `self`. `all`: the changed policy together
@@ -109,35 +86,6 @@ impl EffectivePolicy {
     /// [`Refusal::InvalidArgument`] that names `policy.initial_expiry_ms`.
     pub(crate) fn validate(&self) -> Result<(), Refusal> {
         check_expiry_range(self.initial_expiry_ms, self.max_expiry_ms)
-    }
-}
-
-pub(super) fn check_count(field: &'static str, value: Option<u32>, max: u32) -> Result<(), Refusal> {
-    match value {
-        Some(value) if value == 0 || value > max => {
-            let allowed = if max == u32::MAX {
-                "at least 1".to_owned()
-            } else {
-                format!("1 ..= {max}")
-            };
-            Err(Refusal::invalid(field, format!("is {value}, must be {allowed}")))
-        }
-        _ => Ok(()),
-    }
-}
-
-pub(super) fn check_duration(
-    field: &'static str,
-    value: Option<u64>,
-    min: u64,
-    max: u64,
-) -> Result<(), Refusal> {
-    match value {
-        Some(value) if value < min || value > max => Err(Refusal::invalid(
-            field,
-            format!("is {value} ms, must be {min} ms ..= {max} ms"),
-        )),
-        _ => Ok(()),
     }
 }
 

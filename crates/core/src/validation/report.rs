@@ -5,8 +5,8 @@ use crate::ids::{Name, PermitId};
 use crate::limits::{MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_OUTCOMES, MAX_REPORT_ITEMS};
 use crate::reply::Refusal;
 use crate::report::{CallResults, Order, ReportDetails, Sample, Summary};
-use crate::validation::added_options::check_class;
 use crate::validation::check_reason;
+use crate::validation::option::check_class;
 
 impl ReportBatch {
     /// Checks the batch, its session and its items.

@@ -1,7 +1,7 @@
 //! The policy that a circuit has now, as the options that are set somewhere.
 
 use brama_core::mode::Mode;
-use brama_core::policy::{AddedOption, EffectivePolicy, Origin, Policy, PolicyOption};
+use brama_core::policy::{AddedOption, Origin, Policy, PolicyOption};
 use brama_core::state::StateName;
 use brama_core::{CircuitName, FeatureLevel, Machine};
 use brama_proto::v1::{self, EventType as Type};
@@ -81,14 +81,14 @@ pub fn policy_in_force(machine: &Machine, name: &CircuitName) -> Policy {
     let (own, effective) = machine
         .circuit_config(name)
         .unwrap_or_else(|| (Policy::default(), of_cluster));
-    if machine.feature_level() < FeatureLevel::FOURTH {
+    if !machine.feature_level().has_policy_origins() {
         // There are no profiles, and the policy does not say where its values come from.
         let defaults = machine
             .defaults()
             .map_or_else(Policy::default, |(policy, _)| policy);
         return defaults.overlaid(&global).overlaid(&own);
     }
-    let mut policy = every_option(&effective);
+    let mut policy = effective.to_policy();
     let is_built_in = |name: &str| {
         effective
             .origin(name)
@@ -105,34 +105,4 @@ pub fn policy_in_force(machine: &Machine, name: &CircuitName) -> Policy {
         }
     }
     policy
-}
-
-fn every_option(effective: &EffectivePolicy) -> Policy {
-    Policy {
-        max_attempts: Some(effective.max_attempts),
-        expiry: Some(effective.expiry),
-        expiry_strategy: Some(effective.expiry_strategy),
-        initial_expiry_ms: effective.initial_expiry_ms,
-        max_expiry_ms: effective.max_expiry_ms,
-        backoff_factor: Some(effective.backoff_factor),
-        half_open_max_probes: Some(effective.half_open_max_probes),
-        half_open_successes: Some(effective.half_open_successes),
-        probe_timeout_ms: Some(effective.probe_timeout_ms),
-        window: Some(effective.window),
-        minimum_calls: Some(effective.minimum_calls),
-        failure_rate_threshold: Some(effective.failure_rate_threshold),
-        failure_count_threshold: Some(effective.failure_count_threshold),
-        slow_call_duration_ms: Some(effective.slow_call_duration_ms),
-        slow_call_rate_threshold: Some(effective.slow_call_rate_threshold),
-        slow_as_failure: Some(effective.slow_as_failure),
-        min_reporters: Some(effective.min_reporters),
-        classes: Some(effective.classes.clone()),
-        half_open_failures: Some(effective.half_open_failures),
-        half_open_timeout_ms: Some(effective.half_open_timeout_ms),
-        half_open_timeout_to: Some(effective.half_open_timeout_to),
-        ramp_duration_ms: Some(effective.ramp_duration_ms),
-        ramp_min: Some(effective.ramp_min),
-        expiry_jitter: Some(effective.expiry_jitter),
-        honor_retry_after: Some(effective.honor_retry_after),
-    }
 }

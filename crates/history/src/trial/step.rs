@@ -95,7 +95,7 @@ impl<'a> Step<'a> {
         let limit = |ms: u64| if ms == 0 { u64::MAX } else { ms };
         let (tried, recorded) = (limit(policy.slow_call_duration_ms), slow_limit_ms.map(limit));
         let may_be_slower = tried < recorded.unwrap_or(u64::MAX);
-        let may_lose_ends = may_be_slower && level < FeatureLevel::SEVENTH;
+        let may_lose_ends = may_be_slower && !level.has_call_results();
         if may_be_slower && class == Class::Ignored {
             // A call is slow before its class is known.
             let slow = calls.slice.calls.failures;

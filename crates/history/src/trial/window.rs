@@ -30,7 +30,7 @@ pub(super) struct WindowRule {
     /// How long the rule waits for reporters after the window had no calls.
     wait_ms: u64,
     /// A timer ends that wait, and windows of calls are exact.
-    has_level_7: bool,
+    is_exact: bool,
     entries: VecDeque<Entry>,
     /// The number of the step of the first entry.
     first: u64,
@@ -59,10 +59,10 @@ impl WindowRule {
         } else {
             &[]
         };
-        let has_level_7 = level >= FeatureLevel::SEVENTH;
+        let is_exact = level.has_exact_windows();
         let (full, wait_ms) = match policy.window {
             Window::Ms(ms) => (u32::MAX, (ms / BUCKETS).min(MAX_WAIT_MS)),
-            Window::Calls(calls) if has_level_7 => (calls, 0),
+            Window::Calls(calls) if is_exact => (calls, 0),
             Window::Calls(calls) => (calls - calls / 10, 0),
         };
         let minimum_calls = policy.minimum_calls.min(full).max(1).into();
@@ -99,7 +99,7 @@ impl WindowRule {
                     window: policy.window,
                     minimum_calls,
                     wait_ms,
-                    has_level_7,
+                    is_exact,
                     entries: VecDeque::new(),
                     first: 0,
                     total: Counts::default(),
@@ -286,7 +286,7 @@ impl WindowRule {
 
     /// Whether a wait that began at this time ends before anything after the step happens.
     fn timer_fires(&self, time: Bounds, step: &Step<'_>) -> bool {
-        self.has_level_7 && time.hi + self.wait_ms + TIMER_DELAY_MS <= step.next_at
+        self.is_exact && time.hi + self.wait_ms + TIMER_DELAY_MS <= step.next_at
     }
 
     /// Whether a window from this position certainly has calls that are old enough.
@@ -330,7 +330,7 @@ impl WindowRule {
     fn sizes(&self, start: u64, since: Bounds) -> Bounds {
         match self.window {
             // It is full, unless it starts where the circuit closed.
-            Window::Calls(calls) if self.has_level_7 => {
+            Window::Calls(calls) if self.is_exact => {
                 Bounds::new(if start > since.hi { calls.into() } else { 0 }, calls.into())
             }
             _ => Bounds::new(0, u64::MAX),

@@ -141,7 +141,7 @@ function Force({ circuit, close }) {
   };
   return html`
     <${Dialog} title=${html`Force <${Name} name=${circuit.name} />`} button="Set the mode" submit=${submit} close=${close}>
-      <p>The mode decides about calls until it ends. Meanwhile, the circuit goes on to count failures.</p>
+      <p>The mode decides about calls until it ends. Meanwhile, the circuit keeps counting failures.</p>
       <${Select} name="mode" label="Mode" options=${FORCED} />
       <${Duration} />
       <${Reason} />

@@ -14,7 +14,7 @@ use tonic::{Code, Status};
 
 use brama_core::access::{Rights, Role, Token};
 use brama_core::command::Caller as StatedCaller;
-use brama_core::event::{Event, EventSubkind};
+use brama_core::event::Event;
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::{CircuitName, cut};
 use brama_core::selector::Pattern;
@@ -24,7 +24,7 @@ use brama_raft::TokenId;
 
 use super::rate_limit::RateLimit;
 use super::rules::Rule;
-use crate::api::errors;
+use crate::errors;
 
 tokio::task_local! {
     static CALLER: Caller;
@@ -282,15 +282,7 @@ impl Caller {
         match &event.name {
             Some(name) => self.includes(name.scope.as_deref()),
             None => {
-                let is_about_access = matches!(
-                    event.subkind,
-                    Some(
-                        EventSubkind::TokenCreated
-                            | EventSubkind::TokenRevoked
-                            | EventSubkind::ClusterChanged
-                    )
-                );
-                !is_about_access || self.rights().is_some_and(|rights| rights.scopes.is_empty())
+                !event.is_administrative() || self.rights().is_some_and(|rights| rights.scopes.is_empty())
             }
         }
     }

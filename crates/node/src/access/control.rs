@@ -25,10 +25,10 @@ use super::rules::{Rule, Rules};
 use super::session;
 use super::stream_guard::{self, is_grpc};
 use super::unprotected::{Unprotected, Usage};
-use crate::api::errors::{self, unauthenticated};
-use crate::api::grpc::DESCRIPTORS;
-use crate::api::http::problem::{Problem, is_of_dashboard, without_challenge};
+use crate::DESCRIPTORS;
 use crate::config::{Config, SecurityMode};
+use crate::errors::problem::{Problem, is_of_dashboard, without_challenge};
+use crate::errors::{self, unauthenticated};
 use crate::server::request_stats::RequestStats;
 
 /// The response to a request.

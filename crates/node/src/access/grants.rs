@@ -19,7 +19,7 @@ use brama_tls::Subject;
 use super::caller::{Grant, Means};
 use super::claim::Claim;
 use super::session::Sealed;
-use crate::api::errors::{self, unauthenticated};
+use crate::errors::{self, unauthenticated};
 use crate::token;
 
 /// How long an unknown caller waits until this node has caught up with the leader.

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use crate::token;
 
-/// The file in the data directory.
-const OWNER_FILE: &str = "owner.token";
+use crate::token::OWNER_FILE;
 
 /// Writes a new token for the owner of the data directory. Nobody else can read it. Returns it.
 ///

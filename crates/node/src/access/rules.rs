@@ -181,7 +181,7 @@ mod tests {
     use brama_proto::json::POOL;
 
     use super::*;
-    use crate::api::grpc::DESCRIPTORS;
+    use crate::DESCRIPTORS;
 
     #[test]
     fn every_method_has_a_rule() {

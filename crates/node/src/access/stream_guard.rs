@@ -14,8 +14,8 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::api::errors;
-use crate::api::http::problem::Problem;
+use crate::errors;
+use crate::errors::problem::Problem;
 
 /// Ends a stream with an error when `revoked` is cancelled, or after `time_left`. Other responses
 /// are sent completely, such as that to the revocation itself.

@@ -9,11 +9,12 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use brama_core::command::RecordAction;
-use brama_core::{Command, FeatureLevel, Machine};
+use brama_core::{Command, Machine};
 use brama_raft::{AdminError, ProposeError, Replica};
 
-use super::{Api, MAX_CATCH_UP, errors};
+use super::{Api, MAX_CATCH_UP};
 use crate::access::{self, Caller};
+use crate::errors;
 
 /// How long a record waits for a leader. The change itself may cause an election.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -96,7 +97,7 @@ impl Api {
 
     /// `None`: the node has no access control, or the cluster has no such events yet.
     fn recorded_caller(&self) -> Option<Caller> {
-        access::current().filter(|_| self.replica.read(Machine::feature_level) >= FeatureLevel::FIFTH)
+        access::current().filter(|_| self.replica.read(Machine::feature_level).has_tokens())
     }
 }
 

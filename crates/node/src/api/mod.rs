@@ -1,7 +1,6 @@
 //! The node's API. [`Api`] holds what all services share; [`grpc`] and [`http`] expose it.
 
 mod cluster_change;
-pub(crate) mod errors;
 pub(crate) mod grpc;
 pub(crate) mod http;
 mod similar_names;
@@ -29,6 +28,7 @@ pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
 use crate::access::{self, AccessControl};
 use crate::config::{Config, OriginConfig};
+use crate::errors;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::history::NodeHistory;

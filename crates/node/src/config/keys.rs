@@ -1,5 +1,9 @@
 //! The list of all keys, for environment variables, flags and error messages.
 
+use std::sync::LazyLock;
+
+use brama_core::policy::spec::{self, OPTIONS};
+
 /// How the text of an environment variable or a flag is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -26,7 +30,30 @@ pub(super) enum Kind {
 use Kind::{Classes, Fraction, List, Members, Number, NumberOrOff, Rate, Switch, Text};
 
 /// All keys, in the order of display.
-pub(super) const KEYS: &[(&str, Kind)] = &[
+pub(super) static KEYS: LazyLock<Vec<(&str, Kind)>> = LazyLock::new(|| {
+    let policy = OPTIONS.iter().map(|option| {
+        let key: &str = format!("defaults.{}", option.name).leak();
+        (key, option.kind.into())
+    });
+    [BEFORE_POLICY, &policy.collect::<Vec<_>>(), AFTER_POLICY].concat()
+});
+
+impl From<spec::Kind> for Kind {
+    fn from(kind: spec::Kind) -> Self {
+        use spec::Kind as K;
+        match kind {
+            K::Count { .. } => Number,
+            K::CountOrOff { .. } => NumberOrOff,
+            K::Factor { .. } => Fraction,
+            K::Rate | K::RateOrOff => Rate,
+            K::Switch => Switch,
+            K::Classes => Classes,
+            K::Duration | K::DurationOrOff | K::Expiry | K::Strategy | K::Window | K::OpenOrClosed => Text,
+        }
+    }
+}
+
+const BEFORE_POLICY: &[(&str, Kind)] = &[
     ("node.id", Number),
     ("node.data_dir", Text),
     ("node.client_listen", Text),
@@ -49,31 +76,9 @@ pub(super) const KEYS: &[(&str, Kind)] = &[
     ("limits.max_subscribers", Number),
     ("limits.max_connections", Number),
     ("limits.min_free_bytes", Number),
-    ("defaults.max_attempts", NumberOrOff),
-    ("defaults.expiry", Text),
-    ("defaults.expiry_strategy", Text),
-    ("defaults.initial_expiry", Text),
-    ("defaults.max_expiry", Text),
-    ("defaults.backoff_factor", Fraction),
-    ("defaults.half_open_max_probes", Number),
-    ("defaults.half_open_successes", Number),
-    ("defaults.probe_timeout", Text),
-    ("defaults.window", Text),
-    ("defaults.minimum_calls", Number),
-    ("defaults.failure_rate_threshold", Rate),
-    ("defaults.failure_count_threshold", NumberOrOff),
-    ("defaults.slow_call_duration", Text),
-    ("defaults.slow_call_rate_threshold", Rate),
-    ("defaults.slow_as_failure", Switch),
-    ("defaults.min_reporters", Number),
-    ("defaults.classes", Classes),
-    ("defaults.half_open_failures", Number),
-    ("defaults.half_open_timeout", Text),
-    ("defaults.half_open_timeout_to", Text),
-    ("defaults.ramp_duration", Text),
-    ("defaults.ramp_min", Rate),
-    ("defaults.expiry_jitter", Rate),
-    ("defaults.honor_retry_after", Switch),
+];
+
+const AFTER_POLICY: &[(&str, Kind)] = &[
     ("defaults.inactive_threshold", Text),
     ("defaults.cleanup_interval", Text),
     ("defaults.configured_inactive_threshold", Text),

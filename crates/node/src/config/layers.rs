@@ -12,7 +12,7 @@ use super::Config;
 use super::error::ConfigError;
 use super::keys::{self, Kind};
 use super::raw::Raw;
-use super::settings::{NO_CLASSES, Setting, settings};
+use super::settings::{Setting, settings};
 use super::validate::validate;
 
 /// The layers of a configuration. The caller passes the environment, so nothing here depends on the
@@ -290,7 +290,9 @@ fn parse(kind: Kind, text: &str) -> Result<Value, &'static str> {
             .parse::<bool>()
             .map(Value::from)
             .map_err(|_| "true or false"),
-        Kind::Classes if text.trim() == NO_CLASSES => Ok(Value::from(Vec::<Value>::new())),
+        Kind::Classes if text.trim() == brama_proto::convert::NO_CLASSES => {
+            Ok(Value::from(Vec::<Value>::new()))
+        }
         Kind::List | Kind::Classes => Ok(Value::from(parts(text).map(Value::from).collect::<Vec<_>>())),
         Kind::Members => {
             let expected = "a list like 1=host:port,2=host:port,3=host:port";

@@ -15,6 +15,7 @@
 //! creates the cluster writes `[defaults]` and the replicated part of `[limits]` to the log. After
 //! that, nodes use the replicated values and only warn if their own configuration differs.
 
+mod defaults;
 mod error;
 mod keys;
 mod layers;

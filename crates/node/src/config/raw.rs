@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
-use super::raw_options::{RawDurationOrOff, RawNumberOrOff, RawRate, RawWindow};
+use super::defaults::RawDefaults;
+use super::raw_options::RawDurationOrOff;
 use super::security::RawSecurity;
 
 /// The whole file.
@@ -77,39 +78,6 @@ pub(super) struct RawLimits {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct RawDefaults {
-    pub(super) max_attempts: Option<RawNumberOrOff>,
-    pub(super) expiry: Option<RawDurationOrNever>,
-    pub(super) expiry_strategy: Option<RawStrategy>,
-    pub(super) initial_expiry: Option<RawDuration>,
-    pub(super) max_expiry: Option<RawDuration>,
-    pub(super) backoff_factor: Option<f64>,
-    pub(super) half_open_max_probes: Option<u32>,
-    pub(super) half_open_successes: Option<u32>,
-    pub(super) probe_timeout: Option<RawDuration>,
-    pub(super) window: Option<RawWindow>,
-    pub(super) minimum_calls: Option<u32>,
-    pub(super) failure_rate_threshold: Option<RawRate>,
-    pub(super) failure_count_threshold: Option<RawNumberOrOff>,
-    pub(super) slow_call_duration: Option<RawDurationOrOff>,
-    pub(super) slow_call_rate_threshold: Option<RawRate>,
-    pub(super) slow_as_failure: Option<bool>,
-    pub(super) min_reporters: Option<u32>,
-    pub(super) classes: Option<Vec<String>>,
-    pub(super) half_open_failures: Option<u32>,
-    pub(super) half_open_timeout: Option<RawDurationOrOff>,
-    pub(super) half_open_timeout_to: Option<RawTimeoutState>,
-    pub(super) ramp_duration: Option<RawDurationOrOff>,
-    pub(super) ramp_min: Option<RawRate>,
-    pub(super) expiry_jitter: Option<RawRate>,
-    pub(super) honor_retry_after: Option<bool>,
-    pub(super) inactive_threshold: Option<RawDuration>,
-    pub(super) cleanup_interval: Option<RawDuration>,
-    pub(super) configured_inactive_threshold: Option<RawDuration>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, default)]
 pub(super) struct RawLog {
     pub(super) format: Option<RawFormat>,
     pub(super) level: Option<String>,
@@ -133,21 +101,6 @@ pub(super) struct RawHttp {
 pub(super) struct RawHistory {
     pub(super) keep: Option<RawDurationOrOff>,
     pub(super) max_bytes: Option<u64>,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum RawStrategy {
-    Fixed,
-    Progressive,
-}
-
-/// The state after `half_open_timeout`.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum RawTimeoutState {
-    Open,
-    Closed,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]

@@ -3,16 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use brama_core::circuit::StateName;
-use brama_core::policy::{ClassRules, Expiry, ExpiryStrategy, Window, built_in};
-use brama_proto::convert::{OFF, class_rule_text, rate_text};
+use brama_core::policy::spec::OPTIONS;
+use brama_core::policy::{EffectivePolicy, built_in};
+use brama_proto::convert::{OFF, option_text};
 
 use super::keys::KEYS;
 use super::layers::Origins;
 use super::{Config, LogFormat, OriginConfig, SecurityConfig};
-
-/// The text for a policy without rules of error classes.
-pub(super) const NO_CLASSES: &str = "none";
 
 /// A setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,12 +54,6 @@ fn value(config: &Config, key: &str) -> Option<String> {
     let (policy, global) = (&defaults.policy, &defaults.global);
     let text = |length: Duration| humantime::format_duration(length).to_string();
     let ms = |ms: u64| text(Duration::from_millis(ms));
-    let ms_or_off = |given: Option<u64>| {
-        let given = given.filter(|length| *length > 0);
-        Some(given.map_or_else(|| OFF.to_owned(), ms))
-    };
-    let number = |given: Option<u32>, built_in: u32| Some(given.unwrap_or(built_in).to_string());
-    let rate = |given: Option<f64>, built_in: f64| Some(rate_text(given.unwrap_or(built_in)));
     match key {
         "node.id" => Some(node.id.to_string()),
         "node.data_dir" => Some(node.data_dir.display().to_string()),
@@ -97,74 +88,15 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "limits.max_subscribers" => Some(limits.max_subscribers.to_string()),
         "limits.max_connections" => Some(limits.max_connections.to_string()),
         "limits.min_free_bytes" => Some(limits.min_free_bytes.to_string()),
-        "defaults.max_attempts" => Some(match policy.max_attempts.unwrap_or(built_in::MAX_ATTEMPTS) {
-            u32::MAX => OFF.to_owned(),
-            max => max.to_string(),
-        }),
-        "defaults.expiry" => Some(match policy.expiry.unwrap_or(built_in::EXPIRY) {
-            Expiry::Ms(ms) => text(Duration::from_millis(ms)),
-            Expiry::Never => "never".to_owned(),
-        }),
-        "defaults.expiry_strategy" => {
-            let name = match policy.expiry_strategy.unwrap_or(built_in::EXPIRY_STRATEGY) {
-                ExpiryStrategy::Fixed => "fixed",
-                ExpiryStrategy::Progressive => "progressive",
-            };
-            Some(name.to_owned())
-        }
         // Unless they are set, these two are derived from the expiry of each circuit.
         "defaults.initial_expiry" => Some(policy.initial_expiry_ms.map_or_else(|| "expiry".to_owned(), ms)),
         "defaults.max_expiry" => {
             let derived = || format!("{} x expiry", built_in::MAX_EXPIRY_FACTOR);
             Some(policy.max_expiry_ms.map_or_else(derived, ms))
         }
-        "defaults.backoff_factor" => Some(
-            policy
-                .backoff_factor
-                .unwrap_or(built_in::BACKOFF_FACTOR)
-                .to_string(),
-        ),
-        "defaults.half_open_max_probes" => {
-            number(policy.half_open_max_probes, built_in::HALF_OPEN_MAX_PROBES)
-        }
-        "defaults.half_open_successes" => number(policy.half_open_successes, built_in::HALF_OPEN_SUCCESSES),
-        "defaults.probe_timeout" => Some(ms(policy.probe_timeout_ms.unwrap_or(built_in::PROBE_TIMEOUT_MS))),
-        "defaults.window" => Some(match policy.window.unwrap_or(built_in::WINDOW) {
-            Window::Ms(length) => ms(length),
-            Window::Calls(calls) => format!("{calls} calls"),
-        }),
-        "defaults.minimum_calls" => number(policy.minimum_calls, built_in::MINIMUM_CALLS),
-        "defaults.failure_rate_threshold" => rate(policy.failure_rate_threshold, 0.0),
-        "defaults.failure_count_threshold" => Some(match policy.failure_count_threshold {
-            None | Some(0) => OFF.to_owned(),
-            Some(failures) => failures.to_string(),
-        }),
-        "defaults.slow_call_duration" => ms_or_off(policy.slow_call_duration_ms),
-        "defaults.slow_call_rate_threshold" => rate(
-            policy.slow_call_rate_threshold,
-            built_in::SLOW_CALL_RATE_THRESHOLD,
-        ),
-        "defaults.slow_as_failure" => Some(policy.slow_as_failure.unwrap_or_default().to_string()),
-        "defaults.min_reporters" => number(policy.min_reporters, built_in::MIN_REPORTERS),
-        "defaults.classes" => Some(classes(policy.classes.as_ref())),
-        "defaults.half_open_failures" => number(policy.half_open_failures, built_in::HALF_OPEN_FAILURES),
-        "defaults.half_open_timeout" => ms_or_off(policy.half_open_timeout_ms),
-        "defaults.half_open_timeout_to" => {
-            let state = policy.half_open_timeout_to;
-            let state = state.unwrap_or(built_in::HALF_OPEN_TIMEOUT_TO);
-            Some(StateName::name(state).to_owned())
-        }
-        "defaults.ramp_duration" => ms_or_off(policy.ramp_duration_ms),
-        "defaults.ramp_min" => rate(policy.ramp_min, built_in::RAMP_MIN),
-        "defaults.expiry_jitter" => rate(policy.expiry_jitter, 0.0),
-        "defaults.honor_retry_after" => Some(policy.honor_retry_after.unwrap_or_default().to_string()),
-        "defaults.inactive_threshold" => Some(ms(global
-            .inactive_threshold_ms
-            .unwrap_or(built_in::INACTIVE_THRESHOLD_MS))),
+        "defaults.inactive_threshold" => Some(ms(global.inactive_threshold())),
         "defaults.configured_inactive_threshold" => Some(ms(global.configured_inactive_threshold())),
-        "defaults.cleanup_interval" => Some(ms(global
-            .cleanup_interval_ms
-            .unwrap_or(built_in::CLEANUP_INTERVAL_MS))),
+        "defaults.cleanup_interval" => Some(ms(global.cleanup_interval())),
         "log.format" => Some(match log.format {
             LogFormat::Text => "text".to_owned(),
             LogFormat::Json => "json".to_owned(),
@@ -188,15 +120,11 @@ fn value(config: &Config, key: &str) -> Option<String> {
         }),
         "history.keep" => Some(history.keep.map_or_else(|| OFF.to_owned(), text)),
         "history.max_bytes" => Some(history.max_bytes.to_string()),
-        _ => None,
+        _ => {
+            let name = key.strip_prefix("defaults.")?;
+            let option = OPTIONS.iter().find(|option| option.name == name)?;
+            let all = EffectivePolicy::default().to_policy().overlaid(policy);
+            Some(option_text(option.kind, option.value(&all)?, ms))
+        }
     }
-}
-
-fn classes(rules: Option<&ClassRules>) -> String {
-    let rules = rules.into_iter().flatten();
-    let rules: Vec<_> = rules.map(|(class, rule)| class_rule_text(class, *rule)).collect();
-    if rules.is_empty() {
-        return NO_CLASSES.to_owned();
-    }
-    rules.join(",")
 }

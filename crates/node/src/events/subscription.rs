@@ -26,7 +26,7 @@ use brama_raft::Replica;
 use super::changes_filter::ChangesFilter;
 use super::notifier::Watcher;
 use super::subscriber_limit::SharedPosition;
-use super::watchers::{self, RecentEvents};
+use super::watchers::RecentEvents;
 use crate::access::Caller;
 use crate::filter::{Filter, TooSlow};
 
@@ -64,7 +64,7 @@ pub(crate) struct EventFilters {
 
 impl Selection {
     fn selects(&self, event: &Event) -> Result<bool, TooSlow> {
-        if self.policy_changes && watchers::changes_all_policies(event) {
+        if self.policy_changes && event.changes_all_policies() {
             return Ok(true);
         }
         let by_name = self.names.is_empty()

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use tokio::sync::Notify;
 
-use brama_core::event::{Event, EventKind, EventSubkind};
 use brama_core::event_log::KeptEvent;
 use brama_core::name::CircuitName;
 use brama_core::relevance;
@@ -23,21 +22,6 @@ pub(crate) enum RecentEvents {
     Cached { events: VecDeque<KeptEvent>, up_to: u64 },
     /// The cache does not have all these events. Read the log instead.
     NotCached,
-}
-
-/// Whether the policy of every circuit may be another one after this event.
-pub(super) fn changes_all_policies(event: &Event) -> bool {
-    event.name.is_none()
-        && event.kind == EventKind::Configured
-        && !matches!(
-            event.subkind,
-            Some(
-                EventSubkind::ClusterUpgraded
-                    | EventSubkind::TokenCreated
-                    | EventSubkind::TokenRevoked
-                    | EventSubkind::ClusterChanged
-            )
-        )
 }
 
 /// Subscribers by circuit.
@@ -225,7 +209,7 @@ impl WatcherIndex {
             assert_eq!(event.revision, self.position + 1, "the log of events has no gap");
             self.position = event.revision;
             self.any_event = true;
-            if changes_all_policies(event) {
+            if event.changes_all_policies() {
                 self.policy_changes.push(event.detached());
                 self.policies_pending = true;
             }

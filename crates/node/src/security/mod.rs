@@ -64,7 +64,7 @@ impl Security {
         }
     }
 
-    /// What is not protected, or will stop to work, for people. Most nodes have no warnings.
+    /// What is not protected, or will stop working, for people. Most nodes have no warnings.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.warnings.to_vec();
         if let Some(tls) = &self.tls {

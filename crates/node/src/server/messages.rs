@@ -14,7 +14,7 @@ use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::json::MessageType;
 
 use super::request_body::RequestBody;
-use crate::api::errors;
+use crate::errors;
 
 /// The bytes before each message: whether it is compressed, and its length.
 pub(super) const PREFIX_BYTES: usize = 5;

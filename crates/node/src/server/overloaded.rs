@@ -10,7 +10,7 @@ use http::{HeaderMap, Response};
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::api::errors;
+use crate::errors;
 
 /// When a client may send a call again that the node could not process.
 const RETRY_AFTER: Duration = Duration::from_millis(250);

@@ -20,13 +20,7 @@ use crate::v1;
 
 /// The lowest `vocabulary` that contains the type and the cause of this event.
 pub fn vocabulary_of(event: &Event) -> u32 {
-    match event.subkind {
-        None => 0,
-        Some(EventSubkind::ClusterUpgraded | EventSubkind::ExpiryChanged) => 2,
-        Some(EventSubkind::ReporterSuspect | EventSubkind::CallsReported) => 3,
-        Some(EventSubkind::TokenCreated | EventSubkind::TokenRevoked | EventSubkind::ClusterChanged) => 5,
-        Some(_) => 4,
-    }
+    event.subkind.map_or(0, |subkind| subkind.level().number())
 }
 
 /// Converts an event for clients that do not know its type. They get a type of the first release.
@@ -37,25 +31,39 @@ pub fn event_of_first_types(event: &Event) -> v1::Event {
     }
 }
 
+/// The types of [`EventSubkind::ALL`].
+const SUBKIND_TYPES: [v1::EventType; EventSubkind::ALL.len()] = [
+    v1::EventType::ClusterUpgraded,
+    v1::EventType::ExpiryChanged,
+    v1::EventType::ReporterSuspect,
+    v1::EventType::CallsReported,
+    v1::EventType::ModeChanged,
+    v1::EventType::ProfileChanged,
+    v1::EventType::ShadowOpened,
+    v1::EventType::ShadowHalfOpened,
+    v1::EventType::ShadowClosed,
+    v1::EventType::ShadowReset,
+    v1::EventType::ShadowReporterSuspect,
+    v1::EventType::TokenCreated,
+    v1::EventType::TokenRevoked,
+    v1::EventType::ClusterChanged,
+];
+
 fn event_type(event: &Event) -> v1::EventType {
-    match event.subkind {
-        Some(EventSubkind::ClusterUpgraded) => v1::EventType::ClusterUpgraded,
-        Some(EventSubkind::ExpiryChanged) => v1::EventType::ExpiryChanged,
-        Some(EventSubkind::ReporterSuspect) => v1::EventType::ReporterSuspect,
-        Some(EventSubkind::CallsReported) => v1::EventType::CallsReported,
-        Some(EventSubkind::ModeChanged) => v1::EventType::ModeChanged,
-        Some(EventSubkind::ProfileChanged) => v1::EventType::ProfileChanged,
-        Some(EventSubkind::ShadowOpened) => v1::EventType::ShadowOpened,
-        Some(EventSubkind::ShadowHalfOpened) => v1::EventType::ShadowHalfOpened,
-        Some(EventSubkind::ShadowClosed) => v1::EventType::ShadowClosed,
-        Some(EventSubkind::ShadowReset) => v1::EventType::ShadowReset,
-        Some(EventSubkind::ShadowReporterSuspect) => v1::EventType::ShadowReporterSuspect,
-        Some(EventSubkind::TokenCreated) => v1::EventType::TokenCreated,
-        Some(EventSubkind::TokenRevoked) => v1::EventType::TokenRevoked,
-        Some(EventSubkind::ClusterChanged) => v1::EventType::ClusterChanged,
-        // Subkinds that this protocol does not have yet.
-        _ => event.kind.into(),
+    event
+        .subkind
+        .map_or(event.kind.into(), |subkind| SUBKIND_TYPES[subkind as usize])
+}
+
+/// The kind and subkind of an event that a node sent. `None`: its type is missing or unknown.
+pub fn event_kind(message: &v1::Event) -> Option<(EventKind, Option<EventSubkind>)> {
+    let sent = message.r#type();
+    if let Some(at) = SUBKIND_TYPES.iter().position(|each| *each == sent) {
+        let subkind = EventSubkind::ALL[at];
+        return Some((subkind.kind(state_named(message.new_state)), Some(subkind)));
     }
+    let mut kinds = EventKind::ALL.into_iter();
+    Some((kinds.find(|kind| sent == (*kind).into())?, None))
 }
 
 impl From<&Event> for v1::Event {
@@ -278,6 +286,28 @@ impl From<Cause> for v1::Cause {
             Cause::Probe => Self::Probe,
             Cause::Manual => Self::Manual,
             Cause::Cleanup => Self::Cleanup,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_has_the_type_of_its_name_and_is_in_the_vocabulary() {
+        let kinds = EventKind::ALL.map(|kind| (kind, None));
+        let subkinds = EventSubkind::ALL.map(|subkind| (subkind.kind(None), Some(subkind)));
+        for (kind, subkind) in kinds.into_iter().chain(subkinds) {
+            let event = Event {
+                kind,
+                subkind,
+                ..Event::default()
+            };
+            let (message, name) = (v1::Event::from(&event), event.type_name().to_uppercase());
+            assert_eq!(message.r#type().as_str_name(), format!("EVENT_TYPE_{name}"));
+            assert_eq!(event_kind(&message), Some((kind, subkind)));
+            assert!(vocabulary_of(&event) <= crate::VOCABULARY, "{name}");
         }
     }
 }

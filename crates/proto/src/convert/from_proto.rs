@@ -10,7 +10,7 @@ use brama_core::name::cut;
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::{CircuitName, Metadata, Refusal};
 
-use super::{global_options, policy};
+use super::{expiry, global_options, policy};
 use crate::v1;
 
 /// From this `vocabulary` on, clients know the [`AddedOption`]s.
@@ -180,4 +180,53 @@ pub fn states(numbers: &[i32]) -> Result<Vec<StateName>, Refusal> {
         state_named(*number).ok_or_else(unknown)
     });
     states.collect()
+}
+
+/// Converts a request of `Unregister`.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`] that names the field.
+pub fn unregister(message: v1::UnregisterRequest) -> Result<Command, Refusal> {
+    Ok(Command::Unregister {
+        name: circuit_name(message.name.as_ref())?,
+        reason: reason(message.reason),
+        caller: caller(message.actor, message.origin),
+    })
+}
+
+/// Converts a request of `OpenCircuit`.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`] that names the field.
+pub fn open_circuit(message: v1::OpenCircuitRequest) -> Result<Command, Refusal> {
+    Ok(Command::Open {
+        expiry: expiry(message.expiry, "expiry")?,
+        name: circuit_name(message.name.as_ref())?,
+        reason: reason(message.reason),
+        caller: caller(message.actor, message.origin),
+    })
+}
+
+/// Converts a request of `CloseCircuit`.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`] that names the field.
+pub fn close_circuit(message: v1::CloseCircuitRequest) -> Result<Command, Refusal> {
+    Ok(Command::Close {
+        name: circuit_name(message.name.as_ref())?,
+        reason: reason(message.reason),
+        caller: caller(message.actor, message.origin),
+    })
+}
+
+/// Converts a request of `ResetCircuit`.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`] that names the field.
+pub fn reset_circuit(message: v1::ResetCircuitRequest) -> Result<Command, Refusal> {
+    Ok(Command::Reset {
+        name: circuit_name(message.name.as_ref())?,
+        reason: reason(message.reason),
+        caller: caller(message.actor, message.origin),
+    })
 }

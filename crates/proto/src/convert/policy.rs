@@ -8,7 +8,7 @@ use brama_core::policy::{
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window, built_in,
 };
 use brama_core::reply::Kept;
-use brama_core::{Name, Refusal};
+use brama_core::{FeatureLevel, Name, Refusal};
 
 use crate::v1;
 
@@ -130,11 +130,12 @@ fn timeout_state(number: i32) -> Result<StateName, Refusal> {
 /// [`Refusal::InvalidArgument`] that names `policy.expiry`.
 pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy, Refusal> {
     let missing = || Refusal::invalid("policy.expiry", "is missing");
-    let default = EffectivePolicy::default();
-    let first_options = EffectivePolicy {
+    let classes = message.classes.into_iter();
+    // Without `..`, so that a new option cannot be forgotten.
+    let sent = EffectivePolicy {
         max_attempts: message.max_attempts,
         expiry: expiry(message.expiry, "policy.expiry")?.ok_or_else(missing)?,
-        expiry_strategy: expiry_strategy(message.expiry_strategy).unwrap_or(default.expiry_strategy),
+        expiry_strategy: expiry_strategy(message.expiry_strategy).unwrap_or(built_in::EXPIRY_STRATEGY),
         initial_expiry_ms: message.initial_expiry_ms,
         max_expiry_ms: message.max_expiry_ms,
         backoff_factor: message.backoff_factor,
@@ -142,15 +143,10 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
         half_open_successes: message.half_open_successes,
         probe_timeout_ms: message.probe_timeout_ms,
         own: first_options_of(&message.own),
-        ..default
-    };
-    // Newer nodes always send a window.
-    let Some(sent_window) = message.window else {
-        return Ok(first_options);
-    };
-    let classes = message.classes.into_iter();
-    Ok(EffectivePolicy {
-        window: window(sent_window).unwrap_or(built_in::WINDOW),
+        window: message
+            .window
+            .and_then(|sent| window(sent).ok())
+            .unwrap_or(built_in::WINDOW),
         minimum_calls: message.minimum_calls,
         failure_rate_threshold: message.failure_rate_threshold,
         failure_count_threshold: message.failure_count_threshold,
@@ -173,7 +169,20 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
         profile: message.profile.map(Name::new),
         inherited: message.inherited.iter().filter_map(inherited_options).collect(),
         revision: message.revision,
-        ..first_options
+    };
+    // Newer nodes always send a window.
+    if message.window.is_some() {
+        return Ok(sent);
+    }
+    let mut first = sent.to_policy();
+    for option in AddedOption::ALL {
+        first.clear_added(option);
+    }
+    Ok(EffectivePolicy {
+        initial_expiry_ms: sent.initial_expiry_ms,
+        max_expiry_ms: sent.max_expiry_ms,
+        own: sent.own,
+        ..EffectivePolicy::resolve_values(FeatureLevel::FIRST, &[&first])
     })
 }
 

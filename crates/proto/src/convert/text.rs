@@ -1,10 +1,38 @@
 //! Texts that people write and read.
 
-use brama_core::policy::ClassRule;
+use brama_core::policy::spec::{Kind, Value};
+use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Window};
 use brama_core::{CircuitName, Name};
 
 /// The text for options that are turned off.
 pub const OFF: &str = "off";
+
+/// The text for a policy without rules of error classes.
+pub const NO_CLASSES: &str = "none";
+
+/// The value of an option as people write it. `duration` formats milliseconds.
+#[doc(hidden)]
+pub fn option_text(kind: Kind, value: Value<'_>, duration: impl Fn(u64) -> String) -> String {
+    match value {
+        Value::Count(&off) if kind == (Kind::CountOrOff { off }) => OFF.to_owned(),
+        Value::Count(count) => count.to_string(),
+        Value::Ms(0) => OFF.to_owned(),
+        Value::Ms(ms) | Value::Expiry(Expiry::Ms(ms)) | Value::Window(Window::Ms(ms)) => duration(*ms),
+        Value::Fraction(factor) if matches!(kind, Kind::Factor { .. }) => factor.to_string(),
+        Value::Fraction(rate) => rate_text(*rate),
+        Value::Switch(is_on) => is_on.to_string(),
+        Value::Expiry(Expiry::Never) => "never".to_owned(),
+        Value::Strategy(ExpiryStrategy::Fixed) => "fixed".to_owned(),
+        Value::Strategy(ExpiryStrategy::Progressive) => "progressive".to_owned(),
+        Value::Window(Window::Calls(calls)) => format!("{calls} calls"),
+        Value::Classes(rules) if rules.is_empty() => NO_CLASSES.to_owned(),
+        Value::Classes(rules) => {
+            let rules = rules.iter().map(|(class, rule)| class_rule_text(class, *rule));
+            rules.collect::<Vec<_>>().join(",")
+        }
+        Value::State(state) => state.name().to_owned(),
+    }
+}
 
 /// Parses a rate: `50%`, `0.5`, or `off` for 0. `None`: the text is something else, or the rate is
 /// more than 1.

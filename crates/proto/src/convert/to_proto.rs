@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
 use brama_core::limits::Limits;
-use brama_core::query::{CircuitStatus, Totals, WindowFigures};
-use brama_core::reply::ItemReply;
+use brama_core::query::{Availability, CircuitStatus, Totals, WindowFigures};
+use brama_core::reply::{Admission, ItemReply};
 use brama_core::{CircuitName, Metadata};
 
 use super::report::classes_message;
@@ -139,6 +139,40 @@ impl From<&ItemReply> for v1::ReportItemResponse {
                 generation,
                 failure_count,
             },
+        }
+    }
+}
+
+impl From<Availability> for v1::AvailableResponse {
+    fn from(availability: Availability) -> Self {
+        Self {
+            header: None,
+            available: availability.available,
+            state: v1::State::from(availability.state).into(),
+            generation: availability.generation,
+            retry_after_ms: availability.retry_after_ms,
+            reason: availability.reason.as_deref().map(str::to_owned),
+            opened_at: availability.opened_at.map(timestamp),
+        }
+    }
+}
+
+impl From<Admission> for v1::AcquireResponse {
+    fn from(admission: Admission) -> Self {
+        let (permit_id, permit_expires_at) = match admission.permit {
+            Some((permit, until)) => (permit.0.to_be_bytes().to_vec(), Some(timestamp(until))),
+            None => (Vec::new(), None),
+        };
+        Self {
+            header: None,
+            admitted: admission.admitted,
+            state: v1::State::from(admission.state).into(),
+            generation: admission.generation,
+            permit_id,
+            permit_expires_at,
+            retry_after_ms: admission.retry_after_ms,
+            reason: admission.reason.as_deref().map(str::to_owned),
+            opened_at: admission.opened_at.map(timestamp),
         }
     }
 }

@@ -8,7 +8,7 @@ use brama_core::codec::{self, CodecError};
 use brama_proto::internal as pb;
 
 use crate::storage::formats;
-use crate::types::{AppendRequest, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
+use crate::types::{AppendRequest, Entry, LeaderId, LogId, Payload, TypeConfig, Vote, log_id_from_pair};
 
 /// A message of another node is incomplete or unknown.
 #[derive(Debug, thiserror::Error)]
@@ -50,16 +50,6 @@ pub(crate) fn log_id_to_pb(log_id: &LogId) -> pb::LogId {
 
 pub(crate) fn log_id_from_pb(log_id: pb::LogId) -> LogId {
     log_id_from_pair(log_id.term, log_id.index)
-}
-
-/// Creates a log id. In standard Raft a term has one leader, so a log id contains no node.
-pub(crate) fn log_id_from_pair(term: u64, index: u64) -> LogId {
-    LogId::new(term.into(), index)
-}
-
-/// The term and index of a log id.
-pub(crate) fn pair_of_log_id(log_id: &LogId) -> (u64, u64) {
-    (log_id.leader_id.term, log_id.index)
 }
 
 fn entry_to_pb(entry: Entry) -> pb::Entry {

@@ -14,22 +14,27 @@ use crate::stats::NodeStats;
 #[doc(hidden)]
 #[allow(missing_docs, clippy::missing_errors_doc)]
 impl Replica {
+    #[deprecated(note = "use `stats`")]
     pub fn figures(&self) -> NodeStats {
         self.stats()
     }
 
+    #[deprecated(note = "use `time_since_response`")]
     pub fn silent_for(&self) -> Duration {
         self.time_since_response()
     }
 
+    #[deprecated(note = "use `wait_for_revision`")]
     pub async fn reach(&self, revision: u64, deadline: Instant) -> Result<(), ReadError> {
         self.wait_for_revision(revision, deadline).await
     }
 
+    #[deprecated(note = "use `expire_timers`")]
     pub async fn fire(&self, term: u64, due: Vec<Due>) -> Result<(), ProposeError> {
         self.expire_timers(term, due).await
     }
 
+    #[deprecated(note = "use `supervise`")]
     pub fn needed<T: Future<Output = ()> + Send>(
         &self,
         name: &'static str,
@@ -39,10 +44,12 @@ impl Replica {
         self.supervise(name, stop, task)
     }
 
+    #[deprecated(note = "use `supervised_tasks`")]
     pub fn needed_tasks(&self) -> Vec<&'static str> {
         self.supervised_tasks()
     }
 
+    #[deprecated(note = "use `abort_task`")]
     pub fn end_task(&self, name: &str) {
         self.abort_task(name);
     }

@@ -1,10 +1,10 @@
 //! Starts a replica: opens its storage, creates its parts, and starts their tasks.
 
-use std::sync::{Arc, OnceLock};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -27,6 +27,7 @@ use crate::consistency::log_loss::{AcknowledgedIndexes, LogLossDetector};
 use crate::consistency::quarantine::Quarantine;
 use crate::consistency::{CheckResults, StateHashes};
 use crate::context::NodeContext;
+use crate::disk_monitor::DiskMonitor;
 use crate::environment::Incoming;
 use crate::errors::StartError;
 use crate::membership::bootstrap::Bootstrap;
@@ -44,7 +45,6 @@ use crate::options::{Options, raft_config};
 use crate::stats::{ForwardCounters, LeaderStats};
 use crate::status::{DiskState, Leadership};
 use crate::storage::data_dir::{DataDir, DataDirHandle};
-use crate::storage::disk_monitor::DiskMonitor;
 use crate::storage::log_store::LogStore;
 use crate::storage::state_store::StateStore;
 use crate::supervision::Supervisor;
@@ -91,12 +91,8 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
     let (read_index, waiting_reads) = ReadIndexQueue::new();
     let (publish_leadership, leadership) = watch::channel(Leadership::default());
     let node = Arc::new(NodeContext::new(options, identity.incarnation, stop.clone()));
-    let data_dir = DataDirHandle::new(data_dir, environment.clone());
+    let data_dir = DataDirHandle::new(data_dir, environment);
     let leader = LeaderWatch::new(leadership.clone());
-    let recovered = watch::Sender::new(false);
-    let disk = watch::Sender::new(DiskState::Ok { free_bytes: None });
-    let leader_stats = Arc::new(LeaderStats::default());
-    let last_response = Arc::new(LastResponse::default());
     let quarantine = Arc::new(Quarantine::new(node.clone(), raft.clone(), data_dir.clone()));
     let feature_levels = FeatureLevels {
         node: node.clone(),
@@ -120,7 +116,7 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
         batcher: batcher.clone(),
         forwarder: forwarder.clone(),
         transfers,
-        feature_levels: feature_levels.clone(),
+        feature_levels,
         lock: tokio::sync::Mutex::new(()),
     });
     let checker = Arc::new(ConsistencyChecker {
@@ -129,63 +125,19 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
         clock: clock.clone(),
         peers: peers.clone(),
         results: CheckResults::default(),
-        quarantine: quarantine.clone(),
+        quarantine,
     });
     let proposer = Proposer {
         node: node.clone(),
         state: state.clone(),
         leader: leader.clone(),
-        batcher: batcher.clone(),
-        read_index: read_index.clone(),
+        batcher,
+        read_index,
         forwarder,
         forwarded: ForwardCounters::default(),
     };
     let supervisor = Supervisor::new(node.clone());
 
-    // The simulation depends on the order in which the tasks are started.
-    let spawn = |name, task: BoxFuture<'static, ()>| {
-        node.tasks.spawn(supervisor.supervise(name, stop.clone(), task));
-    };
-    let verifier = PeerVerifier {
-        node: node.clone(),
-        peers: peers.clone(),
-        data_dir: data_dir.clone(),
-        quarantine: quarantine.clone(),
-    };
-    let history = Arc::new(OnceLock::new());
-    let history_service = HistoryService {
-        state: state.clone(),
-        verifier: verifier.clone(),
-        handler: history.clone(),
-    };
-    let service = PeerService {
-        node: node.clone(),
-        verifier,
-        raft: raft.clone(),
-        log: log.clone(),
-        clock: clock.clone(),
-        quorum: quorum.clone(),
-        disk: disk.subscribe(),
-        snapshot_folder,
-        log_loss: LogLossDetector {
-            node: node.clone(),
-            acknowledged,
-            log: log.clone(),
-            state: state.clone(),
-            quarantine: quarantine.clone(),
-        },
-        checker: checker.clone(),
-        forwarded: ForwardedRequests {
-            batcher,
-            read_index,
-            state: state.clone(),
-            admin: admin.clone(),
-        },
-    };
-    spawn(
-        "port for nodes",
-        serve_peers(service, history_service, incoming, stop.clone()).boxed(),
-    );
     let batcher_task = BatcherTask {
         queues: batch_queues,
         raft: raft.clone(),
@@ -195,7 +147,6 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
         leadership,
         stop: stop.clone(),
     };
-    spawn("batcher", batcher_task.run().boxed());
     let forwarder_task = ForwarderTask {
         node_id: node.id(),
         requests: forward_requests,
@@ -203,68 +154,8 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
         peers: peers.clone(),
         stop: stop.clone(),
     };
-    spawn("forwarder", forwarder_task.run().boxed());
     let read_timeout = node.options.timing.election_max;
-    let reads = read_index::run(waiting_reads, raft.clone(), read_timeout, stop.clone());
-    spawn("linearizable reads", reads.boxed());
-    let leader_setup = LeaderSetup {
-        node: node.clone(),
-        raft: raft.clone(),
-        state: state.clone(),
-        clock: clock.clone(),
-        peers: peers.clone(),
-        feature_levels,
-    };
-    spawn("leadership", leader_setup.run(publish_leadership.clone()).boxed());
-    let monitor = ConsensusMonitor {
-        node: node.clone(),
-        raft: raft.clone(),
-        state: state.clone(),
-        leader: leader.clone(),
-        quorum: quorum.clone(),
-        stats: leader_stats.clone(),
-        recovered: recovered.subscribe(),
-    };
-    spawn("consensus monitor", monitor.run().boxed());
-    let probe = probe_consensus(raft.clone(), last_response.clone(), stop.clone());
-    spawn("liveness", probe.boxed());
-    let recovery = wait_for_recovery(raft.clone(), recovered.clone(), stop.clone());
-    node.tasks
-        .spawn(supervisor.supervise_until_done("recovery", recovery));
-    let bootstrap = Bootstrap {
-        node: node.clone(),
-        raft: raft.clone(),
-        peers: peers.clone(),
-        data_dir: data_dir.clone(),
-    };
-    node.tasks
-        .spawn(supervisor.supervise_until_done("bootstrap", bootstrap.run()));
-    let state_hashes = state.state_hashes().clone();
-    state_hashes.enable();
-    spawn(
-        "state hashes",
-        state_hashes.run(environment, stop.clone()).boxed(),
-    );
-    spawn("consistency check", checker.clone().run().boxed());
-    let discovery = PeerDiscovery {
-        node: node.clone(),
-        raft: raft.clone(),
-        peers: peers.clone(),
-    };
-    spawn("peer discovery", discovery.run().boxed());
-    let disk_monitor = DiskMonitor {
-        node: node.clone(),
-        raft: raft.clone(),
-        log: log.clone(),
-        leader: leader.clone(),
-        admin: admin.clone(),
-        quarantine,
-        disk: disk.clone(),
-    };
-    spawn("disk monitor", disk_monitor.run().boxed());
-    let clock_offset = clock_offset::run(clock.clone(), data_dir.clone(), stop.clone());
-    spawn("clock offset", clock_offset.boxed());
-
+    let reads = read_index::run(waiting_reads, raft.clone(), read_timeout, stop);
     let parts = Parts {
         node,
         supervisor,
@@ -276,20 +167,153 @@ pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
         peers,
         quorum,
         leader,
-        _leadership: publish_leadership,
+        leadership: publish_leadership,
         proposer,
         admin,
         checker,
-        recovered,
-        disk,
-        leader_stats,
-        last_response,
-        history,
+        recovered: watch::Sender::new(false),
+        disk: watch::Sender::new(DiskState::Ok { free_bytes: None }),
+        leader_stats: Arc::new(LeaderStats::default()),
+        last_response: Arc::new(LastResponse::default()),
+        history: Arc::default(),
     };
+    // The simulation depends on the order in which the tasks are started.
+    parts.spawn_peer_port(incoming, acknowledged, snapshot_folder);
+    parts.spawn("batcher", batcher_task.run());
+    parts.spawn("forwarder", forwarder_task.run());
+    parts.spawn("linearizable reads", reads);
+    parts.spawn_consensus_tasks();
+    parts.spawn_monitors();
     Ok(Replica {
         parts: Arc::new(parts),
         token: None,
     })
+}
+
+impl Parts {
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let supervised = self
+            .supervisor
+            .supervise(name, self.node.stop.clone(), task.boxed());
+        self.node.tasks.spawn(supervised);
+    }
+
+    fn spawn_peer_port(
+        &self,
+        incoming: Incoming,
+        acknowledged: AcknowledgedIndexes,
+        snapshot_folder: PathBuf,
+    ) {
+        let verifier = PeerVerifier {
+            node: self.node.clone(),
+            peers: self.peers.clone(),
+            data_dir: self.data_dir.clone(),
+            quarantine: self.checker.quarantine.clone(),
+        };
+        let history_service = HistoryService {
+            state: self.state.clone(),
+            verifier: verifier.clone(),
+            handler: self.history.clone(),
+        };
+        let service = PeerService {
+            node: self.node.clone(),
+            verifier,
+            raft: self.raft.clone(),
+            log: self.log.clone(),
+            clock: self.clock.clone(),
+            quorum: self.quorum.clone(),
+            disk: self.disk.subscribe(),
+            snapshot_folder,
+            log_loss: LogLossDetector {
+                node: self.node.clone(),
+                acknowledged,
+                log: self.log.clone(),
+                state: self.state.clone(),
+                quarantine: self.checker.quarantine.clone(),
+            },
+            checker: self.checker.clone(),
+            forwarded: ForwardedRequests {
+                batcher: self.proposer.batcher.clone(),
+                read_index: self.proposer.read_index.clone(),
+                state: self.state.clone(),
+                admin: self.admin.clone(),
+            },
+        };
+        self.spawn(
+            "port for nodes",
+            serve_peers(service, history_service, incoming, self.node.stop.clone()),
+        );
+    }
+
+    fn spawn_consensus_tasks(&self) {
+        let leader_setup = LeaderSetup {
+            node: self.node.clone(),
+            raft: self.raft.clone(),
+            state: self.state.clone(),
+            clock: self.clock.clone(),
+            peers: self.peers.clone(),
+            feature_levels: self.admin.feature_levels.clone(),
+        };
+        self.spawn("leadership", leader_setup.run(self.leadership.clone()));
+        let monitor = ConsensusMonitor {
+            node: self.node.clone(),
+            raft: self.raft.clone(),
+            state: self.state.clone(),
+            leader: self.leader.clone(),
+            quorum: self.quorum.clone(),
+            stats: self.leader_stats.clone(),
+            recovered: self.recovered.subscribe(),
+        };
+        self.spawn("consensus monitor", monitor.run());
+        let probe = probe_consensus(
+            self.raft.clone(),
+            self.last_response.clone(),
+            self.node.stop.clone(),
+        );
+        self.spawn("liveness", probe);
+        let recovery = wait_for_recovery(self.raft.clone(), self.recovered.clone(), self.node.stop.clone());
+        self.node
+            .tasks
+            .spawn(self.supervisor.supervise_until_done("recovery", recovery));
+        let bootstrap = Bootstrap {
+            node: self.node.clone(),
+            raft: self.raft.clone(),
+            peers: self.peers.clone(),
+            data_dir: self.data_dir.clone(),
+        };
+        self.node
+            .tasks
+            .spawn(self.supervisor.supervise_until_done("bootstrap", bootstrap.run()));
+    }
+
+    fn spawn_monitors(&self) {
+        let state_hashes = self.state.state_hashes().clone();
+        state_hashes.enable();
+        self.spawn(
+            "state hashes",
+            state_hashes.run(self.node.options.environment.clone(), self.node.stop.clone()),
+        );
+        self.spawn("consistency check", self.checker.clone().run());
+        let discovery = PeerDiscovery {
+            node: self.node.clone(),
+            raft: self.raft.clone(),
+            peers: self.peers.clone(),
+        };
+        self.spawn("peer discovery", discovery.run());
+        let disk_monitor = DiskMonitor {
+            node: self.node.clone(),
+            raft: self.raft.clone(),
+            log: self.log.clone(),
+            leader: self.leader.clone(),
+            admin: self.admin.clone(),
+            quarantine: self.checker.quarantine.clone(),
+            disk: self.disk.clone(),
+        };
+        self.spawn("disk monitor", disk_monitor.run());
+        let clock_offset =
+            clock_offset::run(self.clock.clone(), self.data_dir.clone(), self.node.stop.clone());
+        self.spawn("clock offset", clock_offset);
+    }
 }
 
 /// Opens the data directory, and checks that its parts belong together.

@@ -11,9 +11,9 @@ use openraft::raft::{TransferLeaderError, TransferLeaderResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::network::convert::{log_id_from_pair, pair_of_log_id};
 use crate::storage::state_store::SnapshotHead;
 use crate::types::{self, Incarnation, LeaderId, TypeConfig};
+use crate::types::{log_id_from_pair, pair_of_log_id};
 
 /// Why the JSON cannot be read.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,6 @@
 //! replicated state ([`state_store`]).
 
 pub(crate) mod data_dir;
-pub(crate) mod disk_monitor;
 pub(crate) mod formats;
 pub(crate) mod free_space;
 pub(crate) mod log_store;

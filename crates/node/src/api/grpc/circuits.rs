@@ -18,7 +18,8 @@ use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen, report_stream, selector};
 use crate::access;
-use crate::api::{Api, errors, unexpected};
+use crate::api::{Api, unexpected};
+use crate::errors;
 
 #[tonic::async_trait]
 impl Circuits for Api {
@@ -67,11 +68,7 @@ impl Circuits for Api {
         request: Request<v1::UnregisterRequest>,
     ) -> Result<Response<v1::UnregisterResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let caller = convert::caller(message.actor, message.origin);
-        let command = command(message.name.as_ref(), message.reason, |name, reason| {
-            Command::Unregister { name, reason, caller }
-        });
-        match self.apply(command, deadline).await? {
+        match self.apply(convert::unregister(message), deadline).await? {
             (Reply::Unregistered { existed }, revision) => Ok(Response::new(v1::UnregisterResponse {
                 header: self.header(revision),
                 existed,
@@ -198,12 +195,7 @@ impl Circuits for Api {
         let (availability, revision) = self.availability(&name)?;
         Ok(Response::new(v1::AvailableResponse {
             header: self.header(revision),
-            available: availability.available,
-            state: v1::State::from(availability.state).into(),
-            generation: availability.generation,
-            retry_after_ms: availability.retry_after_ms,
-            reason: availability.reason.as_deref().map(str::to_owned),
-            opened_at: availability.opened_at.map(convert::timestamp),
+            ..availability.into()
         }))
     }
 
@@ -285,17 +277,7 @@ impl Circuits for Api {
         request: Request<v1::OpenCircuitRequest>,
     ) -> Result<Response<v1::ManualResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let expiry = convert::expiry(message.expiry, "expiry").map_err(errors::refusal)?;
-        let caller = convert::caller(message.actor, message.origin);
-        let command = command(message.name.as_ref(), message.reason, |name, reason| {
-            Command::Open {
-                name,
-                expiry,
-                reason,
-                caller,
-            }
-        });
-        let done = self.apply(command, deadline).await?;
+        let done = self.apply(convert::open_circuit(message), deadline).await?;
         self.manual_response(done).map(Response::new)
     }
 
@@ -304,11 +286,7 @@ impl Circuits for Api {
         request: Request<v1::CloseCircuitRequest>,
     ) -> Result<Response<v1::ManualResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let caller = convert::caller(message.actor, message.origin);
-        let command = command(message.name.as_ref(), message.reason, |name, reason| {
-            Command::Close { name, reason, caller }
-        });
-        let done = self.apply(command, deadline).await?;
+        let done = self.apply(convert::close_circuit(message), deadline).await?;
         self.manual_response(done).map(Response::new)
     }
 
@@ -317,11 +295,7 @@ impl Circuits for Api {
         request: Request<v1::ResetCircuitRequest>,
     ) -> Result<Response<v1::ManualResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let caller = convert::caller(message.actor, message.origin);
-        let command = command(message.name.as_ref(), message.reason, |name, reason| {
-            Command::Reset { name, reason, caller }
-        });
-        let done = self.apply(command, deadline).await?;
+        let done = self.apply(convert::reset_circuit(message), deadline).await?;
         self.manual_response(done).map(Response::new)
     }
 }
@@ -358,20 +332,9 @@ impl Api {
     }
 
     fn acquire_response(&self, admission: Admission, revision: u64) -> v1::AcquireResponse {
-        let (permit_id, permit_expires_at) = match admission.permit {
-            Some((permit, until)) => (permit.0.to_be_bytes().to_vec(), Some(convert::timestamp(until))),
-            None => (Vec::new(), None),
-        };
         v1::AcquireResponse {
             header: self.header(revision),
-            admitted: admission.admitted,
-            state: v1::State::from(admission.state).into(),
-            generation: admission.generation,
-            permit_id,
-            permit_expires_at,
-            retry_after_ms: admission.retry_after_ms,
-            reason: admission.reason.as_deref().map(str::to_owned),
-            opened_at: admission.opened_at.map(convert::timestamp),
+            ..admission.into()
         }
     }
 
@@ -417,14 +380,6 @@ impl Api {
             circuit: Some((&*circuit).into()),
         })
     }
-}
-
-fn command(
-    name: Option<&v1::CircuitName>,
-    reason: Option<String>,
-    make: impl FnOnce(CircuitName, Option<std::sync::Arc<str>>) -> Command,
-) -> Result<Command, Refusal> {
-    Ok(make(convert::circuit_name(name)?, convert::reason(reason)))
 }
 
 fn from_availability(availability: Availability) -> Admission {

@@ -13,7 +13,8 @@ use brama_proto::convert::timestamp;
 
 use super::open;
 use crate::access;
-use crate::api::{Api, MAX_CATCH_UP, errors};
+use crate::api::{Api, MAX_CATCH_UP};
+use crate::errors;
 
 /// How often this node looks whether it knows a change of the members.
 const MEMBERSHIP_POLL: Duration = Duration::from_millis(5);

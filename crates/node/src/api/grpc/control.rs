@@ -17,7 +17,8 @@ use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen};
 use crate::access;
-use crate::api::{Api, errors, unexpected};
+use crate::api::{Api, unexpected};
+use crate::errors;
 
 /// How long a response waits until this node has the profile about which it may warn.
 const WAIT_FOR_WARNINGS: Duration = Duration::from_millis(200);

@@ -18,7 +18,8 @@ use brama_proto::v1::history_server::History;
 
 use super::open;
 use crate::access;
-use crate::api::{Api, errors};
+use crate::api::Api;
+use crate::errors;
 use crate::history::{ReadProblem, part_of};
 
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;

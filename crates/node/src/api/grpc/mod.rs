@@ -36,14 +36,14 @@ use brama_proto::v1::history_server::HistoryServer;
 use brama_proto::v1::nodes_server::NodesServer;
 
 pub(super) use self::event_message_cache::EventMessageCache;
+use super::Api;
 use super::http::guard::{Guard, check_host_of_http1};
 use super::http::json;
-use super::{Api, errors};
+use crate::DESCRIPTORS;
+use crate::errors;
 use crate::server::Services;
 use crate::server::messages::check_size;
 
-/// The services' descriptors, for reflection and for the metrics of each method.
-pub(crate) const DESCRIPTORS: [&[u8]; 2] = [brama_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET];
 /// The timeout of a call whose client sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest timeout of a call; longer ones are shortened.

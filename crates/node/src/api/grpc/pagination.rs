@@ -11,7 +11,7 @@ use tonic::Status;
 use brama_core::name::CircuitName;
 use brama_proto::{convert, v1};
 
-use crate::api::errors;
+use crate::errors;
 
 /// A page with this many bytes takes no more circuits. gRPC clients accept messages of 4 MiB by
 /// default, and one more circuit has at most 40 KiB.

@@ -16,7 +16,8 @@ use v1::report_stream_response::Result as Answer;
 
 use super::DEFAULT_TIMEOUT;
 use crate::access::{self, Caller};
-use crate::api::{Api, errors, unexpected};
+use crate::api::{Api, unexpected};
+use crate::errors;
 use crate::server::batches::{Batch, Batches};
 
 /// The number of batches of one stream that are processed at the same time. If there are more, the

@@ -16,9 +16,9 @@ use axum::routing::get;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::guard::{Guard, check_host};
-use super::problem::Problem;
 use super::session;
 use crate::access::AccessControl;
+use crate::errors::problem::Problem;
 
 /// The pages. The same file shows each of them.
 const PAGES: [&str; 3] = ["/", "/circuit", "/cluster"];

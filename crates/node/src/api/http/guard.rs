@@ -20,8 +20,8 @@ use axum::http::{HeaderMap, StatusCode, Uri, Version};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
-use super::problem::Problem;
 use crate::config::Config;
+use crate::errors::problem::Problem;
 
 /// The rules of this node. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -13,5 +13,4 @@ pub(crate) mod dashboard;
 pub(crate) mod guard;
 pub(crate) mod json;
 pub(crate) mod operations;
-pub(crate) mod problem;
 mod session;

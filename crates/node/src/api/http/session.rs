@@ -21,9 +21,9 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::guard::Guard;
-use super::problem::Problem;
 use crate::access::{self, AccessControl, TOKEN_COOKIE};
-use crate::api::errors;
+use crate::errors;
+use crate::errors::problem::Problem;
 use crate::server::request_body::BODY_TIMEOUT;
 
 /// Anybody may send the body, which has only a token.

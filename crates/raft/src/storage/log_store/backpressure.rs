@@ -1,6 +1,6 @@
 //! Backpressure: tells other threads whether the log accepts more entries.
 //!
-//! A disk can be full, slow, or stop to respond. Then more and more writes wait, until an `append`
+//! A disk can be full, slow, or stop responding. Then more and more writes wait, until an `append`
 //! blocks openraft's only task, and with it votes and heartbeats. So callers check
 //! [`Backpressure::has_capacity`] before they append: the leader before it proposes, and a follower
 //! before it accepts entries.

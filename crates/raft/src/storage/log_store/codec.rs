@@ -13,8 +13,8 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) use crate::network::convert::log_id_from_pair as log_id;
 use crate::storage::formats;
+pub(super) use crate::types::log_id_from_pair as log_id;
 use crate::types::{Entry, Payload};
 
 /// Version of frame and body.

@@ -6,6 +6,8 @@
 //! synced and renamed, and then the folder is synced. Only after that openraft learns of the
 //! snapshot and purges the log that it covers.
 
+mod shared_state;
+mod snapshot_builder;
 mod snapshot_file;
 #[cfg(test)]
 mod tests;
@@ -15,42 +17,34 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use brama_core::Machine;
 use brama_core::command::ClusterId;
-use brama_core::{FeatureLevel, Machine};
 
 use crate::consistency::{HashHistory, StateHashes};
 use crate::environment::Environment;
 use crate::failpoints::{self, Point};
-use crate::stats::StateStats;
 use crate::status::Applied;
 use crate::time::cluster_clock::ClusterClock;
-use crate::types::{Answers, LogId, Member, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::types::{Answers, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
+use shared_state::AppliedState;
+pub(crate) use shared_state::{MembershipStatus, SharedState};
+use snapshot_builder::{ApplyStats, SnapshotBuilder, wait_for_space};
 pub use snapshot_file::SnapshotFileError;
 pub(crate) use snapshot_file::{IncomingSnapshot, SnapshotFile};
-
-/// Pause between two attempts to write a snapshot on a full disk.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// A snapshot, as openraft uses it.
 pub(crate) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// Size of the log that triggers a snapshot before the number of entries does. The log must also be
-/// longer than the last snapshot. An entry can contain thousands of commands, and a restart has to
-/// apply them all.
-const SNAPSHOT_LOG_BYTES: u64 = 16 * 1024 * 1024;
-/// An entry that takes longer while a snapshot is built counts as delayed.
-const DELAYED_APPLY: Duration = Duration::from_millis(20);
 /// An entry that takes longer is logged.
 const SLOW_APPLY: Duration = Duration::from_millis(50);
 
@@ -60,152 +54,6 @@ pub(crate) struct SnapshotHead {
     pub(crate) meta: SnapshotMeta,
     /// The ids of all nodes that were ever members. Ids are never reused.
     pub(crate) ever_members: BTreeSet<u64>,
-}
-
-/// The state, shared between the task that applies entries and all readers. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct SharedState {
-    state: Arc<RwLock<AppliedState>>,
-    applied: watch::Sender<Applied>,
-    /// Number of installed snapshots since the start.
-    installed: watch::Sender<u64>,
-    state_hashes: StateHashes,
-    stats: Arc<StateStats>,
-    /// Bytes of entries since the last snapshot began. A restart has to apply them again.
-    log_bytes: Arc<AtomicU64>,
-    /// A copy, so that reading it does not wait for an entry that is being applied.
-    feature_level: Arc<AtomicU32>,
-}
-
-/// Whether a node is a member: see [`SharedState::membership_status`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum MembershipStatus {
-    /// A voter or learner.
-    Member(Member),
-    /// It was a member. Its id is never used again.
-    Removed,
-    /// It was never a member, as far as the applied entries show.
-    Unknown,
-}
-
-struct AppliedState {
-    machine: Machine,
-    last_applied: Option<LogId>,
-    membership: StoredMembership,
-    ever_members: BTreeSet<u64>,
-    history: HashHistory,
-}
-
-impl AppliedState {
-    /// Call when an entry was applied.
-    fn advance_to(&mut self, log_id: LogId) {
-        self.last_applied = Some(log_id);
-        self.history.record(log_id.index, self.machine.state_hash());
-    }
-}
-
-impl SharedState {
-    /// Reads the state. No entry is applied meanwhile.
-    pub(crate) fn read<T>(&self, f: impl FnOnce(&Machine) -> T) -> T {
-        f(&self.state.read().machine)
-    }
-
-    /// Whether the log since the last snapshot is so large that a new one should be taken now.
-    /// Returns true once per snapshot.
-    pub(crate) fn wants_snapshot(&self) -> bool {
-        let much = self.stats.snapshot_bytes.load(Relaxed).max(SNAPSHOT_LOG_BYTES);
-        let is_much = |bytes: u64| (bytes >= much).then_some(0);
-        self.log_bytes.fetch_update(Relaxed, Relaxed, is_much).is_ok()
-    }
-
-    /// Changes after applied entries.
-    pub(crate) fn applied(&self) -> watch::Receiver<Applied> {
-        self.applied.subscribe()
-    }
-
-    pub(crate) fn stats(&self) -> &StateStats {
-        &self.stats
-    }
-
-    /// The newest applied log index, and the rolling hash of the state after it.
-    pub(crate) fn hash(&self) -> (u64, u64) {
-        let state = self.state.read();
-        (
-            state.last_applied.map_or(0, |log_id| log_id.index),
-            state.machine.state_hash(),
-        )
-    }
-
-    /// The rolling hash after the entry at `index`. `None` if the entry is not applied yet, or too
-    /// old.
-    pub(crate) fn hash_at(&self, index: u64) -> Option<u64> {
-        self.state.read().history.at(index)
-    }
-
-    /// The cluster's feature level, after the applied entries.
-    pub(crate) fn feature_level(&self) -> FeatureLevel {
-        FeatureLevel::from_number(self.feature_level.load(Relaxed))
-    }
-
-    pub(crate) fn state_hashes(&self) -> &StateHashes {
-        &self.state_hashes
-    }
-
-    /// Changes when a snapshot has replaced the state.
-    pub(crate) fn installed(&self) -> watch::Receiver<u64> {
-        self.installed.subscribe()
-    }
-
-    /// Whether this node is a member, after the applied entries. Uses one lock: between two, an
-    /// entry could be applied.
-    pub(crate) fn membership_status(&self, id: u64) -> MembershipStatus {
-        let state = self.state.read();
-        match state.membership.membership().get_node(&id) {
-            Some(member) => MembershipStatus::Member(member.clone()),
-            None if state.ever_members.contains(&id) => MembershipStatus::Removed,
-            None => MembershipStatus::Unknown,
-        }
-    }
-
-    /// Whether a node is in the newest applied membership.
-    pub(crate) fn is_member(&self, id: u64) -> bool {
-        self.state.read().membership.membership().get_node(&id).is_some()
-    }
-
-    /// The newest applied membership.
-    pub(crate) fn membership(&self) -> StoredMembership {
-        self.state.read().membership.clone()
-    }
-
-    /// A frozen copy of the state, with its header. O(1).
-    fn freeze(&self) -> (SnapshotHead, brama_core::snapshot::Frozen) {
-        let state = self.state.read();
-        let head = SnapshotHead {
-            meta: SnapshotMeta {
-                last_log_id: state.last_applied,
-                last_membership: state.membership.clone(),
-            },
-            ever_members: state.ever_members.clone(),
-        };
-        (head, state.machine.freeze())
-    }
-
-    fn publish(&self) {
-        let state = self.state.read();
-        let index = state.last_applied.map_or(0, |log_id| log_id.index);
-        let now = Applied {
-            index,
-            revision: state.machine.revision(),
-        };
-        self.feature_level
-            .store(state.machine.feature_level().number(), Relaxed);
-        drop(state);
-        self.applied.send_if_modified(|applied| {
-            let changed = *applied != now;
-            *applied = now;
-            changed
-        });
-    }
 }
 
 /// The state machine of openraft.
@@ -220,35 +68,6 @@ pub(crate) struct StateStore {
     environment: Arc<dyn Environment>,
     newest: watch::Receiver<Option<(SnapshotMeta, SnapshotFile)>>,
     publish_newest: watch::Sender<Option<(SnapshotMeta, SnapshotFile)>>,
-}
-
-/// Statistics of entries that are applied while a snapshot is built. They are logged with the
-/// snapshot.
-#[derive(Default)]
-struct ApplyStats {
-    building: AtomicBool,
-    applies: AtomicU64,
-    /// Number of entries that took longer than [`DELAYED_APPLY`].
-    delayed: AtomicU64,
-    slowest_us: AtomicU64,
-}
-
-impl ApplyStats {
-    fn begin(&self) {
-        self.applies.store(0, Relaxed);
-        self.delayed.store(0, Relaxed);
-        self.slowest_us.store(0, Relaxed);
-        self.building.store(true, Relaxed);
-    }
-
-    fn applied(&self, took: Duration) {
-        if self.building.load(Relaxed) {
-            let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-            self.applies.fetch_add(1, Relaxed);
-            self.delayed.fetch_add(u64::from(took > DELAYED_APPLY), Relaxed);
-            self.slowest_us.fetch_max(us, Relaxed);
-        }
-    }
 }
 
 impl StateStore {
@@ -549,84 +368,10 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 }
 
-/// Writes a snapshot while entries are applied.
-pub(crate) struct SnapshotBuilder {
-    folder: PathBuf,
-    apply_stats: Arc<ApplyStats>,
-    state: Option<(SnapshotHead, brama_core::snapshot::Frozen)>,
-    shared: SharedState,
-    stop: CancellationToken,
-    environment: Arc<dyn Environment>,
-    publish_newest: watch::Sender<Option<(SnapshotMeta, SnapshotFile)>>,
-    stats: Arc<StateStats>,
-}
-
-impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    type SnapshotData = SnapshotFile;
-
-    async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let mut attempts = 0;
-        let (meta, file) = loop {
-            // After a wait for space, the current state is used. Keeping the old one would cost
-            // memory.
-            let (head, frozen) = self.state.take().unwrap_or_else(|| self.shared.freeze());
-            let folder = self.folder.clone();
-            let started = Instant::now();
-            let written = self.environment.blocking(move || {
-                let file = SnapshotFile::write(&folder, &head, &frozen)?;
-                Ok::<_, SnapshotFileError>((head.meta, file))
-            });
-            match written.await.map_err(io::Error::other)? {
-                Ok((meta, file)) => {
-                    let (took, bytes) = (started.elapsed(), file.bytes());
-                    self.stats.built.record(took, bytes);
-                    self.stats.snapshot_bytes.store(bytes, Relaxed);
-                    self.apply_stats.building.store(false, Relaxed);
-                    tracing::info!(
-                        bytes,
-                        took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-                        index = meta.last_log_id.map(|id| id.index),
-                        applies = self.apply_stats.applies.load(Relaxed),
-                        applies_held_up = self.apply_stats.delayed.load(Relaxed),
-                        slowest_apply_us = self.apply_stats.slowest_us.load(Relaxed),
-                        "wrote a snapshot"
-                    );
-                    break (meta, file);
-                }
-                Err(error) => wait_for_space(error, &mut attempts, &self.stop).await?,
-            }
-        };
-        self.publish_newest
-            .send_replace(Some((meta.clone(), file.clone())));
-        Ok(Snapshot { meta, snapshot: file })
-    }
-}
-
 #[cfg(feature = "mutants")]
 fn without_newest_event(mut frozen: brama_core::snapshot::Frozen) -> brama_core::snapshot::Frozen {
     if brama_core::mutants::active(brama_core::mutants::Mutant::EventLostAtInstall) {
         frozen.lose_newest_event();
     }
     frozen
-}
-
-/// Pauses after an error because of a full disk. Other errors are returned, and stop openraft.
-///
-/// # Errors
-/// When the disk is not full, or the node stops.
-async fn wait_for_space(
-    error: SnapshotFileError,
-    attempts: &mut u32,
-    stop: &CancellationToken,
-) -> Result<(), io::Error> {
-    if !error.is_disk_full() || stop.is_cancelled() {
-        return Err(io::Error::other(error));
-    }
-    if *attempts == 0 {
-        tracing::warn!(%error, "the disk has no space for a snapshot; retrying every second");
-    }
-    *attempts = attempts.saturating_add(1);
-    // When the node stops, the next attempt is the last one.
-    let _ = tokio::time::timeout(RETRY_EVERY, stop.cancelled()).await;
-    Ok(())
 }

@@ -23,9 +23,9 @@ use super::request::RequestJson;
 use super::route::{Route, VOCABULARY};
 use super::{idempotency, stream};
 use crate::access::AccessControl;
-use crate::api::errors;
 use crate::api::http::guard::Guard;
-use crate::api::http::problem::Problem;
+use crate::errors;
+use crate::errors::problem::Problem;
 use crate::server::request_stats::{RequestStats, TrackedResponse};
 
 /// Of a body that is too large, the node skips this much, because many clients read the response

@@ -15,8 +15,8 @@ use brama_raft::Replica;
 
 use super::request::RequestJson;
 use super::route::{Route, SESSION};
-use crate::api::errors;
-use crate::api::http::problem::Problem;
+use crate::errors;
+use crate::errors::problem::Problem;
 
 pub(super) const HEADER: &str = "idempotency-key";
 pub(super) const MAX_KEY_BYTES: usize = 255;

@@ -34,8 +34,8 @@ use brama_raft::Replica;
 
 use self::call::Calls;
 use super::guard::{Guard, check_host};
-use super::problem::Problem;
 use crate::access::AccessControl;
+use crate::errors::problem::Problem;
 use crate::server::request_stats::RequestStats;
 
 /// The OpenAPI document. It is the same for all nodes of this version.

@@ -6,8 +6,8 @@ use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value};
 
 use super::route::{Form, Parameter, Route, choice_of};
-use crate::api::errors;
-use crate::api::http::problem::Problem;
+use crate::errors;
+use crate::errors::problem::Problem;
 
 /// The JSON of a request, before its types are checked.
 #[derive(Debug, Default)]

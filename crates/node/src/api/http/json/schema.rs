@@ -7,13 +7,13 @@ use serde_json::{Map, Value, json};
 
 use brama_core::event::EventName;
 use brama_core::limits::{
-    MAX_BINDINGS, MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, MAX_HALF_OPEN_SUCCESSES,
-    MAX_INACTIVE_THRESHOLD_MS, MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES,
-    MAX_METADATA_VALUE_BYTES, MAX_MODE_MS, MAX_NAME_BYTES, MAX_OUTCOMES, MAX_PATTERN_BYTES, MAX_PROBES,
-    MAX_REPORT_ITEMS, MAX_REPORTERS, MAX_SELECTOR_METADATA, MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES,
-    MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
+    MAX_BINDINGS, MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS,
+    MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_MODE_MS,
+    MAX_NAME_BYTES, MAX_OUTCOMES, MAX_PATTERN_BYTES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA,
+    MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES, MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
 };
 use brama_core::mode::Mode;
+use brama_core::policy::spec::{self, OPTIONS};
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::state::StateName;
 use brama_proto::json::enum_name;
@@ -27,7 +27,7 @@ pub(super) struct Schemas {
     /// Messages of requests. They have no unknown fields, and most of their fields can be left out.
     /// Responses always have all fields that are not optional, and newer versions add some.
     in_requests: BTreeSet<String>,
-    limits: BTreeMap<&'static str, Value>,
+    limits: BTreeMap<String, Value>,
 }
 
 impl Schemas {
@@ -176,7 +176,7 @@ impl Schemas {
 
 /// The limits that the node checks, by message, by field, and with `[]` for the elements of a list.
 /// Lengths are in bytes, so they are exact for ASCII.
-fn limits() -> BTreeMap<&'static str, Value> {
+fn limits() -> BTreeMap<String, Value> {
     let name = json!({
         "minLength": 1, "maxLength": MAX_NAME_BYTES, "pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]+$",
     });
@@ -194,68 +194,23 @@ fn limits() -> BTreeMap<&'static str, Value> {
         .chain(AddedOption::ALL.iter().map(|option| option.name()))
         .chain([GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD])
         .collect();
-    let is_global = |name: &&str| {
-        [
-            "inactive_threshold",
-            "cleanup_interval",
-            GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD,
-        ]
-        .contains(name)
-    };
-    let options_of_circuits: Vec<_> = options.iter().filter(|name| !is_global(name)).collect();
+    let options_of_circuits: Vec<_> = OPTIONS.iter().map(|option| option.name).collect();
     let events: Vec<_> = EventName::names().collect();
-    let optional_ms = json!({ "maximum": MAX_EXPIRY_MS });
-    let rate = json!({ "exclusiveMinimum": 0, "maximum": 1 });
-    let optional_rate = json!({ "minimum": 0, "maximum": 1 });
     let at_least_one = json!({ "minimum": 1 });
     let pattern = json!({ "maxLength": MAX_PATTERN_BYTES });
     let mode_ms = json!({ "minimum": 1, "maximum": MAX_MODE_MS });
     let normal_with_end =
         json!({ "required": ["duration_ms"], "properties": { "mode": { "const": "normal" } } });
     let actions = ["open", "close", "reset", "set_mode", "configure"];
-    BTreeMap::from([
+    let others = [
         ("CircuitName", json!({ "required": ["identifier"] })),
         ("CircuitName.scope", name.clone()),
         ("CircuitName.identifier", name.clone()),
         ("RegisterRequest", json!({ "required": ["name"] })),
         ("RegisterRequest.metadata", metadata),
         ("Expiry", json!({ "minProperties": 1 })),
-        ("Expiry.ms", ms.clone()),
+        ("Expiry.ms", ms),
         ("Expiry.never", json!({ "const": true })),
-        ("Policy.max_attempts", at_least_one.clone()),
-        ("Policy.expiry_strategy", specified.clone()),
-        ("Policy.initial_expiry_ms", ms.clone()),
-        ("Policy.max_expiry_ms", ms.clone()),
-        ("Policy.probe_timeout_ms", ms),
-        ("Policy.backoff_factor", json!({ "minimum": 1, "maximum": 100 })),
-        (
-            "Policy.half_open_max_probes",
-            json!({ "minimum": 1, "maximum": MAX_PROBES }),
-        ),
-        (
-            "Policy.half_open_successes",
-            json!({ "minimum": 1, "maximum": MAX_HALF_OPEN_SUCCESSES }),
-        ),
-        ("Policy.minimum_calls", at_least_one.clone()),
-        ("Policy.failure_rate_threshold", optional_rate.clone()),
-        ("Policy.slow_call_duration_ms", optional_ms.clone()),
-        ("Policy.slow_call_rate_threshold", rate.clone()),
-        (
-            "Policy.min_reporters",
-            json!({ "minimum": 1, "maximum": MAX_REPORTERS }),
-        ),
-        (
-            "Policy.half_open_failures",
-            json!({ "minimum": 1, "maximum": MAX_HALF_OPEN_SUCCESSES }),
-        ),
-        ("Policy.half_open_timeout_ms", optional_ms.clone()),
-        (
-            "Policy.half_open_timeout_to",
-            json!({ "enum": ["open", "closed"] }),
-        ),
-        ("Policy.ramp_duration_ms", optional_ms),
-        ("Policy.ramp_min", rate),
-        ("Policy.expiry_jitter", optional_rate),
         ("Window", json!({ "minProperties": 1 })),
         (
             "Window.ms",
@@ -396,7 +351,29 @@ fn limits() -> BTreeMap<&'static str, Value> {
         ("PromoteRequest.node_id", at_least_one.clone()),
         ("RemoveRequest.node_id", at_least_one.clone()),
         ("TransferLeaderRequest.node_id", at_least_one),
-    ])
+    ];
+    let of_policy = OPTIONS
+        .iter()
+        .filter_map(|option| Some((format!("Policy.{}", option.field), option_limits(option.kind)?)));
+    of_policy
+        .chain(others.map(|(key, limits)| (key.to_owned(), limits)))
+        .collect()
+}
+
+/// `None`: the type of the field has the limits.
+fn option_limits(kind: spec::Kind) -> Option<Value> {
+    use spec::Kind as K;
+    Some(match kind {
+        K::Count { max } | K::Factor { max } => json!({ "minimum": 1, "maximum": max }),
+        K::CountOrOff { off } => json!({ "minimum": off.min(1) }),
+        K::Duration => json!({ "minimum": 1, "maximum": MAX_EXPIRY_MS }),
+        K::DurationOrOff => json!({ "maximum": MAX_EXPIRY_MS }),
+        K::Rate => json!({ "exclusiveMinimum": 0, "maximum": 1 }),
+        K::RateOrOff => json!({ "minimum": 0, "maximum": 1 }),
+        K::Strategy => json!({ "not": { "const": "unspecified" } }),
+        K::OpenOrClosed => json!({ "enum": ["open", "closed"] }),
+        K::Switch | K::Expiry | K::Window | K::Classes => return None,
+    })
 }
 
 fn pairs(names: &[String]) -> Vec<[String; 2]> {
@@ -446,7 +423,9 @@ mod tests {
     #[test]
     fn limits_name_existing_messages_and_fields() {
         for key in limits().keys() {
-            let (message, field) = key.split_once('.').map_or((*key, None), |(a, b)| (a, Some(b)));
+            let (message, field) = key
+                .split_once('.')
+                .map_or((key.as_str(), None), |(a, b)| (a, Some(b)));
             let message = POOL
                 .get_message_by_name(&format!("brama.v1.{message}"))
                 .expect(key);

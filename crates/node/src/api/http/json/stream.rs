@@ -23,7 +23,7 @@ use brama_proto::v1;
 use v1::watch_response::Message;
 
 use super::call::PREFIX_BYTES;
-use crate::api::http::problem::Problem;
+use crate::errors::problem::Problem;
 
 /// A quiet stream gets a comment after this time, because proxies close idle connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);

@@ -1,0 +1,526 @@
+//! Decides whether a call is allowed.
+//!
+//! | state of the circuit in the cache | decision |
+//! | --- | --- |
+//! | closed | allowed, with the exceptions in `crate::cache::closed_limit` |
+//! | open | rejected |
+//! | half-open | the cluster grants or refuses a permit |
+//! | not registered | not found, unless this program can register the circuit again |
+//! | unknown: first use | waits for the state, then one of the others |
+//! | degraded: the cluster is unreachable | as [`OnUnreachable`] says |
+//!
+//! A call goes through this file from top to bottom. [`TryAcquire`] reads the state of a closed
+//! circuit with one atomic read. [`decide`] uses the rest of the cache. Only if that is not enough,
+//! [`ask_cluster`] sends requests, for at most the acquire timeout.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use brama_core::CircuitName;
+use brama_core::circuit::StateName;
+use brama_core::command::PermitId;
+use brama_core::reply::Admission;
+use brama_proto::v1;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::time::Instant;
+
+use crate::cache::CachedCircuit;
+use crate::cache::admitted_call::{AdmittedCall, HeldPermit};
+use crate::cache::packed_state::{PackedState, Tag};
+use crate::cache::registry::Key;
+use crate::call_error::{CallError, NotMade, Rejection};
+use crate::calls::permit::{OwnedPermit, Permit};
+use crate::circuit::{Circuit, not_registered};
+use crate::client::Client;
+use crate::connectivity::OnUnreachable;
+use crate::error::Error;
+use crate::random;
+use crate::registration::register_again;
+use crate::requests::Register;
+use crate::transport::retry::RequestError;
+use crate::transport::{from_proto, to_proto};
+
+/// The result of [`Circuit::decide`].
+#[derive(Debug)]
+#[must_use]
+pub enum Decision<'a> {
+    /// The call is allowed.
+    Pass(Permit<'a>),
+    /// The call is not allowed.
+    Reject(Rejection),
+    /// The cache is not enough to decide. [`Circuit::try_acquire`] asks the cluster and waits.
+    Ask,
+}
+
+/// The future of [`Circuit::try_acquire`]. It decides when it is polled.
+///
+/// It is small, because nearly every call is decided at the first poll. What a request to the
+/// cluster needs is allocated only then.
+#[must_use = "a future does nothing until it is awaited"]
+pub struct TryAcquire<'a> {
+    circuit: &'a Circuit,
+    request: Option<BoxFuture<'a, Result<Permit<'a>, NotMade>>>,
+}
+
+impl<'a> Future for TryAcquire<'a> {
+    type Output = Result<Permit<'a>, NotMade>;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        if self.request.is_none()
+            && let Some(permit) = self.circuit.permit_if_closed()
+        {
+            return Poll::Ready(Ok(permit));
+        }
+        // Its error is boxed, so that the result above stays in registers.
+        self.poll_slow(context).map_err(|error| *error)
+    }
+}
+
+impl<'a> TryAcquire<'a> {
+    // Not inlined, so that `poll` is short enough to be inlined into its caller.
+    #[cold]
+    #[inline(never)]
+    fn poll_slow(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Permit<'a>, Box<NotMade>>> {
+        if self.request.is_none() {
+            match self.circuit.decide() {
+                Decision::Pass(permit) => return Poll::Ready(Ok(permit)),
+                Decision::Reject(rejection) => return Poll::Ready(Err(Box::new(rejection.into()))),
+                Decision::Ask => {}
+            }
+        }
+        let circuit = self.circuit;
+        self.request
+            .get_or_insert_with(|| circuit.acquire_from_cluster().boxed())
+            .poll_unpin(context)
+            .map_err(Box::new)
+    }
+}
+
+impl std::fmt::Debug for TryAcquire<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TryAcquire")
+            .field("circuit", self.circuit.name())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Circuit {
+    /// Decides by the cache whether a call is allowed. Never waits and sends nothing. While the
+    /// circuit is closed, this is wait-free and allocates nothing, from the second call on.
+    // Not inlined, it would return the whole `Decision` in memory.
+    #[inline(always)]
+    pub fn decide(&self) -> Decision<'_> {
+        if let Some(permit) = self.permit_if_closed() {
+            return Decision::Pass(permit);
+        }
+        match self.decide_slow() {
+            Ok(Some(permit)) => Decision::Pass(permit),
+            Ok(None) => Decision::Ask,
+            Err(rejection) => Decision::Reject(*rejection),
+        }
+    }
+
+    #[inline(always)]
+    fn permit_if_closed(&self) -> Option<Permit<'_>> {
+        let cached = self.used()?;
+        state_if_closed(cached).map(|state| Permit::of_closed(cached, state))
+    }
+
+    /// `None`: the cache is not enough. The rejection is boxed, so that the permit of a closed
+    /// circuit stays in registers.
+    #[cold]
+    #[inline(never)]
+    fn decide_slow(&self) -> Result<Option<Permit<'_>>, Box<Rejection>> {
+        let Ok(cached) = self.cached() else {
+            return Ok(None);
+        };
+        match decide(cached) {
+            CachedDecision::Allowed(call) => Ok(Some(Permit::new(cached, call))),
+            CachedDecision::Rejected(rejection) => Err(Box::new(rejection)),
+            CachedDecision::NeedsPermit | CachedDecision::Unknown | CachedDecision::NotRegistered => Ok(None),
+        }
+    }
+
+    /// Asks for permission to make a call. Report the call's outcome with the permit.
+    ///
+    /// While the circuit is closed or open, the result is ready at the first poll, as with
+    /// [`Circuit::decide`]. If the circuit is half-open, the client asks the cluster for a permit.
+    /// That takes one request, and at most the
+    /// [acquire timeout](crate::ClientBuilder::acquire_timeout).
+    ///
+    /// # Errors
+    /// [`CallError::Rejected`], or [`CallError::Cluster`] with [`Error::NotFound`] if the circuit
+    /// is not registered and [`Error::InvalidArgument`] if its name is invalid. Never
+    /// [`CallError::Inner`].
+    #[inline]
+    pub fn try_acquire(&self) -> TryAcquire<'_> {
+        TryAcquire {
+            circuit: self,
+            request: None,
+        }
+    }
+
+    /// As [`Circuit::try_acquire`], with a permit that can move to another task.
+    ///
+    /// # Errors
+    /// As [`Circuit::try_acquire`].
+    pub async fn try_acquire_owned(&self) -> Result<OwnedPermit, NotMade> {
+        Ok(self.try_acquire().await?.into_owned())
+    }
+
+    async fn acquire_from_cluster(&self) -> Result<Permit<'_>, NotMade> {
+        let cached = self.cached().map_err(CallError::Cluster)?;
+        let call = ask_cluster(self.client(), cached).await?;
+        Ok(Permit::new(cached, call))
+    }
+
+    /// Decides without the cluster, for callers that cannot wait for it.
+    #[cfg(feature = "macros")]
+    pub(crate) fn acquire_without_cluster(&self) -> Result<OwnedPermit, NotMade> {
+        let cached = self.cached().map_err(CallError::Cluster)?;
+        let mut decision = decide(cached);
+        let is_undecided = match decision {
+            CachedDecision::Unknown => true,
+            // The report of the outcome registers the circuit.
+            CachedDecision::NotRegistered => cached.registration().is_some(),
+            _ => false,
+        };
+        if is_undecided {
+            decision = decide_degraded(cached);
+        }
+        match decision {
+            CachedDecision::Allowed(call) => Ok(OwnedPermit::new(cached.clone(), call)),
+            CachedDecision::Rejected(rejection) => Err(rejection.into()),
+            CachedDecision::NotRegistered => Err(CallError::Cluster(not_registered(cached.name()))),
+            CachedDecision::NeedsPermit | CachedDecision::Unknown => {
+                Err(reject(cached, StateName::HalfOpen).into())
+            }
+        }
+    }
+
+    /// The longest time of a [`Circuit::try_acquire`].
+    #[cfg(feature = "macros")]
+    pub(crate) fn acquire_timeout(&self) -> Duration {
+        self.client().acquire_timeout()
+    }
+
+    /// Sends an `Acquire` request: the cluster decides, and grants a permit if the circuit is
+    /// half-open.
+    ///
+    /// The caller must report the outcome with the generation and the permit of the response.
+    /// [`Circuit::try_acquire`] and [`Circuit::call`] do that themselves, and decide by the cache.
+    ///
+    /// # Errors
+    /// As [`Circuit::status`].
+    pub async fn acquire(&self) -> Result<Admission, Error> {
+        let deadline = Instant::now() + self.client().timeout();
+        let permit = PermitId(random::random());
+        Ok(send_acquire(self.client(), self.name(), permit, deadline).await?)
+    }
+}
+
+impl Client {
+    /// As [`Circuit::try_acquire`], for the circuit with this identifier and no scope. The circuit
+    /// is looked up without a lock, so the caller need not keep a [`Circuit`].
+    ///
+    /// # Errors
+    /// As [`Circuit::try_acquire`].
+    pub async fn try_acquire_named(&self, identifier: &str) -> Result<OwnedPermit, NotMade> {
+        let scope = None;
+        self.try_acquire_key(Key { scope, identifier }).await
+    }
+
+    /// As [`Client::try_acquire_named`], for a circuit with a scope.
+    ///
+    /// # Errors
+    /// As [`Circuit::try_acquire`].
+    pub async fn try_acquire_scoped(&self, scope: &str, identifier: &str) -> Result<OwnedPermit, NotMade> {
+        let scope = Some(scope);
+        self.try_acquire_key(Key { scope, identifier }).await
+    }
+
+    async fn try_acquire_key(&self, key: Key<'_>) -> Result<OwnedPermit, NotMade> {
+        if let Some(cached) = self.find_key(&key)
+            && let Some(state) = state_if_closed(&cached)
+        {
+            return Ok(OwnedPermit::of_closed(cached, state));
+        }
+        let cached = self.cached_key(key).map_err(CallError::Cluster)?;
+        let call = match decide(&cached) {
+            CachedDecision::Allowed(call) => call,
+            CachedDecision::Rejected(rejection) => return Err(rejection.into()),
+            CachedDecision::NeedsPermit | CachedDecision::Unknown | CachedDecision::NotRegistered => {
+                // Boxed, so that the future of a closed circuit is small.
+                ask_cluster(self, &cached).boxed().await?
+            }
+        };
+        Ok(OwnedPermit::new(cached, call))
+    }
+}
+
+/// A permit for the call if the circuit is closed.
+#[cfg(feature = "macros")]
+pub(crate) fn owned_permit_if_closed(cached: &Arc<CachedCircuit>) -> Option<OwnedPermit> {
+    if let Some(state) = state_if_closed(cached) {
+        return Some(OwnedPermit::of_closed(cached.clone(), state));
+    }
+    let state = cached.packed_state();
+    let call = (state.is_closed() && cached.allows_all()).then(|| cached.admit(state))?;
+    Some(OwnedPermit::new(cached.clone(), call))
+}
+
+#[inline]
+fn state_if_closed(cached: &CachedCircuit) -> Option<PackedState> {
+    let state = cached.packed_state();
+    state
+        .is_closed_and_unchecked()
+        .then(|| state.with_success_matters(false))
+}
+
+/// What the cache says about a call.
+#[derive(Debug)]
+enum CachedDecision {
+    Allowed(AdmittedCall),
+    Rejected(Rejection),
+    /// The circuit is half-open: a call needs a permit of the cluster.
+    NeedsPermit,
+    /// The cluster has not sent the state yet.
+    Unknown,
+    NotRegistered,
+}
+
+/// Decides by the cache. Wait-free and without allocation while the circuit is closed.
+#[inline]
+fn decide(cached: &CachedCircuit) -> CachedDecision {
+    let state = cached.packed_state();
+    if state.is_closed_and_unchecked() {
+        return CachedDecision::Allowed(AdmittedCall::without_permit(state));
+    }
+    decide_unless_closed(cached, state)
+}
+
+#[cold]
+fn decide_unless_closed(cached: &CachedCircuit, state: PackedState) -> CachedDecision {
+    match state.tag() {
+        Tag::Closed => by_admission(cached, cached.admit_checked(state)),
+        Tag::Open => CachedDecision::Rejected(reject(cached, StateName::Open)),
+        Tag::HalfOpen => CachedDecision::NeedsPermit,
+        Tag::Unknown => CachedDecision::Unknown,
+        Tag::NotRegistered => CachedDecision::NotRegistered,
+        Tag::Degraded => decide_degraded(cached),
+    }
+}
+
+/// Decides while the cluster is unreachable.
+fn decide_degraded(cached: &CachedCircuit) -> CachedDecision {
+    cached.log_if_stopped();
+    cached.log_decision_alone();
+    match cached.on_unreachable() {
+        OnUnreachable::Allow => CachedDecision::Allowed(cached.admit(cached.packed_state())),
+        OnUnreachable::Reject => {
+            cached.count_rejection();
+            let details = cached.details();
+            CachedDecision::Rejected(Rejection {
+                state: details.state.unwrap_or(StateName::Open),
+                reason: Some(Arc::from("the cluster is unreachable")),
+                retry_after: Some(Duration::from_secs(1)),
+                opened_at: details.opened_at,
+                generation: details.generation,
+            })
+        }
+        OnUnreachable::LocalBreaker => by_admission(cached, cached.ask_local_breaker()),
+    }
+}
+
+fn by_admission(cached: &CachedCircuit, admission: Result<AdmittedCall, Admission>) -> CachedDecision {
+    match admission {
+        Ok(call) => CachedDecision::Allowed(call),
+        Err(refused) => {
+            cached.count_rejection();
+            CachedDecision::Rejected(refused.into())
+        }
+    }
+}
+
+/// Counts a rejection by the cache, and describes it.
+fn reject(cached: &CachedCircuit, state: StateName) -> Rejection {
+    cached.count_rejection();
+    let details = cached.details();
+    Rejection {
+        state,
+        reason: details.reason.clone(),
+        retry_after: details.retry_after(std::time::Instant::now()),
+        opened_at: details.opened_at,
+        generation: details.generation,
+    }
+}
+
+/// Decides with the help of the cluster, for at most the acquire timeout.
+async fn ask_cluster(client: &Client, cached: &Arc<CachedCircuit>) -> Result<AdmittedCall, NotMade> {
+    // The circuit may have been looked up outside of a runtime.
+    client.start_tasks();
+    let deadline = Instant::now() + client.acquire_timeout();
+    let mut decision = decide(cached);
+    if matches!(decision, CachedDecision::Unknown) {
+        let known = tokio::time::timeout_at(deadline, cached.wait_until_known()).await;
+        if known.is_err() {
+            // The cluster is as good as unreachable. Until it sends the state, further calls do not
+            // wait for it.
+            cached.stop_waiting();
+        }
+        decision = decide(cached);
+    }
+    if matches!(decision, CachedDecision::NotRegistered)
+        && let Some(register) = cached.registration()
+    {
+        let registered =
+            !cached.was_refused() && register_for_call(client, cached, &register, deadline).await;
+        // A call must not fail because of an election, or because the cluster has no room.
+        decision = if registered {
+            decide(cached)
+        } else {
+            decide_degraded(cached)
+        };
+    }
+    match decision {
+        CachedDecision::Allowed(call) => Ok(call),
+        CachedDecision::Rejected(rejection) => Err(rejection.into()),
+        CachedDecision::NeedsPermit => request_permit(client, cached, deadline).await,
+        CachedDecision::NotRegistered => Err(CallError::Cluster(not_registered(cached.name()))),
+        // A known state never becomes unknown again.
+        CachedDecision::Unknown => Err(reject(cached, StateName::Open).into()),
+    }
+}
+
+/// Registers the circuit. Returns whether the cluster has it.
+async fn register_for_call(
+    client: &Client,
+    cached: &CachedCircuit,
+    register: &Register,
+    deadline: Instant,
+) -> bool {
+    match register_again(client.pool(), cached, register, deadline).await {
+        Ok(()) => true,
+        Err(error) => {
+            if !error.is_temporary() {
+                cached.on_refused(&error);
+            }
+            false
+        }
+    }
+}
+
+/// Asks the cluster for a permit of a half-open circuit.
+async fn request_permit(
+    client: &Client,
+    cached: &CachedCircuit,
+    deadline: Instant,
+) -> Result<AdmittedCall, NotMade> {
+    let Some(mut request) = PermitRequest::begin(cached) else {
+        return Err(reject(cached, StateName::HalfOpen).into());
+    };
+    match send_acquire(client, cached.name(), request.permit, deadline).await {
+        Ok(admission) => {
+            request.may_be_granted = false;
+            if admission.admitted {
+                return Ok(cached.timed(admitted_by_cluster(&admission)));
+            }
+            cached.count_rejection();
+            cached.permit_refused(admission.retry_after_ms.map(Duration::from_millis));
+            Err(Rejection::from(admission).into())
+        }
+        Err(failed) => {
+            request.may_be_granted = failed.may_be_applied;
+            tracing::debug!(error = %failed.error, name = %cached.name(), "the request for a permit failed");
+            match failed.error {
+                // The cluster was replaced, or somebody has unregistered the circuit. The client
+                // will know soon.
+                Error::NotFound { .. } if cached.registration().is_some() => match decide_degraded(cached) {
+                    CachedDecision::Allowed(call) => Ok(call),
+                    CachedDecision::Rejected(rejection) => Err(rejection.into()),
+                    _ => Err(reject(cached, StateName::HalfOpen).into()),
+                },
+                error @ Error::NotFound { .. } => Err(CallError::Cluster(error)),
+                _ => Err(reject(cached, StateName::HalfOpen).into()),
+            }
+        }
+    }
+}
+
+fn admitted_by_cluster(admission: &Admission) -> AdmittedCall {
+    let tag = match admission.state {
+        StateName::Closed => Tag::Closed,
+        StateName::Open => Tag::Open,
+        StateName::HalfOpen => Tag::HalfOpen,
+    };
+    AdmittedCall {
+        state: PackedState::new(tag, admission.generation, false),
+        started_at: None,
+        permit: admission
+            .permit
+            .map_or(HeldPermit::None, |(permit, _)| HeldPermit::Cluster(permit)),
+    }
+}
+
+/// A request for a permit in progress.
+///
+/// It is created before the request is sent. If the caller drops it without a response, it returns
+/// the permit that the cluster may have granted, so that another caller can get it.
+struct PermitRequest<'a> {
+    cached: &'a CachedCircuit,
+    permit: PermitId,
+    may_be_granted: bool,
+}
+
+impl<'a> PermitRequest<'a> {
+    /// `None`: no request may be sent now, see [`CachedCircuit::begin_permit_request`].
+    fn begin(cached: &'a CachedCircuit) -> Option<Self> {
+        cached.begin_permit_request().then(|| Self {
+            cached,
+            permit: PermitId(random::random()),
+            may_be_granted: true,
+        })
+    }
+}
+
+impl Drop for PermitRequest<'_> {
+    fn drop(&mut self) {
+        if self.may_be_granted {
+            // The generation is not known. Without one, the permit is returned in any case.
+            self.cached.ignored(AdmittedCall {
+                state: PackedState::UNKNOWN,
+                started_at: None,
+                permit: HeldPermit::Cluster(self.permit),
+            });
+        }
+        self.cached.end_permit_request();
+    }
+}
+
+/// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
+async fn send_acquire(
+    client: &Client,
+    name: &CircuitName,
+    permit: PermitId,
+    deadline: Instant,
+) -> Result<Admission, RequestError> {
+    let request = v1::AcquireRequest {
+        name: Some(name.into()),
+        permit_id: to_proto::permit(permit),
+    };
+    let response = client.call_until(deadline, request).await?;
+    from_proto::admission(response).map_err(|error| RequestError {
+        error,
+        may_be_applied: true,
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+//! Calls whose classifier reads more than a reason: for HTTP responses that are no
+//! `http::Response`, such as those of reqwest.
+
+use std::error::Error;
+
+use http::{HeaderMap, StatusCode};
+
+use crate::call_error::CallError;
+use crate::calls::layer::{Classify, HttpStatus, with_retry_after};
+use crate::circuit::Circuit;
+use crate::outcome::classified::Classified;
+use crate::outcome::failure::Failure;
+use crate::outcome::retry_after;
+
+/// See [`HttpStatus::with_headers`].
+#[derive(Clone, Copy, Debug)]
+pub struct HttpStatusAndHeaders<S, H> {
+    status: S,
+    headers: H,
+}
+
+impl HttpStatus {
+    /// The same classifier for another type of response, also with its header `Retry-After`. For
+    /// [`Circuit::call_classified`] and for services:
+    ///
+    /// ```
+    /// # async fn example(circuit: brama_client::Circuit, web: reqwest::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// use brama_client::HttpStatus;
+    /// use reqwest::Response;
+    ///
+    /// let classifier = HttpStatus::with_headers(Response::status, Response::headers);
+    /// let request = web.get("http://10.0.0.9/stock/1").send();
+    /// let response = circuit.call_classified(request, classifier).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// The reason of an error also has its causes.
+    pub fn with_headers<R, S, H>(status: S, headers: H) -> HttpStatusAndHeaders<S, H>
+    where
+        S: Fn(&R) -> StatusCode,
+        H: Fn(&R) -> &HeaderMap,
+    {
+        HttpStatusAndHeaders { status, headers }
+    }
+}
+
+impl<R, E, S, H> Classify<R, E> for HttpStatusAndHeaders<S, H>
+where
+    E: Error,
+    S: Fn(&R) -> StatusCode,
+    H: Fn(&R) -> &HeaderMap,
+{
+    fn classify(&self, result: Result<&R, &E>) -> Classified {
+        match result {
+            Ok(response) => HttpStatus::of((self.status)(response)),
+            Err(error) => Classified::from_error(error),
+        }
+    }
+
+    fn failure(&self, result: Result<&R, &E>, reason: String) -> Failure {
+        let headers = result.ok().map(&self.headers);
+        with_retry_after(reason, headers.and_then(retry_after::of_headers))
+    }
+}
+
+impl Circuit {
+    /// As [`Circuit::call_with`], with a classifier that can also name the class of a failure, and
+    /// the time after which the dependency asks to try again.
+    ///
+    /// # Errors
+    /// As [`Circuit::call`].
+    pub async fn call_classified<T, E>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+        classifier: impl Classify<T, E>,
+    ) -> Result<T, CallError<E>> {
+        self.call_and_complete(work, move |permit, result| {
+            match classifier.classify(result.as_ref()) {
+                Classified::Failure(reason) => permit.failed(classifier.failure(result.as_ref(), reason)),
+                other => permit.complete(other),
+            }
+        })
+        .await
+    }
+}

@@ -1,0 +1,236 @@
+//! The client of the process, which functions behind `#[circuit_breaker]` use.
+
+use std::sync::{Arc, LazyLock, mpsc};
+use std::time::Duration;
+
+use arc_swap::{ArcSwapOption, Guard};
+use brama_core::policy::Policy;
+use tokio::runtime::{Handle, RuntimeFlavor};
+
+use crate::blocking;
+use crate::cache::registry::Key;
+use crate::call_error::{CallError, NotMade};
+use crate::calls::admission::owned_permit_if_closed;
+use crate::calls::permit::OwnedPermit;
+use crate::circuit::Circuit;
+use crate::client::Client;
+use crate::error::Error;
+use crate::outcome::classified::Classified;
+use crate::outcome::failure::Failure;
+use crate::policy_differences;
+use crate::requests::Register;
+#[cfg(feature = "testing")]
+use crate::testing::scope;
+
+static INSTALLED: LazyLock<ArcSwapOption<Installed>> = LazyLock::new(ArcSwapOption::empty);
+
+/// How much longer than the acquire timeout a blocking function waits for the runtime.
+const TIMEOUT_MARGIN: Duration = Duration::from_millis(50);
+
+/// A client for [`install`], made from a [`Client`] or a [`blocking::Client`].
+#[derive(Clone, Debug)]
+pub struct Installed {
+    client: Client,
+    /// Runs requests of functions that are not async. `None`: the client was installed outside of a
+    /// runtime.
+    runtime: Option<Handle>,
+    /// Keeps the runtime of a blocking client alive.
+    _blocking: Option<blocking::Client>,
+}
+
+impl From<Client> for Installed {
+    fn from(client: Client) -> Self {
+        Self {
+            client,
+            runtime: Handle::try_current().ok(),
+            _blocking: None,
+        }
+    }
+}
+
+impl From<blocking::Client> for Installed {
+    fn from(client: blocking::Client) -> Self {
+        Self {
+            client: client.client().clone(),
+            runtime: client.handle(),
+            _blocking: Some(client),
+        }
+    }
+}
+
+/// Sets the client for functions behind `#[circuit_breaker]` that do not name one. A second call
+/// replaces it.
+///
+/// With the feature `testing`, each tokio runtime keeps the client that was installed in it,
+/// because tests run at the same time. Other runtimes and threads use the newest one.
+pub fn install(client: impl Into<Installed>) {
+    let installed = Arc::new(client.into());
+    #[cfg(feature = "testing")]
+    scope::install(&installed);
+    INSTALLED.store(Some(installed));
+}
+
+/// The [installed](install) client.
+pub fn installed() -> Option<Client> {
+    current().as_ref().map(|installed| installed.client.clone())
+}
+
+/// The client for functions that do not name one.
+fn current() -> Guard<Option<Arc<Installed>>> {
+    #[cfg(feature = "testing")]
+    if let Some(installed) = scope::current() {
+        return Guard::from_inner(Some(installed));
+    }
+    INSTALLED.load()
+}
+
+/// The code of `#[circuit_breaker]` calls this before the body of an async function.
+///
+/// # Errors
+/// As [`Circuit::try_acquire`], and [`Error::NoClient`].
+pub async fn acquire(
+    client: Option<&Client>,
+    scope: Option<&str>,
+    identifier: &str,
+    policy: impl FnOnce() -> Policy,
+) -> Result<OwnedPermit, NotMade> {
+    match acquire_if_closed(client, scope, identifier, policy)? {
+        Acquired::Permit(permit) => Ok(permit),
+        Acquired::NotClosed(circuit, new_policy) => {
+            let acquired = circuit.try_acquire_owned().await;
+            compare_policy(&circuit, new_policy);
+            acquired
+        }
+    }
+}
+
+/// As [`acquire`], for a function that is not async.
+///
+/// # Errors
+/// As [`acquire`].
+pub fn acquire_blocking(
+    client: Option<&Client>,
+    scope: Option<&str>,
+    identifier: &str,
+    policy: impl FnOnce() -> Policy,
+) -> Result<OwnedPermit, NotMade> {
+    match acquire_if_closed(client, scope, identifier, policy)? {
+        Acquired::Permit(permit) => Ok(permit),
+        Acquired::NotClosed(circuit, new_policy) => {
+            let acquired = wait_for_permit(client, &circuit);
+            compare_policy(&circuit, new_policy);
+            acquired
+        }
+    }
+}
+
+/// Asks the cluster, and blocks the thread meanwhile.
+fn wait_for_permit(client: Option<&Client>, circuit: &Circuit) -> Result<OwnedPermit, NotMade> {
+    let current = Handle::try_current().ok();
+    let of_installed = || {
+        let installed = self::current();
+        installed.as_ref().and_then(|installed| installed.runtime.clone())
+    };
+    let runtime = match client {
+        Some(_) => current.clone().or_else(of_installed),
+        None => of_installed().or_else(|| current.clone()),
+    };
+    let Some(runtime) = runtime else {
+        return circuit.acquire_without_cluster();
+    };
+    if current.is_some() && runtime.runtime_flavor() == RuntimeFlavor::CurrentThread {
+        // The request would need this thread, which waits for it.
+        return circuit.acquire_without_cluster();
+    }
+    let timeout = circuit.acquire_timeout() + TIMEOUT_MARGIN;
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let acquiring = circuit.clone();
+    runtime.spawn(async move {
+        // After the timeout, the receiver is gone. The permit is then dropped here, which returns
+        // it.
+        let _ = sender.send(acquiring.try_acquire_owned().await);
+    });
+    let wait = || receiver.recv_timeout(timeout);
+    let acquired = match current.map(|current| current.runtime_flavor()) {
+        Some(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
+        _ => wait(),
+    };
+    acquired.unwrap_or_else(|_| circuit.acquire_without_cluster())
+}
+
+/// What the argument `on_error` of `#[circuit_breaker]` can return.
+pub trait ErrorOutcome {
+    /// Reports the outcome.
+    fn complete(self, permit: OwnedPermit);
+}
+
+impl ErrorOutcome for Classified {
+    fn complete(self, permit: OwnedPermit) {
+        permit.complete(self);
+    }
+}
+
+impl ErrorOutcome for Failure {
+    fn complete(self, permit: OwnedPermit) {
+        permit.failed(self);
+    }
+}
+
+/// The code of `#[circuit_breaker]` calls this after the body.
+pub fn complete<T, E, O: ErrorOutcome>(
+    permit: OwnedPermit,
+    result: &Result<T, E>,
+    on_error: impl FnOnce(&E) -> O,
+) {
+    match result {
+        Ok(_) => permit.success(),
+        Err(error) => on_error(error).complete(permit),
+    }
+}
+
+enum Acquired {
+    Permit(OwnedPermit),
+    /// The circuit is open, half-open, not registered, or its state is not known. At its first use
+    /// with the policy that the function sets.
+    NotClosed(Circuit, Option<Box<Policy>>),
+}
+
+/// The fast path: a permit of a closed circuit.
+fn acquire_if_closed(
+    client: Option<&Client>,
+    scope: Option<&str>,
+    identifier: &str,
+    policy: impl FnOnce() -> Policy,
+) -> Result<Acquired, NotMade> {
+    let installed;
+    let client = match client {
+        Some(client) => client,
+        None => {
+            installed = current();
+            match installed.as_ref() {
+                Some(installed) => &installed.client,
+                None => return Err(CallError::Cluster(Error::NoClient)),
+            }
+        }
+    };
+    let key = Key { scope, identifier };
+    let cached = client.cached_key(key).map_err(CallError::Cluster)?;
+    if let Some(permit) = owned_permit_if_closed(&cached) {
+        return Ok(Acquired::Permit(permit));
+    }
+    // A circuit that is not registered will be registered with this policy.
+    let mut new_policy = None;
+    cached.offer_registration(|| Register::from(Policy::clone(new_policy.insert(Box::new(policy())))));
+    let circuit = Circuit::from_cached(client.clone(), cached);
+    Ok(Acquired::NotClosed(circuit, new_policy))
+}
+
+/// Warns if the circuit existed before with another policy than the function sets.
+fn compare_policy(circuit: &Circuit, new_policy: Option<Box<Policy>>) {
+    if let (Some(policy), Some(cached)) = (new_policy, circuit.used()) {
+        let details = cached.details();
+        if details.state.is_some() {
+            policy_differences::warn(circuit.name(), &policy, &details.policy);
+        }
+    }
+}

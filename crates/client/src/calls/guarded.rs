@@ -1,0 +1,86 @@
+//! Guarded calls: asks for permission, makes the call, and reports its outcome.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use crate::call_error::CallError;
+use crate::calls::permit::Permit;
+use crate::circuit::Circuit;
+use crate::error::Error;
+use crate::outcome::classified::Classified;
+
+impl Circuit {
+    /// Makes a call if the circuit allows it, and reports the outcome: `Ok` is a success, `Err` is
+    /// a failure with the error's text as reason, cut at 1 KiB. [`Circuit::call_with`] has the
+    /// details.
+    ///
+    /// The whole fleet gets the reason, so the URLs in it lose credentials, queries and fragments.
+    /// Errors such as `anyhow::Error` add their causes to their text; for others use
+    /// [`Classified::from_result`].
+    ///
+    /// # Errors
+    /// [`CallError::Inner`] if the call was made and failed. After every other error it was not
+    /// made.
+    pub async fn call<T, E>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, CallError<E>>
+    where
+        E: Display,
+    {
+        self.call_with(work, |result| Classified::of(result.as_ref()))
+            .await
+    }
+
+    /// As [`Circuit::call`], with a closure that decides what the result means for the circuit.
+    ///
+    /// - The outcome is reported in the background, so the result does not wait for the cluster.
+    ///   [`Client::report_stats`](crate::Client::report_stats) counts outcomes that were dropped
+    ///   because too many waited.
+    /// - A call that panics or is dropped before it has a result counts as ignored. If it was a
+    ///   probe, the next caller can get its place at once, and need not wait for the policy's
+    ///   `probe_timeout`.
+    /// - So a timeout belongs inside of the call: see [`Circuit::call_within`]. For timeouts
+    ///   outside there is [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
+    /// - The outcome belongs to the generation in which the call was admitted, so a late result
+    ///   does not change a circuit that has changed its state since.
+    ///
+    /// # Errors
+    /// As [`Circuit::call`].
+    pub async fn call_with<T, E>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+        classify: impl FnOnce(&Result<T, E>) -> Classified,
+    ) -> Result<T, CallError<E>> {
+        self.call_and_complete(work, |permit, result| permit.complete(classify(result)))
+            .await
+    }
+
+    /// `complete` reports the outcome.
+    pub(crate) async fn call_and_complete<T, E>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+        complete: impl FnOnce(Permit<'_>, &Result<T, E>),
+    ) -> Result<T, CallError<E>> {
+        let guarded = async {
+            let permit = self.try_acquire().await.map_err(CallError::widen)?;
+            let result = work.await;
+            complete(permit, &result);
+            result.map_err(CallError::Inner)
+        };
+        #[cfg(feature = "spans")]
+        let guarded = {
+            use tracing::Instrument;
+            guarded.instrument(tracing::info_span!("brama.call", circuit = %self.name()))
+        };
+        guarded.await
+    }
+
+    /// Sets the [`drop_limit`](crate::ClientBuilder::drop_limit) of this circuit, for all calls of
+    /// this client and its clones. `None`: calls that are dropped always count as ignored.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the client has
+    /// too many circuits.
+    pub fn set_drop_limit(&self, limit: Option<Duration>) -> Result<(), Error> {
+        self.cached()?.set_drop_limit(limit);
+        Ok(())
+    }
+}

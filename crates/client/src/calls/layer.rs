@@ -1,0 +1,399 @@
+//! A [tower] layer that guards a service with a circuit.
+//!
+//! [tower]: https://docs.rs/tower
+//!
+//! The decision is made in `call`, not in `poll_ready`. So a service with an open circuit is ready,
+//! and no permit is held while the service becomes ready.
+//!
+//! A timeout layer belongs inside of the circuit's layer, so that the circuit gets its error.
+
+use std::error::Error;
+use std::fmt::Display;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pin_project_lite::pin_project;
+use tower_layer::Layer;
+use tower_service::Service;
+
+use crate::call_error::{CallError, NotMade};
+use crate::calls::admission::Decision;
+use crate::calls::permit::OwnedPermit;
+use crate::circuit::Circuit;
+use crate::outcome::classified::Classified;
+use crate::outcome::failure::Failure;
+use crate::outcome::reason;
+use crate::outcome::retry_after;
+
+/// Decides what the result of a call means for its circuit: for services, and for
+/// [`Circuit::call_classified`]. Closures implement it too.
+pub trait Classify<R, E> {
+    /// What the result means.
+    fn classify(&self, result: Result<&R, &E>) -> Classified;
+
+    /// What a failure says beyond its reason: its class, and when to try again. Called with the
+    /// result that [`Classify::classify`] has classified as a failure, and with its reason.
+    fn failure(&self, _result: Result<&R, &E>, reason: String) -> Failure {
+        Failure::new(reason)
+    }
+}
+
+/// The default: a response is a success, an error is a failure with its text as reason.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ErrorIsFailure;
+
+/// For services that return an `http::Response`. [`HttpStatus::by`] is for other responses, such as
+/// those of `reqwest`.
+///
+/// An error, a status of 500 or above, and 429 (too many requests) are failures. With any other
+/// status, the dependency works. The class of a failure is the number of the status, and its header
+/// `Retry-After` applies if the policy has `honor_retry_after`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HttpStatus;
+
+/// See [`HttpStatus::by`].
+#[derive(Clone, Copy, Debug)]
+pub struct HttpStatusBy<F>(F);
+
+/// For services with [`tonic::Status`] as error.
+///
+/// `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `INTERNAL`, `UNKNOWN`, `DATA_LOSS`, `RESOURCE_EXHAUSTED` and
+/// `UNIMPLEMENTED` are failures. `CANCELLED` is ignored. With any other code, the dependency works.
+///
+/// The class of a failure is its code, or `timeout` for `DEADLINE_EXCEEDED`. The `RetryInfo` in its
+/// details applies if the policy has `honor_retry_after`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GrpcStatus;
+
+impl<R, E: Display> Classify<R, E> for ErrorIsFailure {
+    fn classify(&self, result: Result<&R, &E>) -> Classified {
+        Classified::of(result)
+    }
+}
+
+impl<B, E: Display> Classify<http::Response<B>, E> for HttpStatus {
+    fn classify(&self, result: Result<&http::Response<B>, &E>) -> Classified {
+        match result {
+            Ok(response) => Self::of(response.status()),
+            Err(error) => Classified::Failure(reason::of_text(error)),
+        }
+    }
+
+    fn failure(&self, result: Result<&http::Response<B>, &E>, reason: String) -> Failure {
+        let headers = result.ok().map(http::Response::headers);
+        with_retry_after(reason, headers.and_then(retry_after::of_headers))
+    }
+}
+
+impl<R, E: Display, F: Fn(&R) -> http::StatusCode> Classify<R, E> for HttpStatusBy<F> {
+    fn classify(&self, result: Result<&R, &E>) -> Classified {
+        match result {
+            Ok(response) => HttpStatus::of((self.0)(response)),
+            Err(error) => Classified::Failure(reason::of_text(error)),
+        }
+    }
+}
+
+impl HttpStatus {
+    /// The same classifier for a service with another type of response. `status` returns the status
+    /// of a response:
+    ///
+    /// ```
+    /// # fn example(circuit: brama_client::Circuit) {
+    /// use brama_client::HttpStatus;
+    /// use reqwest::Response;
+    ///
+    /// let web = circuit.wrap(reqwest::Client::new()).classify(HttpStatus::by(Response::status));
+    /// # }
+    /// ```
+    pub fn by<R, F: Fn(&R) -> http::StatusCode>(status: F) -> HttpStatusBy<F> {
+        HttpStatusBy(status)
+    }
+
+    /// The same for [`Circuit::call_with`]. The reason of a failure also has the error's causes.
+    ///
+    /// ```
+    /// # async fn example(circuit: brama_client::Circuit, web: reqwest::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// use brama_client::HttpStatus;
+    /// use reqwest::Response;
+    ///
+    /// let request = web.get("http://10.0.0.9/stock/1").send();
+    /// let response = circuit.call_with(request, HttpStatus::of_result(Response::status)).await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn of_result<R, E: Error>(
+        status: impl Fn(&R) -> http::StatusCode,
+    ) -> impl Fn(&Result<R, E>) -> Classified {
+        move |result| match result {
+            Ok(response) => Self::of(status(response)),
+            Err(error) => Classified::from_error(error),
+        }
+    }
+
+    /// What this status means.
+    pub fn of(status: http::StatusCode) -> Classified {
+        if status.is_server_error() || status == http::StatusCode::TOO_MANY_REQUESTS {
+            Classified::Failure(status.to_string())
+        } else {
+            Classified::Success
+        }
+    }
+}
+
+impl<R> Classify<R, tonic::Status> for GrpcStatus {
+    fn classify(&self, result: Result<&R, &tonic::Status>) -> Classified {
+        match result {
+            Ok(_) => Classified::Success,
+            Err(status) => Self::of(status),
+        }
+    }
+
+    fn failure(&self, result: Result<&R, &tonic::Status>, reason: String) -> Failure {
+        with_retry_after(reason, result.err().and_then(retry_after::of_grpc_status))
+    }
+}
+
+/// A failure with the class of its reason.
+pub(crate) fn with_retry_after(reason: String, retry_after: Option<Duration>) -> Failure {
+    let failure = Failure::new(reason);
+    match retry_after {
+        Some(after) => failure.retry_after(after),
+        None => failure,
+    }
+}
+
+impl GrpcStatus {
+    /// What this status means.
+    pub fn of(status: &tonic::Status) -> Classified {
+        use tonic::Code;
+        match status.code() {
+            Code::Unavailable
+            | Code::DeadlineExceeded
+            | Code::Internal
+            | Code::Unknown
+            | Code::DataLoss
+            | Code::ResourceExhausted
+            | Code::Unimplemented => {
+                let text = format!("{:?}: {}", status.code(), status.message());
+                Classified::Failure(reason::of_text(&text))
+            }
+            Code::Cancelled => Classified::Ignore,
+            _ => Classified::Success,
+        }
+    }
+}
+
+impl<R, E, F> Classify<R, E> for F
+where
+    F: Fn(Result<&R, &E>) -> Classified,
+{
+    fn classify(&self, result: Result<&R, &E>) -> Classified {
+        self(result)
+    }
+}
+
+/// Guards services with a circuit; see [`Circuit::layer`].
+#[derive(Clone, Debug)]
+pub struct CircuitLayer<C = ErrorIsFailure> {
+    circuit: Circuit,
+    classify: C,
+}
+
+/// A service that a circuit guards; see [`Circuit::wrap`].
+#[derive(Clone, Debug)]
+pub struct Guarded<S, C = ErrorIsFailure> {
+    service: S,
+    circuit: Circuit,
+    classify: C,
+}
+
+impl Circuit {
+    /// A layer that guards services with this circuit. Every error is a failure, unless
+    /// [`CircuitLayer::classify`] sets another classifier.
+    pub fn layer(&self) -> CircuitLayer {
+        CircuitLayer {
+            circuit: self.clone(),
+            classify: ErrorIsFailure,
+        }
+    }
+
+    /// Guards `service` with this circuit. Every error is a failure, unless [`Guarded::classify`]
+    /// sets another classifier.
+    pub fn wrap<S>(&self, service: S) -> Guarded<S> {
+        self.layer().layer(service)
+    }
+}
+
+impl CircuitLayer {
+    /// Sets the classifier: [`HttpStatus`], [`HttpStatus::by`], [`GrpcStatus`], or a closure.
+    pub fn classify<C>(self, classify: C) -> CircuitLayer<C> {
+        CircuitLayer {
+            circuit: self.circuit,
+            classify,
+        }
+    }
+}
+
+impl<S> Guarded<S> {
+    /// Sets the classifier: [`HttpStatus`], [`HttpStatus::by`], [`GrpcStatus`], or a closure.
+    pub fn classify<C>(self, classify: C) -> Guarded<S, C> {
+        Guarded {
+            service: self.service,
+            circuit: self.circuit,
+            classify,
+        }
+    }
+}
+
+impl<S, C: Clone> Layer<S> for CircuitLayer<C> {
+    type Service = Guarded<S, C>;
+
+    fn layer(&self, service: S) -> Self::Service {
+        Guarded {
+            service,
+            circuit: self.circuit.clone(),
+            classify: self.classify.clone(),
+        }
+    }
+}
+
+impl<S, C, Q> Service<Q> for Guarded<S, C>
+where
+    S: Service<Q> + Clone,
+    C: Classify<S::Response, S::Error> + Clone,
+{
+    type Response = S::Response;
+    type Error = CallError<S::Error>;
+    type Future = GuardedFuture<S, C, Q>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.service.poll_ready(context).map_err(CallError::Inner)
+    }
+
+    fn call(&mut self, request: Q) -> Self::Future {
+        let state = match self.circuit.decide() {
+            Decision::Pass(permit) => State::Calling {
+                permit: Some(permit.into_owned()),
+                call: self.service.call(request),
+            },
+            Decision::Reject(rejection) => State::Rejected {
+                error: Some(rejection.into()),
+            },
+            Decision::Ask => {
+                // The service that is ready now handles this request. Its clone takes the next
+                // ones.
+                let next = self.service.clone();
+                let service = std::mem::replace(&mut self.service, next);
+                let circuit = self.circuit.clone();
+                State::Acquiring {
+                    permit: async move { circuit.try_acquire_owned().await }.boxed(),
+                    call: Some((service, request)),
+                }
+            }
+        };
+        GuardedFuture {
+            state,
+            classify: self.classify.clone(),
+        }
+    }
+}
+
+pin_project! {
+    /// The future of a [`Guarded`] service.
+    pub struct GuardedFuture<S, C, Q>
+    where
+        S: Service<Q>,
+    {
+        #[pin]
+        state: State<S, S::Future, Q, S::Error>,
+        classify: C,
+    }
+}
+
+type AcquirePermit = BoxFuture<'static, Result<OwnedPermit, NotMade>>;
+
+pin_project! {
+    #[project = StateProject]
+    enum State<S, F, Q, E> {
+        Rejected { error: Option<CallError<E>> },
+        Acquiring { permit: AcquirePermit, call: Option<(S, Q)> },
+        Calling { permit: Option<OwnedPermit>, #[pin] call: F },
+    }
+}
+
+impl<S, C, Q> Future for GuardedFuture<S, C, Q>
+where
+    S: Service<Q>,
+    C: Classify<S::Response, S::Error>,
+{
+    type Output = Result<S::Response, CallError<S::Error>>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        loop {
+            let next = match this.state.as_mut().project() {
+                StateProject::Rejected { error } => match error.take() {
+                    Some(error) => return Poll::Ready(Err(error)),
+                    None => panic!("polled after it was ready"),
+                },
+                StateProject::Acquiring { permit, call } => {
+                    let acquired = ready!(permit.poll_unpin(context));
+                    match (acquired, call.take()) {
+                        (Ok(permit), Some((mut service, request))) => State::Calling {
+                            permit: Some(permit),
+                            call: service.call(request),
+                        },
+                        (Err(error), _) => return Poll::Ready(Err(error.widen())),
+                        (Ok(_), None) => panic!("polled after it was ready"),
+                    }
+                }
+                StateProject::Calling { permit, call } => {
+                    let result = ready!(call.poll(context));
+                    if let Some(permit) = permit.take() {
+                        match this.classify.classify(result.as_ref()) {
+                            Classified::Failure(reason) => {
+                                permit.failed(this.classify.failure(result.as_ref(), reason));
+                            }
+                            other => permit.complete(other),
+                        }
+                    }
+                    return Poll::Ready(result.map_err(CallError::Inner));
+                }
+            };
+            this.state.set(next);
+        }
+    }
+}
+
+impl<S: Service<Q>, C, Q> std::fmt::Debug for GuardedFuture<S, C, Q> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GuardedFuture").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn statuses_are_classified_by_what_they_say_about_the_dependency() {
+        let http = |code: u16| HttpStatus::of(http::StatusCode::from_u16(code).unwrap());
+        for success in [200, 304, 400, 404, 409] {
+            assert_eq!(http(success), Classified::Success, "{success}");
+        }
+        for failure in [429, 500, 503] {
+            assert!(matches!(http(failure), Classified::Failure(_)), "{failure}");
+        }
+        let grpc = |code| GrpcStatus::of(&tonic::Status::new(code, "why"));
+        assert_eq!(grpc(tonic::Code::NotFound), Classified::Success);
+        assert_eq!(grpc(tonic::Code::Cancelled), Classified::Ignore);
+        assert_eq!(
+            grpc(tonic::Code::Unavailable),
+            Classified::Failure("Unavailable: why".to_owned())
+        );
+    }
+}

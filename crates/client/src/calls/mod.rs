@@ -1,0 +1,12 @@
+//! Guarded calls: admission, permits, and the ways to wrap a call.
+
+pub(crate) mod admission;
+#[cfg(feature = "tower")]
+pub(crate) mod classified;
+#[cfg(feature = "macros")]
+pub(crate) mod global;
+pub(crate) mod guarded;
+#[cfg(feature = "tower")]
+pub(crate) mod layer;
+pub(crate) mod permit;
+pub(crate) mod within;

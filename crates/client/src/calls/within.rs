@@ -1,0 +1,95 @@
+//! Calls with a time limit.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use crate::call_error::{CallError, NotMade};
+use crate::circuit::Circuit;
+use crate::outcome::classified::Classified;
+
+/// A call had no result within its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no result within {limit:?}")]
+#[non_exhaustive]
+pub struct Elapsed {
+    /// The limit.
+    pub limit: Duration,
+}
+
+impl From<Elapsed> for std::io::Error {
+    fn from(elapsed: Elapsed) -> Self {
+        Self::new(std::io::ErrorKind::TimedOut, elapsed)
+    }
+}
+
+/// Why a call with a limit failed; see [`Circuit::call_within`].
+#[derive(Debug, thiserror::Error)]
+pub enum WithinError<E> {
+    /// The call had no result within the limit, and was cancelled.
+    #[error(transparent)]
+    Elapsed(Elapsed),
+    /// The call failed with this error.
+    #[error(transparent)]
+    Inner(E),
+}
+
+impl<E> WithinError<E> {
+    /// The error of the call, or the one that `E` makes of [`Elapsed`].
+    pub fn flatten(self) -> E
+    where
+        E: From<Elapsed>,
+    {
+        match self {
+            Self::Elapsed(elapsed) => elapsed.into(),
+            Self::Inner(error) => error,
+        }
+    }
+}
+
+/// For [`CallError::flatten`].
+impl<E: From<NotMade>> From<NotMade> for WithinError<E> {
+    fn from(not_made: NotMade) -> Self {
+        Self::Inner(not_made.into())
+    }
+}
+
+impl Circuit {
+    /// As [`Circuit::call`], with a limit for the time of the call. A call without a result within
+    /// the limit is cancelled, and counts as a failure.
+    ///
+    /// A timeout around [`Circuit::call`] does not have this effect: the circuit only notices that
+    /// the call was dropped, which may be the caller's decision. See
+    /// [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
+    ///
+    /// If the call returns `anyhow::Error` or `Box<dyn Error>`, `?` needs
+    /// `map_err(|error| error.flatten().flatten())`.
+    ///
+    /// # Errors
+    /// As [`Circuit::call`], with [`WithinError::Elapsed`] after the limit.
+    pub async fn call_within<T, E>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, CallError<WithinError<E>>>
+    where
+        E: Display,
+    {
+        let work = async {
+            match within(limit, work).await {
+                Ok(result) => result.map_err(WithinError::Inner),
+                Err(elapsed) => Err(WithinError::Elapsed(elapsed)),
+            }
+        };
+        self.call_with(work, |result| Classified::of(result.as_ref()))
+            .await
+    }
+}
+
+/// Cancels `work` if it has no result within `limit`. `#[circuit_breaker]` uses it, too.
+///
+/// # Errors
+/// [`Elapsed`].
+pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
+    let result = tokio::time::timeout(limit, work).await;
+    result.map_err(|_| Elapsed { limit })
+}

@@ -1,0 +1,168 @@
+//! Reads and changes the policy of a circuit, or that of the cluster.
+
+use brama_core::CircuitName;
+use brama_core::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy};
+use brama_proto::rpc::Rpc as _;
+use brama_proto::v1;
+use brama_proto::v1::circuits_client::CircuitsClient;
+use brama_proto::v1::control_client::ControlClient;
+use tokio::time::Instant;
+use tonic::Request;
+
+use crate::circuit::Circuit;
+use crate::client::Client;
+use crate::error::Error;
+use crate::requests::{Config, Configure, Consistency};
+use crate::transport::channel::Channel;
+use crate::transport::from_proto;
+use crate::transport::retry;
+
+impl Circuit {
+    /// Makes the circuit inherit these options again. For others use [`Circuit::configure`].
+    /// Returns the policy in effect, and whether anything changed.
+    ///
+    /// # Errors
+    /// As [`Circuit::configure`].
+    pub async fn inherit(
+        &self,
+        options: impl IntoIterator<Item = AddedOption>,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let names: Vec<_> = options.into_iter().map(AddedOption::name).collect();
+        let (name, set) = (Some(self.name()), Policy::default());
+        let config = self.client().send_config(name, &set, names.into_iter(), None);
+        config.await
+    }
+
+    /// As [`Circuit::configure`], if nobody has changed the policy of the circuit since it had this
+    /// [`revision`](EffectivePolicy::revision). So two operators do not overwrite each other's
+    /// changes.
+    ///
+    /// # Errors
+    /// As [`Circuit::configure`], and [`Error::PolicyChanged`].
+    pub async fn configure_if_revision(
+        &self,
+        revision: u64,
+        options: Configure,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let clear = options.clear.iter().map(|option| option.name());
+        let request = self
+            .client()
+            .config_request(Some(self.name()), &options.set, clear, None);
+        self.client().configure_if(revision, request).await
+    }
+}
+
+impl Client {
+    /// Removes these options from the cluster's default policy: the values in the configuration
+    /// file apply again, or the built-in ones. For others use [`Client::configure`].
+    ///
+    /// # Errors
+    /// As [`Client::configure`].
+    pub async fn inherit(
+        &self,
+        options: impl IntoIterator<Item = AddedOption>,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let names: Vec<_> = options.into_iter().map(AddedOption::name).collect();
+        let set = Policy::default();
+        self.send_config(None, &set, names.into_iter(), None).await
+    }
+
+    /// As [`Client::configure`], if nobody has changed the cluster's default policy since it had
+    /// this [`revision`](EffectivePolicy::revision).
+    ///
+    /// # Errors
+    /// As [`Client::configure`], and [`Error::PolicyChanged`].
+    pub async fn configure_if_revision(
+        &self,
+        revision: u64,
+        options: Configure,
+        global: GlobalOptions,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let clear = options.clear.iter().map(|option| option.name());
+        let request = self.config_request(None, &options.set, clear, Some(global.into()));
+        self.configure_if(revision, request).await
+    }
+
+    /// The policy of a circuit, or the cluster's defaults.
+    pub(crate) async fn get_config(&self, name: Option<&CircuitName>) -> Result<Config, Error> {
+        let request = v1::GetConfigRequest {
+            name: name.map(Into::into),
+            consistency: None,
+        };
+        let response = self.call(request).await?;
+        Ok(Config {
+            own: from_proto::policy(response.own)?,
+            policy: from_proto::effective(response.policy)?,
+            global: brama_proto::convert::global_options(response.global.unwrap_or_default()),
+        })
+    }
+
+    /// Changes the policy of a circuit, or the cluster's defaults.
+    pub(crate) async fn set_config(
+        &self,
+        name: Option<&CircuitName>,
+        options: Configure,
+        global: Option<v1::GlobalOptions>,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let clear = options.clear.iter().map(|option| option.name());
+        self.send_config(name, &options.set, clear, global).await
+    }
+
+    /// As [`Client::set_config`]. `clear`: the names of options to inherit again.
+    async fn send_config(
+        &self,
+        name: Option<&CircuitName>,
+        set: &Policy,
+        clear: impl Iterator<Item = &'static str>,
+        global: Option<v1::GlobalOptions>,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let request = self.config_request(name, set, clear, global);
+        let response = self.call(request).await?;
+        Ok((from_proto::effective(response.policy)?, response.changed))
+    }
+
+    fn config_request(
+        &self,
+        name: Option<&CircuitName>,
+        set: &Policy,
+        clear: impl Iterator<Item = &'static str>,
+        global: Option<v1::GlobalOptions>,
+    ) -> v1::ConfigureRequest {
+        let (actor, origin) = self.caller();
+        v1::ConfigureRequest {
+            name: name.map(Into::into),
+            policy: Some(set.into()),
+            clear: clear.map(str::to_owned).collect(),
+            global,
+            actor,
+            origin,
+            if_revision: None,
+        }
+    }
+
+    async fn configure_if(
+        &self,
+        revision: u64,
+        request: v1::ConfigureRequest,
+    ) -> Result<(EffectivePolicy, bool), Error> {
+        let request = v1::ConfigureRequest {
+            if_revision: Some(revision),
+            ..request
+        };
+        let deadline = Instant::now() + self.timeout();
+        let send = |channel: Channel, request: Request<_>| async move {
+            // A node of an older version ignores the revision. It does not have this request
+            // either, so the client continues with the next node.
+            let profiles = v1::ListProfilesRequest {
+                consistency: Consistency::Local.to_proto(),
+            };
+            ControlClient::new(channel.clone())
+                .list_profiles(profiles)
+                .await?;
+            CircuitsClient::new(channel).configure(request).await
+        };
+        let idempotency = request.idempotency();
+        let response = retry::call(self.pool(), idempotency, deadline, request, send).await?;
+        Ok((from_proto::effective(response.policy)?, response.changed))
+    }
+}

@@ -1,0 +1,4 @@
+//! Streams of events for programs.
+
+pub(crate) mod subscribe;
+pub(crate) mod watch;

@@ -1,0 +1,201 @@
+//! Watches: a snapshot of circuits, followed by their events.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use brama_core::event::Event;
+use brama_core::query::CircuitStatus;
+use brama_proto::rpc::Idempotency;
+use brama_proto::v1::events_client::EventsClient;
+use brama_proto::v1::watch_response::Message;
+use brama_proto::{VOCABULARY, v1};
+use futures::stream::{BoxStream, Stream, StreamExt};
+use tokio::time::Instant;
+use tonic::Response;
+
+use crate::cursor::Cursor;
+use crate::error::Error;
+use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
+use crate::selection;
+use crate::transport::from_proto;
+use crate::transport::pool::Pool;
+use crate::transport::retry;
+
+/// The pause before another attempt to read a snapshot.
+const RESTART_PAUSE: Duration = Duration::from_millis(500);
+
+/// An item of a watch.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum WatchItem {
+    /// All watched circuits that are registered, at one revision. This is the first item. It comes
+    /// again, and replaces everything before, if events were missed because the cluster no longer
+    /// keeps them, or if another cluster runs at the same addresses.
+    Snapshot {
+        /// Sorted by scope and identifier. Circuits without a scope come first.
+        circuits: Vec<CircuitStatus>,
+        /// The revision of the last event that is included.
+        revision: u64,
+    },
+    /// An event after the snapshot, in order.
+    Event(Box<Event>),
+}
+
+/// The stream of a watch. It continues on other nodes when its node fails, and ends only after an
+/// error.
+pub struct Watch {
+    stream: BoxStream<'static, Result<WatchItem, Error>>,
+}
+
+impl Watch {
+    pub(crate) async fn open(
+        pool: Arc<Pool>,
+        timeout: Duration,
+        selection: Subscription,
+    ) -> Result<Self, Error> {
+        let mut reader = WatchReader {
+            pool,
+            timeout,
+            selection,
+            events: None,
+            ready: VecDeque::new(),
+            has_failed: false,
+        };
+        let first = reader.start().await?;
+        reader.ready.push_back(first);
+        let stream = futures::stream::unfold(reader, |mut reader| async move {
+            let item = reader.next().await?;
+            Some((item, reader))
+        });
+        Ok(Self {
+            stream: stream.boxed(),
+        })
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<WatchItem, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.stream.poll_next_unpin(context)
+    }
+}
+
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").finish_non_exhaustive()
+    }
+}
+
+struct WatchReader {
+    pool: Arc<Pool>,
+    timeout: Duration,
+    /// The circuits.
+    selection: Subscription,
+    events: Option<Events>,
+    ready: VecDeque<WatchItem>,
+    has_failed: bool,
+}
+
+impl WatchReader {
+    async fn next(&mut self) -> Option<Result<WatchItem, Error>> {
+        while !self.has_failed {
+            if let Some(item) = self.ready.pop_front() {
+                return Some(Ok(item));
+            }
+            let Some(events) = &mut self.events else {
+                return None;
+            };
+            match events.next().await {
+                Some(Ok(ClientEvent::Event { event, .. })) => return Some(Ok(WatchItem::Event(event))),
+                Some(Ok(ClientEvent::Progress { .. })) => {}
+                Some(Err(error)) if needs_snapshot(&error) => match self.restart().await {
+                    Ok(snapshot) => return Some(Ok(snapshot)),
+                    Err(error) => return self.fail(error),
+                },
+                Some(Err(error)) => return self.fail(error),
+                None => return None,
+            }
+        }
+        None
+    }
+
+    fn fail(&mut self, error: Error) -> Option<Result<WatchItem, Error>> {
+        self.has_failed = true;
+        Some(Err(error))
+    }
+
+    /// Starts again, also if the cluster is away for long.
+    async fn restart(&mut self) -> Result<WatchItem, Error> {
+        loop {
+            match self.start().await {
+                // It has retried for the timeout.
+                Err(error) if error.is_temporary() || needs_snapshot(&error) => {
+                    tracing::debug!(%error, "could not read the snapshot of a watch; retrying");
+                    tokio::time::sleep(RESTART_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Reads the snapshot, and subscribes to the events after it.
+    async fn start(&mut self) -> Result<WatchItem, Error> {
+        let (names, selector) = self.selection.watched();
+        let request = v1::WatchRequest {
+            names,
+            snapshot_only: true,
+            changes_only: false,
+            vocabulary: VOCABULARY,
+            selector: selector.map(selection::to_proto).transpose()?,
+        };
+        let deadline = Instant::now() + self.timeout;
+        let (circuits, synced, cursor) = retry::call(
+            &self.pool,
+            Idempotency::ReadOnly,
+            deadline,
+            request,
+            |channel, request| async move {
+                let mut stream = EventsClient::new(channel).watch(request).await?.into_inner();
+                let mut circuits = Vec::new();
+                while let Some(response) = stream.message().await? {
+                    match response.message {
+                        Some(Message::Snapshot(part)) => circuits.extend(part.circuits),
+                        Some(Message::Synced(synced)) => {
+                            return Ok(Response::new((circuits, synced, response.cursor)));
+                        }
+                        _ => {}
+                    }
+                }
+                Err(tonic::Status::unavailable(
+                    "the stream ended before the snapshot was complete",
+                ))
+            },
+        )
+        .await?;
+        if circuits.len() as u64 != synced.circuits {
+            let (got, expected) = (circuits.len(), synced.circuits);
+            return Err(Error::protocol(format!(
+                "the snapshot has {got} circuits instead of {expected}"
+            )));
+        }
+        let mut circuits = from_proto::circuits(circuits)?;
+        circuits.retain(|circuit| selector.is_none_or(|selector| selection::matches(selector, circuit)));
+        let subscription = self.selection.clone().from(From::After(Cursor::from(cursor)));
+        self.events = Some(Events::open(self.pool.clone(), self.timeout, subscription).await?);
+        Ok(WatchItem::Snapshot {
+            circuits,
+            revision: synced.revision,
+        })
+    }
+}
+
+/// Whether the events after the last one cannot be read: the watch is too far behind, or another
+/// cluster runs at the same addresses.
+fn needs_snapshot(error: &Error) -> bool {
+    matches!(error, Error::EventsCompacted { .. } | Error::CursorForeign { .. })
+}

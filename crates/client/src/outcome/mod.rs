@@ -1,0 +1,11 @@
+//! What the result of a call means: success or failure, with its class and reason.
+
+pub(crate) mod class;
+pub(crate) mod classified;
+pub(crate) mod failure;
+#[cfg(feature = "macros")]
+pub(crate) mod macro_reason;
+pub(crate) mod reason;
+#[cfg(feature = "tower")]
+pub(crate) mod retry_after;
+pub(crate) mod url_secrets;

@@ -1,0 +1,293 @@
+//! Sessions: batches of outcomes that count exactly once.
+//!
+//! A session has one batch in flight, and the cluster remembers its last sequence number and reply.
+//! If a response is lost, the client sends the same batch again under the same number, through any
+//! node. The cluster counts it once, and returns the first reply.
+//!
+//! This has two limits. The cluster forgets a session after 10 idle minutes, so a batch without a
+//! response for about that long has an unknown outcome; the caller gets an error. And a batch is
+//! lost if the process ends before it is sent.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Duration;
+
+use brama_core::limits::SESSION_IDLE_MS;
+use brama_core::reply::BatchReply;
+use brama_proto::reason::ErrorReason;
+use brama_proto::rpc::Rpc as _;
+use brama_proto::v1;
+use brama_proto::v1::circuits_client::CircuitsClient;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::error::Error;
+use crate::random;
+use crate::reports::item::{Item, merge};
+use crate::transport::from_proto;
+use crate::transport::pool::Pool;
+use crate::transport::retry;
+
+/// How long a batch that may have been applied is sent again. If the cluster has forgotten the
+/// session, the first batch of a session would start it again and count twice. Two minutes are left
+/// for the last attempt, which can take one.
+const RETRY_FOR: Duration = Duration::from_millis(SESSION_IDLE_MS - 120_000);
+
+/// Why a batch was not acknowledged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReportError {
+    /// No response until the deadline. The session keeps the batch. The next
+    /// [`report`](Reporter::report) or [`flush`](Reporter::flush) sends it again first, and it
+    /// counts exactly once.
+    #[error("the batch is not acknowledged yet; the next `report` or `flush` sends it again")]
+    Pending(#[source] Error),
+    /// The cluster refused the batch. It was not applied, and the session does not keep it.
+    #[error("the batch was refused")]
+    Refused(#[source] Error),
+    /// The batch was sent, but the cluster may have forgotten the session since. So the client
+    /// cannot find out whether the batch was applied. It does not keep the batch, and has started a
+    /// new session.
+    #[error("it is unknown whether the batch was applied")]
+    OutcomeUnknown(#[source] Error),
+    /// The *previous* batch is still pending, or has just failed. The items of this call were not
+    /// accepted.
+    #[error("the previous batch is not acknowledged, so this one was not accepted")]
+    NotTaken {
+        /// The items of this call.
+        items: Vec<Item>,
+        /// The error of the previous batch.
+        #[source]
+        earlier: Box<ReportError>,
+    },
+}
+
+/// The ids of the newest session and of the one before it. The cluster names clients by them.
+#[derive(Debug, Default)]
+pub(crate) struct SessionIds(Mutex<[u128; 2]>);
+
+impl SessionIds {
+    pub(crate) fn begin(&self, id: u128) {
+        let mut ids = self.0.lock();
+        *ids = [id, ids[0]];
+    }
+
+    pub(crate) fn contain_any(&self, ids: &[u128]) -> bool {
+        let own = *self.0.lock();
+        // 0 stands for no session.
+        own.iter().any(|id| *id != 0 && ids.contains(id))
+    }
+}
+
+/// A session: batches of outcomes that count exactly once.
+/// [`Client::session`](crate::Client::session) creates it.
+///
+/// If the future of a call is dropped, its batch stays pending, as after the deadline.
+#[derive(Debug)]
+pub struct Reporter {
+    pool: Arc<Pool>,
+    timeout: Duration,
+    id: u128,
+    ids: Arc<SessionIds>,
+    /// The number of the pending batch, or of the next one.
+    sequence: u64,
+    pending: Option<Pending>,
+    /// The cluster that acknowledged the last batch. Empty: none has.
+    cluster_id: String,
+    /// See [`Reporter::lacked_rights`].
+    lacked_rights: AtomicBool,
+}
+
+/// A batch that is not acknowledged yet.
+#[derive(Debug)]
+struct Pending {
+    items: Vec<v1::ReportItem>,
+    /// For each item of the caller, the index in `items` that it was merged into.
+    merged_into: Vec<usize>,
+    first_sent: Instant,
+    may_be_applied: bool,
+}
+
+impl Reporter {
+    /// `ids`: gets the ids of the sessions.
+    pub(crate) fn new(pool: Arc<Pool>, timeout: Duration, ids: Arc<SessionIds>) -> Self {
+        let mut reporter = Self {
+            pool,
+            timeout,
+            id: 0,
+            ids,
+            sequence: 1,
+            pending: None,
+            cluster_id: String::new(),
+            lacked_rights: AtomicBool::new(false),
+        };
+        reporter.start_session();
+        reporter
+    }
+
+    pub(crate) fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
+    /// The cluster that acknowledged the last batch. Empty if it is not known.
+    pub(crate) fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Whether the last response was `PERMISSION_DENIED`. [`Error::Denied`] also stands for unknown
+    /// tokens.
+    pub(crate) fn lacked_rights(&self) -> bool {
+        self.lacked_rights.load(Relaxed)
+    }
+
+    /// Sends outcomes, and waits for the acknowledgement until the client's timeout.
+    ///
+    /// Items of one circuit are merged where that does not change their effect. At most 1,000 items
+    /// may remain. The reply has one entry for each given item, in the same order: the state of the
+    /// circuit after the merged item.
+    ///
+    /// # Errors
+    /// [`ReportError`]. Only with [`Pending`](ReportError::Pending) the session keeps the items.
+    pub async fn report(&mut self, items: Vec<Item>) -> Result<BatchReply, ReportError> {
+        if let Err(earlier) = self.flush().await {
+            return Err(ReportError::NotTaken {
+                items,
+                earlier: Box::new(earlier),
+            });
+        }
+        for item in &items {
+            item.check()
+                .map_err(|refusal| ReportError::Refused(refusal.into()))?;
+        }
+        let (merged, merged_into) = merge(items);
+        let items = merged.iter().map(Into::into).collect();
+        self.pending = Some(Pending {
+            items,
+            merged_into,
+            first_sent: Instant::now(),
+            may_be_applied: false,
+        });
+        self.send_pending().await
+    }
+
+    /// Sends the pending batch again. Returns `None` if no batch is pending.
+    ///
+    /// # Errors
+    /// As [`Reporter::report`].
+    pub async fn flush(&mut self) -> Result<Option<BatchReply>, ReportError> {
+        match self.pending {
+            Some(_) => self.send_pending().await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// Whether a batch is not acknowledged yet.
+    pub fn has_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    async fn send_pending(&mut self) -> Result<BatchReply, ReportError> {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            let session = v1::Session {
+                id: self.id.to_be_bytes().to_vec(),
+                sequence: self.sequence,
+            };
+            let Some(pending) = &mut self.pending else {
+                return Ok(BatchReply {
+                    revision: 0,
+                    items: Vec::new(),
+                });
+            };
+            let before = pending.may_be_applied;
+            if before && pending.first_sent.elapsed() > RETRY_FOR {
+                let message =
+                    format!("no response for {RETRY_FOR:?}; the cluster may have forgotten the session");
+                return Err(self.give_up(Error::SessionExpired { message }));
+            }
+            if !before {
+                pending.first_sent = Instant::now();
+            }
+            // If this future is dropped from here on, the batch may have been sent.
+            pending.may_be_applied = true;
+            let request = v1::ReportRequest {
+                session: Some(session),
+                items: pending.items.clone(),
+            };
+            let lacked_rights = &self.lacked_rights;
+            let response = retry::call(
+                &self.pool,
+                request.idempotency(),
+                deadline,
+                request,
+                |channel, request| async move {
+                    let response = CircuitsClient::new(channel).report(request).await;
+                    let code = response.as_ref().err().map(tonic::Status::code);
+                    lacked_rights.store(code == Some(tonic::Code::PermissionDenied), Relaxed);
+                    response
+                },
+            )
+            .await;
+            let failed = match response {
+                Ok(response) => return self.acknowledged(response),
+                Err(failed) => failed,
+            };
+            pending.may_be_applied = before || failed.may_be_applied;
+            match failed.error {
+                error if is_temporary(&error) => return Err(ReportError::Pending(error)),
+                error if pending.may_be_applied => return Err(self.give_up(error)),
+                // The session was idle for too long. The batch was not applied, so a new session
+                // can send it.
+                Error::SessionExpired { .. } if self.sequence > 1 => self.start_session(),
+                error => {
+                    self.pending = None;
+                    return Err(ReportError::Refused(error));
+                }
+            }
+        }
+    }
+
+    fn acknowledged(&mut self, response: v1::ReportResponse) -> Result<BatchReply, ReportError> {
+        self.sequence += 1;
+        self.cluster_id = response
+            .header
+            .as_ref()
+            .map(|header| header.cluster_id.clone())
+            .unwrap_or_default();
+        let pending = self.pending.take();
+        let merged_into = pending.map(|pending| pending.merged_into).unwrap_or_default();
+        let reply = from_proto::batch_reply(response).map_err(ReportError::OutcomeUnknown)?;
+        let items: Option<Vec<_>> = merged_into
+            .iter()
+            .map(|&index| reply.items.get(index).copied())
+            .collect();
+        let items = items
+            .ok_or_else(|| ReportError::OutcomeUnknown(Error::protocol("the reply has too few items")))?;
+        Ok(BatchReply {
+            revision: reply.revision,
+            items,
+        })
+    }
+
+    fn give_up(&mut self, error: Error) -> ReportError {
+        self.pending = None;
+        self.start_session();
+        ReportError::OutcomeUnknown(error)
+    }
+
+    /// Starts a new session, so that a late copy of an old batch cannot take the number of a new
+    /// one.
+    fn start_session(&mut self) {
+        self.id = random::random();
+        self.ids.begin(self.id);
+        self.sequence = 1;
+    }
+}
+
+/// Whether the same batch can succeed later.
+fn is_temporary(error: &Error) -> bool {
+    match error {
+        Error::LimitReached { limit, .. } => *limit == ErrorReason::TooManySessions.as_str_name(),
+        _ => error.is_temporary(),
+    }
+}

@@ -1,0 +1,18 @@
+//! Who sent a request.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+/// Who sent a request. It is shown in events, and decides nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller {
+    /// A person or a program, e.g. `alice`. At most 255 bytes.
+    pub actor: Option<Arc<str>>,
+    /// Where the request came from, e.g. `brama@host-7` or `deploy pipeline`. At most 255 bytes.
+    pub origin: Option<Arc<str>>,
+    /// Whether a node has verified the first words of both: the name of a token, and the address of
+    /// the client. Otherwise, they are what the client states.
+    #[serde(with = "crate::feature_level::since_5_or_left_out")]
+    pub verified: bool,
+}

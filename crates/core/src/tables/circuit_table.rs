@@ -1,0 +1,269 @@
+//! The registered circuits, and everything that must change together with them: names, counts,
+//! timers and the name index.
+//!
+//! [`Circuits`] are part of the replicated state and of snapshots. [`CircuitTable`] adds what a
+//! machine derives from them. Circuits change only through the methods of the table.
+
+use std::ops::{Bound, Deref};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+
+use crate::circuit::Circuit;
+use crate::circuit_counts::CircuitCounts;
+use crate::event::Event;
+use crate::ids::{CircuitId, CircuitName};
+use crate::selector::Selector;
+use crate::tables::circuit_map::CircuitMap;
+use crate::tables::name_index::{NameIndex, hash};
+use crate::tables::timers::Timers;
+
+/// The registered circuits by id and by name. Its clone is O(1).
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Circuits {
+    by_id: CircuitMap,
+    by_name: OrdMap<CircuitName, CircuitId>,
+    /// Derived from `by_id`.
+    counts: CircuitCounts,
+    /// The id that the next circuit gets.
+    next_id: u64,
+    /// Higher than the generations of all removed circuits. A new circuit begins with it, so a name
+    /// that is registered again never repeats a generation.
+    generation_floor: u64,
+}
+
+impl Circuits {
+    /// No circuits, as the start of reading a snapshot.
+    pub(crate) fn restore(next_id: u64, generation_floor: u64) -> Self {
+        Self {
+            next_id,
+            generation_floor,
+            ..Self::default()
+        }
+    }
+
+    /// Adds a circuit of a snapshot. False if its name or id is not unique, or its id was never
+    /// assigned.
+    #[must_use]
+    pub(crate) fn restore_circuit(&mut self, id: CircuitId, circuit: Circuit) -> bool {
+        id.0 < self.next_id && self.insert(id, circuit)
+    }
+
+    /// False if another circuit had the id or the name.
+    fn insert(&mut self, id: CircuitId, circuit: Circuit) -> bool {
+        self.counts.add(&circuit);
+        let same_name = self.by_name.insert(circuit.name.clone(), id);
+        let same_id = self.by_id.insert(id, Arc::new(circuit));
+        same_name.is_none() && same_id.is_none()
+    }
+
+    pub(crate) fn next_id(&self) -> u64 {
+        self.next_id
+    }
+
+    pub(crate) fn generation_floor(&self) -> u64 {
+        self.generation_floor
+    }
+
+    pub(crate) fn counts(&self) -> CircuitCounts {
+        self.counts
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    pub(crate) fn get(&self, id: CircuitId) -> Option<&Arc<Circuit>> {
+        self.by_id.get(&id)
+    }
+
+    /// The circuits with this id or a higher one, ordered by id.
+    pub(crate) fn iter_from(&self, start: CircuitId) -> impl Iterator<Item = (CircuitId, &Arc<Circuit>)> {
+        self.by_id.iter_from(start)
+    }
+
+    /// All circuits, ordered by id.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (CircuitId, &Arc<Circuit>)> {
+        self.by_id.iter()
+    }
+
+    /// The names that this selector can match and their ids, ordered by name: only those after
+    /// `after`, if it is set. They need not match, but for most selectors they are few.
+    pub(crate) fn selected_names(
+        &self,
+        selector: &Selector,
+        after: Option<&CircuitName>,
+    ) -> impl Iterator<Item = (&CircuitName, CircuitId)> {
+        let start = match (selector.first_name(), after) {
+            (Some(first), after) if after.is_none_or(|after| *after < first) => Bound::Included(first),
+            (_, Some(after)) => Bound::Excluded(after.clone()),
+            (_, None) => Bound::Unbounded,
+        };
+        let names = self.by_name.range((start, Bound::Unbounded));
+        names
+            .take_while(|(name, _)| !selector.is_past(name))
+            .map(|(name, id)| (name, *id))
+    }
+
+    /// Lets an event from a snapshot share the name and the metadata of its circuit, as events do
+    /// that were applied. So a restored state takes no more memory than the original.
+    pub(crate) fn share_texts(&self, event: &mut Event) {
+        let name = event.name.as_ref();
+        let Some((name, id)) = name.and_then(|name| self.by_name.get_key_value(name)) else {
+            return;
+        };
+        event.name = Some(name.clone());
+        if let Some(circuit) = self.by_id.get(id)
+            && circuit.metadata == event.metadata
+        {
+            event.metadata = circuit.metadata.clone();
+        }
+    }
+}
+
+/// The registered circuits, with what is derived from them to find circuits and deadlines fast.
+#[derive(Debug)]
+pub(crate) struct CircuitTable {
+    circuits: Circuits,
+    /// `None` in a read-only table.
+    index: Option<NameIndex>,
+    /// Empty in a read-only table.
+    timers: Timers,
+}
+
+impl Deref for CircuitTable {
+    type Target = Circuits;
+
+    fn deref(&self) -> &Circuits {
+        &self.circuits
+    }
+}
+
+impl CircuitTable {
+    /// Builds the name index and the timers. O(n).
+    pub(crate) fn new(circuits: Circuits) -> Self {
+        let mut timers = Timers::default();
+        for (id, circuit) in circuits.iter() {
+            timers.arm(id, circuit);
+        }
+        Self {
+            index: Some(NameIndex::new(&circuits.by_name)),
+            timers,
+            circuits,
+        }
+    }
+
+    /// A table that cannot be changed. O(1).
+    pub(crate) fn read_only(circuits: Circuits) -> Self {
+        Self {
+            circuits,
+            index: None,
+            timers: Timers::default(),
+        }
+    }
+
+    pub(crate) fn timers(&self) -> &Timers {
+        &self.timers
+    }
+
+    pub(crate) fn index(&self) -> Option<&NameIndex> {
+        self.index.as_ref()
+    }
+
+    /// The id of a registered name.
+    pub(crate) fn id(&self, name: &CircuitName) -> Option<CircuitId> {
+        match &self.index {
+            Some(index) => index.get(name, &self.circuits.by_id),
+            None => self.circuits.by_name.get(name).copied(),
+        }
+    }
+
+    /// Adds a circuit whose name is not registered.
+    pub(crate) fn insert(&mut self, circuit: Circuit) -> CircuitId {
+        let id = CircuitId(self.circuits.next_id);
+        self.circuits.next_id += 1;
+        if let Some(index) = &mut self.index {
+            index.insert(&circuit.name, id);
+        }
+        self.timers.arm(id, &circuit);
+        self.circuits.insert(id, circuit);
+        id
+    }
+
+    pub(crate) fn remove(&mut self, id: CircuitId) -> Option<Arc<Circuit>> {
+        let circuit = self.circuits.by_id.remove(&id)?;
+        self.timers.disarm(id, &circuit);
+        self.circuits.counts.remove(&circuit);
+        self.circuits.by_name.remove(&circuit.name);
+        if let Some(index) = &mut self.index {
+            index.remove(&circuit.name, id);
+        }
+        self.circuits.generation_floor = self.circuits.generation_floor.max(circuit.generation + 1);
+        Some(circuit)
+    }
+
+    /// Changes a circuit. `None`: it does not exist.
+    pub(crate) fn change<T>(&mut self, id: CircuitId, change: impl FnOnce(&mut Circuit) -> T) -> Option<T> {
+        let circuit = self.circuits.by_id.get_mut(&id)?;
+        let result = change_circuit(id, circuit, &mut self.circuits.counts, &mut self.timers, change);
+        Some(result)
+    }
+
+    /// Changes the circuit with this name. `None`: it does not exist.
+    ///
+    /// `likely_id` is from a lookup before the other commands of the log entry were applied: the
+    /// circuit may have been registered or removed since.
+    ///
+    /// Usually this looks up each map once, and only the index if the caller did not do so already.
+    pub(crate) fn change_named<T>(
+        &mut self,
+        name: &CircuitName,
+        likely_id: Option<CircuitId>,
+        change: impl FnOnce(CircuitId, &mut Circuit) -> T,
+    ) -> Option<T> {
+        let index = self.index.as_ref()?;
+        let Circuits { by_id, counts, .. } = &mut self.circuits;
+        let id = likely_id.or_else(|| index.first_with_hash(hash(name)))?;
+        let (id, circuit) = match by_id.get_mut(&id) {
+            Some(circuit) if circuit.name == *name => (id, circuit),
+            // Another name has the same hash, or the circuit was removed.
+            _ => {
+                let id = index.get(name, by_id)?;
+                (id, by_id.get_mut(&id)?)
+            }
+        };
+        let change = |circuit: &mut Circuit| change(id, circuit);
+        Some(change_circuit(id, circuit, counts, &mut self.timers, change))
+    }
+
+    /// Replaces the index by one in which the hash of each name leads to another circuit first.
+    #[cfg(test)]
+    pub(crate) fn collide_names(&mut self) {
+        let names = &self.circuits.by_name;
+        let others = names.keys().zip(names.values().skip(1).chain(names.values()));
+        let mut index = NameIndex::default();
+        others.chain(names).for_each(|(name, id)| index.insert(name, *id));
+        self.index = Some(index);
+    }
+}
+
+/// Changes a circuit, and updates the counts and timers.
+fn change_circuit<T>(
+    id: CircuitId,
+    circuit: &mut Arc<Circuit>,
+    counts: &mut CircuitCounts,
+    timers: &mut Timers,
+    change: impl FnOnce(&mut Circuit) -> T,
+) -> T {
+    timers.disarm(id, circuit);
+    counts.remove(circuit);
+    let circuit = Arc::make_mut(circuit);
+    let result = change(circuit);
+    counts.add(circuit);
+    timers.arm(id, circuit);
+    result
+}

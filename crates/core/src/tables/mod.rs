@@ -1,0 +1,12 @@
+//! The collections and indexes that hold the state of a machine.
+
+pub(crate) mod bulk_queue;
+pub(crate) mod circuit_map;
+pub(crate) mod circuit_table;
+pub(crate) mod cluster_state;
+pub(crate) mod name_index;
+pub(crate) mod policy_interner;
+pub(crate) mod profile_table;
+pub(crate) mod recent_changes;
+pub(crate) mod session_table;
+pub(crate) mod timers;
