@@ -272,6 +272,14 @@ impl EventName {
         kinds.chain(subkinds).chain(others)
     }
 
+    /// Whether this name selects [reports](Event::is_report).
+    pub fn selects_reports(self) -> bool {
+        matches!(
+            self,
+            Self::Kind(EventKind::Success | EventKind::Failure) | Self::Subkind(EventSubkind::CallsReported)
+        )
+    }
+
     /// Whether this name selects `event`.
     pub fn selects(self, event: &Event) -> bool {
         match self {
@@ -306,6 +314,11 @@ impl Event {
             None if self.name.is_none() && self.kind == EventKind::Configured => Subject::AllPolicies,
             None => Subject::Circuit,
         }
+    }
+
+    /// Whether the event only counts calls.
+    pub fn is_report(&self) -> bool {
+        matches!(self.kind, EventKind::Success | EventKind::Failure)
     }
 
     /// Whether the event changed the state of a registered circuit.

@@ -1,11 +1,14 @@
 //! The log of the newest events, limited in number and bytes. Part of the replicated state.
 
+mod older_changes;
+
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
 use imbl::Vector;
 
+use self::older_changes::OlderChanges;
 use crate::event::Event;
 use crate::limits::Limits;
 use crate::query::Compacted;
@@ -28,6 +31,9 @@ pub(crate) struct EventLog {
     /// The revision of the newest event. 0 before the first event.
     revision: u64,
     bytes: u64,
+    pub(crate) older: OlderChanges,
+    /// Whether the feature level has `older`.
+    pub(crate) keeps_changes: bool,
     /// Not replicated.
     pub(crate) changes: RecentChanges,
 }
@@ -53,8 +59,30 @@ impl EventLog {
             }
             log.append(event);
         }
-        log.revision = revision;
+        (log.revision, log.older.complete_after) = (revision, first - 1);
         Ok(log)
+    }
+
+    /// Adds the older changes of a snapshot.
+    ///
+    /// # Errors
+    /// If their revisions do not rise between `complete_after` and the oldest event.
+    pub(crate) fn restore_older(
+        &mut self,
+        complete_after: u64,
+        events: Vec<Event>,
+    ) -> Result<(), &'static str> {
+        self.older = OlderChanges::restore(complete_after, events, self.oldest())
+            .ok_or("older events are out of order")?;
+        self.keeps_changes = true;
+        let mut changes = RecentChanges::default();
+        self.older
+            .after(0)
+            .chain(self.iter())
+            .filter(|event| event.is_audited())
+            .for_each(|event| changes.push(event));
+        self.changes = changes;
+        Ok(())
     }
 
     /// The revision of the newest event. 0 before the first event.
@@ -110,6 +138,11 @@ impl EventLog {
         let oldest = self.chunks.front().and_then(|first| first.get(self.dropped));
         let Some(oldest) = oldest else { return };
         self.bytes -= oldest.cost_bytes();
+        if !self.keeps_changes {
+            self.older.complete_after = oldest.revision;
+        } else if !oldest.is_report() {
+            self.older.push(oldest.clone());
+        }
         self.len -= 1;
         self.dropped += 1;
         if self.dropped == CHUNK_LEN {
@@ -135,6 +168,27 @@ impl EventLog {
             index,
         }));
         Ok(events)
+    }
+
+    /// The same, without the reports that have left the log.
+    pub(crate) fn changes_after(&self, after: u64, max: usize) -> Result<Vec<KeptEvent>, Compacted> {
+        if after < self.older.complete_after {
+            return Err(Compacted {
+                oldest: self.older.complete_after + 1,
+            });
+        }
+        let older: Vec<_> = self
+            .older
+            .after(after)
+            .take(max)
+            .cloned()
+            .map(KeptEvent::from)
+            .collect();
+        if older.is_empty() {
+            self.after(after.max(self.oldest() - 1), max)
+        } else {
+            Ok(older)
+        }
     }
 
     /// Reads a part of the oldest events, so that the processor loads them into its caches before
@@ -186,7 +240,8 @@ impl EventLog {
 
 impl PartialEq for EventLog {
     fn eq(&self, other: &Self) -> bool {
-        (self.revision, self.len) == (other.revision, other.len) && self.iter().eq(other.iter())
+        (self.revision, self.len, &self.older) == (other.revision, other.len, &other.older)
+            && self.iter().eq(other.iter())
     }
 }
 

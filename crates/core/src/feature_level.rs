@@ -153,6 +153,10 @@ features! {
     records_policy_changes: SEVENTH,
     /// Rejected and ignored calls have an event.
     records_all_calls: SEVENTH,
+    /// Reports can name the calls that count as consecutive, and can share events.
+    has_fleet_protocol: SEVENTH,
+    /// Events that are not reports are kept after they have left the event log.
+    keeps_older_changes: SEVENTH,
 }
 
 impl Default for FeatureLevel {

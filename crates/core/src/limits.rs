@@ -74,6 +74,9 @@ pub const MAX_MODE_MS: u64 = 365 * 24 * 3600 * 1000;
 pub const MAX_REPLACED_MODES: usize = 8;
 /// Bulk commands that are not done.
 pub const MAX_BULK_COMMANDS: usize = 16;
+/// Bytes of the events that are not reports, and are kept after they have left the event log. That
+/// is about 70,000 transitions.
+pub const MAX_OLDER_CHANGE_BYTES: u64 = 16 * 1024 * 1024;
 /// The idle time after which a session ends, in milliseconds: 10 minutes.
 pub const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 /// Timers in one `Fire` command, and circuits that one timer may change. So no log entry delays the

@@ -7,17 +7,21 @@
 //! A closed circuit counts consecutive failures. So a success has an effect only after a failure,
 //! and a failure always has an effect.
 
-use crate::event::{Event, EventKind};
+use crate::event::Event;
+#[cfg(test)]
+use crate::event::EventKind;
 use crate::policy::{ClassRule, EffectivePolicy};
 
 /// Whether a single failure can open a closed circuit with this policy. Otherwise a client can add
 /// failures to its next regular report.
 pub fn failure_matters(policy: &EffectivePolicy) -> bool {
+    has_run_rules(policy) || policy.failure_count_threshold > 0 || policy.honor_retry_after
+}
+
+/// Whether the policy has rules that count consecutive failures.
+pub fn has_run_rules(policy: &EffectivePolicy) -> bool {
     let own_run = |rule: &ClassRule| matches!(rule, ClassRule::MaxAttempts(max) if *max != u32::MAX);
-    policy.max_attempts != u32::MAX
-        || policy.failure_count_threshold > 0
-        || policy.honor_retry_after
-        || policy.classes.values().any(own_run)
+    policy.max_attempts != u32::MAX || policy.classes.values().any(own_run)
 }
 
 /// Whether the policy has rules that compare rates. Then a client reports the calls for the rates
@@ -43,8 +47,7 @@ pub fn success_matters_after(event: &Event) -> bool {
 /// `Success` and `Failure` events can change only whether the next success has an effect. If the
 /// report also opens or closes the circuit, another event says so.
 pub fn event_matters(event: &Event, success_mattered: bool) -> bool {
-    let is_report = matches!(event.kind, EventKind::Success | EventKind::Failure);
-    !is_report || success_mattered != success_matters_after(event)
+    !event.is_report() || success_mattered != success_matters_after(event)
 }
 
 #[cfg(test)]

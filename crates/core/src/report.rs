@@ -71,6 +71,12 @@ pub struct ReportDetails {
     /// What the failure rules count. `None`: the summary and the fields above.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub results: Option<Box<CallResults>>,
+    /// The calls that count for the consecutive failures of a closed circuit. `None`: all calls.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    pub consecutive: Option<Summary>,
+    /// Whether the item can share its events with other such items of its log entry.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    pub shares_events: bool,
 }
 
 /// The outcomes that a report item would have without `slow_call_duration`.
@@ -133,6 +139,15 @@ impl Summary {
                 ..Self::default()
             },
         }
+    }
+
+    /// The summary of so many consecutive failures.
+    pub fn of_failures(failures: u64) -> Self {
+        Self::of_calls(&Sample {
+            calls: failures,
+            failures,
+            slow: 0,
+        })
     }
 
     /// The summary of a sequence of outcomes.

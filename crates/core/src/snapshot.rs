@@ -113,6 +113,9 @@ struct Head {
     bulk: Arc<BulkQueue>,
     #[serde(with = "crate::feature_level::since_5")]
     tokens: u64,
+    /// The number of older changes, which come before the events, and their `complete_after`.
+    #[serde(with = "crate::feature_level::since_7_or_left_out")]
+    older_changes: (u64, u64),
 }
 
 impl Frozen {
@@ -161,6 +164,7 @@ impl Frozen {
             policy_revision: state.policy_revision,
             bulk: state.bulk.clone(),
             tokens: state.tokens.iter().len() as u64,
+            older_changes: (state.events.older.len() as u64, state.events.older.complete_after),
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -175,7 +179,7 @@ impl Frozen {
         for (id, session) in sessions {
             write_record(&mut out, level, &(id, &**session))?;
         }
-        for event in state.events.iter() {
+        for event in state.events.older.after(0).chain(state.events.iter()) {
             write_record(&mut out, level, event)?;
         }
         let digest = out.hash.digest();
@@ -245,11 +249,13 @@ impl Frozen {
             }
             state.sessions.insert(id, Arc::new(session));
         }
-        let mut events = Vec::new();
-        for _ in 0..head.events {
-            let mut event = read_record::<Event>(&mut input, level)?;
-            circuits.share_texts(&mut event);
-            events.push(event);
+        let (mut older, mut events) = (Vec::new(), Vec::new());
+        for (count, events) in [(head.older_changes.0, &mut older), (head.events, &mut events)] {
+            for _ in 0..count {
+                let mut event = read_record::<Event>(&mut input, level)?;
+                circuits.share_texts(&mut event);
+                events.push(event);
+            }
         }
         let digest = input.hash.digest();
         let mut end = [0; 8];
@@ -258,8 +264,14 @@ impl Frozen {
             return Err(SnapshotError::Damaged("wrong checksum".into()));
         }
         // After the checksum: a damaged revision gets the same error as other damage.
-        state.events = EventLog::restore(head.revision, events.into_iter())
-            .map_err(|problem| SnapshotError::Damaged(problem.into()))?;
+        let damaged = |problem: &str| SnapshotError::Damaged(problem.into());
+        state.events = EventLog::restore(head.revision, events.into_iter()).map_err(damaged)?;
+        if level.keeps_older_changes() {
+            state
+                .events
+                .restore_older(head.older_changes.1, older)
+                .map_err(damaged)?;
+        }
         Ok(Self { state, circuits })
     }
 

@@ -67,6 +67,9 @@ pub(crate) struct Report<'a> {
     classes: &'a [(Name, u64)],
     retry_after_ms: Option<u64>,
     results: Option<&'a CallResults>,
+    picked: Option<Summary>,
+    /// It can be the sum of several items.
+    is_shared: bool,
     late: bool,
 }
 
@@ -103,6 +106,8 @@ impl<'a> Report<'a> {
             classes: report.map_or(&[], |report| &report.classes),
             retry_after_ms: report.and_then(|report| report.retry_after_ms),
             results: report.and_then(|report| report.results.as_deref()),
+            picked: report.and_then(|report| report.consecutive),
+            is_shared: report.is_some_and(|report| report.shares_events),
             late: details.is_some_and(|details| details.late),
         })
     }
@@ -111,6 +116,7 @@ impl<'a> Report<'a> {
         let empty = Slice {
             first_ms: self.at_ms,
             last_ms: self.at_ms,
+            is_merged: self.is_shared,
             retry_after_ms: self.retry_after_ms.unwrap_or_default(),
             ..Slice::default()
         };
@@ -124,6 +130,7 @@ impl<'a> Report<'a> {
         if !self.late {
             return Slice {
                 ended,
+                picked: self.picked,
                 ended_sample,
                 calls,
                 calls_sample,
@@ -244,6 +251,7 @@ impl Outcomes {
             is_rounded: false,
             is_merged: true,
             ended: self.summary,
+            picked: None,
             ended_sample: self.sample,
             calls: self.summary.sample(),
             calls_sample: self.sample,

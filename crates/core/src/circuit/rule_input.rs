@@ -17,6 +17,8 @@ pub(super) struct RuleInput<'a> {
     pub(super) calls: Calls<'a>,
     /// See [`CallResults`](crate::report::CallResults).
     pub(super) results: Option<Box<Calls<'a>>>,
+    /// See [`ReportDetails::consecutive`](crate::report::ReportDetails).
+    consecutive: Option<&'a Summary>,
     retry_after_ms: Option<u64>,
     pub(super) reporter: u128,
     pub(super) has_reason: bool,
@@ -118,6 +120,9 @@ impl<'a> RuleInput<'a> {
                     policy,
                 ))
             }),
+            consecutive: details
+                .and_then(|details| details.consecutive.as_ref())
+                .filter(|_| level.has_fleet_protocol()),
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
             reporter,
             has_reason: item.reason.is_some(),
@@ -136,6 +141,7 @@ impl<'a> RuleInput<'a> {
             self.calls.order = Some(Cow::Owned(order.skip(probes)));
         }
         self.calls.summary = rest;
+        self.consecutive = None;
         if let Some(results) = &mut self.results {
             let probes = probes.min(results.summary.leading_successes);
             if let Some(order) = results.order_of_summary() {
@@ -150,6 +156,17 @@ impl<'a> RuleInput<'a> {
     /// What the failure rules count.
     pub(super) fn ended(&self) -> &Calls<'a> {
         self.results.as_deref().unwrap_or(&self.calls)
+    }
+
+    /// The calls that count for runs of failures, unless all do.
+    pub(super) fn picked(&self) -> Option<Summary> {
+        self.consecutive.map(|picked| {
+            if self.ended().ignores_failures() {
+                without_failures(picked)
+            } else {
+                *picked
+            }
+        })
     }
 
     /// Whether it reports failures or slow calls.

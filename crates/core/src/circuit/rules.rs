@@ -83,7 +83,8 @@ impl Circuit {
         let opening_call = state.count_window(input, rules);
         let window_holds = state.check_window(rules);
         let counted = opening_call.as_ref().and_then(|call| call.counted.as_ref());
-        let summary = counted.unwrap_or(&input.ended().summary);
+        let picked = input.picked();
+        let summary = picked.as_ref().or(counted).unwrap_or(&input.ended().summary);
         let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
         let mut opened_by = if has_several_runs {
             self.count_run(input, summary, rules)

@@ -46,12 +46,16 @@ impl Machine {
                     }
                     _ => &[],
                 };
+                if !matches!(command, Command::Report(_)) {
+                    self.record_shared_reports();
+                }
                 let answer = self.apply_command(term, command, likely_ids);
                 self.counters.count_command(command, &answer);
                 self.digest.answer(&answer);
                 answers.push(answer);
             }
         }
+        self.record_shared_reports();
         self.update_hash(term, entry);
         answers
     }
@@ -163,5 +167,6 @@ impl Machine {
         self.state.feature_level = level;
         self.resolver = None;
         self.digest.set_level(level);
+        self.state.events.keeps_changes = level.keeps_older_changes();
     }
 }

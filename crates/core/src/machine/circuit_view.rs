@@ -32,6 +32,13 @@ impl CircuitView {
         }
     }
 
+    pub(super) fn with_failure_count(self, failure_count: u32) -> Self {
+        Self {
+            failure_count,
+            ..self
+        }
+    }
+
     /// The failure count, by which clients decide whether to report successes at once. With a mode
     /// they report all the time, also while the circuit is open underneath and no outcome counts.
     pub(super) fn relevant_failure_count(&self) -> u32 {

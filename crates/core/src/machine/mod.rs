@@ -39,12 +39,14 @@ mod query;
 mod register;
 mod report;
 mod report_events;
+mod shared_reports;
 
 use std::sync::Arc;
 
 use self::digest::Digest;
 use self::event_recorder::EventRecorder;
 use self::policy_resolver::PolicyResolver;
+use self::shared_reports::SharedReports;
 use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
 use crate::event::Event;
@@ -67,6 +69,8 @@ pub struct Machine {
     resolver: Option<PolicyResolver>,
     /// Circuits that the current entry changed, except by reports. Empty between entries.
     changed: Vec<CircuitId>,
+    /// Empty between entries.
+    shared_reports: SharedReports,
     /// The input of the hash of the current entry. Empty between entries.
     digest: Digest,
     /// The random number of the current entry, see [`Batch::random`](crate::Batch::random).
@@ -111,6 +115,7 @@ impl Machine {
             policies: PolicyInterner::default(),
             resolver: None,
             changed: Vec::new(),
+            shared_reports: SharedReports::new(),
             random: 0,
             expired_deadlines: Vec::new(),
             counters: ApplyCounters::default(),

@@ -4,7 +4,7 @@ use super::Machine;
 use crate::circuit::{Circuit, ShownState, State};
 use crate::circuit_counts::CircuitCounts;
 use crate::event_log::KeptEvent;
-use crate::ids::{CircuitId, CircuitName};
+use crate::ids::{CircuitId, CircuitName, PermitId};
 use crate::limits::Limits;
 use crate::mode::Mode;
 use crate::policy::{EffectivePolicy, GlobalOptions, Policy};
@@ -135,6 +135,18 @@ impl Machine {
         })
     }
 
+    /// Whether a half-open circuit has granted this permit, and it is still in use.
+    pub fn has_permit(&self, name: &CircuitName, permit: PermitId) -> bool {
+        let state = self.circuit(name).map(|circuit| &circuit.state);
+        matches!(state, Some(State::HalfOpen { probes, .. }) if probes.permits.contains_key(&permit))
+    }
+
+    /// The revision at which somebody last unregistered a circuit of this name, as far back as
+    /// [`Machine::audited_after`] reaches.
+    pub fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
+        self.state.events.changes.unregistered_at(name)
+    }
+
     /// The policy overrides of a circuit, and its effective policy.
     pub fn circuit_config(&self, name: &CircuitName) -> Option<(Policy, EffectivePolicy)> {
         let circuit = self.circuit(name)?;
@@ -200,5 +212,20 @@ impl Machine {
     /// [`Compacted`] if the log no longer has all events after `after`.
     pub fn events_after(&self, after: u64, max: usize) -> Result<Vec<KeptEvent>, Compacted> {
         self.state.events.after(after, max)
+    }
+
+    /// As [`Machine::events_after`], for a reader that needs no
+    /// [reports](crate::event::Event::is_report). Before [`Machine::oldest_revision`], only the
+    /// other events are left.
+    ///
+    /// # Errors
+    /// [`Compacted`] if one of these is gone, too.
+    pub fn changes_after(&self, after: u64, max: usize) -> Result<Vec<KeptEvent>, Compacted> {
+        self.state.events.changes_after(after, max)
+    }
+
+    /// The revision from which [`Machine::changes_after`] is complete.
+    pub fn oldest_change_revision(&self) -> u64 {
+        self.state.events.older.complete_after + 1
     }
 }

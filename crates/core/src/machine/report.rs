@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::circuit_view::CircuitView;
-use super::report_events::record_report;
+use super::report_events::{record_outcomes, record_report};
+use super::shared_reports::{SharedReport, can_share};
 use super::{EventRecorder, Machine, PolicyResolver, prefetch};
 use crate::circuit::Rules;
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
@@ -101,7 +102,7 @@ impl Machine {
         let resolver = self
             .resolver
             .get_or_insert_with(|| PolicyResolver::new(&self.state));
-        let policies = &mut self.policies;
+        let (policies, shared) = (&mut self.policies, &mut self.shared_reports);
         let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
         let mut ignores_failures = false;
         let reply = self.circuits.change_named(&item.name, likely_id, |id, circuit| {
@@ -118,7 +119,21 @@ impl Machine {
             let effect = circuit.report(item, reporter, rules);
             ignores_failures = effect.ignores_failures();
             let after = CircuitView::of(circuit);
-            record_report(item, circuit, rules, [&before, &after], &effect, &mut events);
+            let shares = can_share(item, &effect) && level.has_fleet_protocol();
+            if !shares
+                || !shared
+                    .get_mut(&id)
+                    .is_some_and(|earlier| earlier.join(item, after, effect.late))
+            {
+                if let Some(earlier) = shared.remove(&id) {
+                    record_outcomes(&earlier.item, &earlier.counted, circuit, level, &mut events);
+                }
+                if shares {
+                    shared.insert(id, SharedReport::new(item, after, effect.late));
+                } else {
+                    record_report(item, circuit, rules, [&before, &after], &effect, &mut events);
+                }
+            }
             events.digest.circuit(id, Some(circuit));
             ItemReply::Counted {
                 late: effect.late,

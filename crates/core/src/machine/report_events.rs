@@ -28,7 +28,6 @@ pub(super) fn record_report(
     effect: &ReportEffect,
     events: &mut EventRecorder<'_>,
 ) {
-    let metadata = merged(&circuit.metadata, &item.metadata);
     let first_transition = effect.transitions[0];
     // The events of outcomes have the state in which the outcomes were counted.
     let view = if first_transition.is_some() { before } else { after };
@@ -37,8 +36,47 @@ pub(super) fn record_report(
         Some(_) => before.failure_count,
         None => after.failure_count,
     };
-    let found = effect.rules.as_deref();
-    let ignores_failures = effect.ignores_failures();
+    let counted = Counted {
+        view: view.with_failure_count(failure_count),
+        late: effect.late,
+        ignores_failures: effect.ignores_failures(),
+    };
+    record_outcomes(item, &counted, circuit, rules.level, events);
+    if first_transition.is_some() || effect.rules.is_some() {
+        let metadata = merged(&circuit.metadata, &item.metadata);
+        record_decisions(
+            &effect.transitions,
+            effect.rules.as_deref(),
+            (&item.reason, &metadata),
+            circuit,
+            rules,
+            events,
+        );
+    }
+}
+
+/// How the outcomes of an item were counted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counted {
+    pub(super) view: CircuitView,
+    pub(super) late: bool,
+    pub(super) ignores_failures: bool,
+}
+
+/// Records the events that count the calls of an item.
+pub(super) fn record_outcomes(
+    item: &ReportItem,
+    counted: &Counted,
+    circuit: &mut Circuit,
+    level: FeatureLevel,
+    events: &mut EventRecorder<'_>,
+) {
+    let Counted {
+        view,
+        late,
+        ignores_failures,
+    } = *counted;
+    let metadata = merged(&circuit.metadata, &item.metadata);
     let mut outcomes = [
         (EventKind::Success, item.summary.successes),
         (
@@ -54,17 +92,16 @@ pub(super) fn record_report(
     if item.summary.trailing_failures == 0 {
         outcomes.reverse();
     }
-    let mut details = if !rules.level.has_event_details() {
+    let mut details = if !level.has_event_details() {
         None
     } else {
-        let late = effect.late && view.underlying != StateName::Open;
-        report_details(item, late, ignores_failures, rules.level)
+        let late = late && view.underlying != StateName::Open;
+        report_details(item, late, ignores_failures, level)
     };
     for (kind, count) in outcomes {
         if count > 0 {
             let event = Event {
                 count,
-                failure_count,
                 permit: item.permit,
                 reason: item.reason.clone().filter(|_| kind == EventKind::Failure),
                 details: details.take(),
@@ -76,7 +113,7 @@ pub(super) fn record_report(
     let says_more = |details: &EventDetails| {
         let summary = details.summary.as_ref();
         // The history gets rejected and ignored calls from these events.
-        let has_all_calls = rules.level.records_all_calls();
+        let has_all_calls = level.records_all_calls();
         details.report.is_some()
             || summary.is_some_and(|summary| has_all_calls || summary.slow > 0 || summary.failures > 0)
     };
@@ -84,27 +121,13 @@ pub(super) fn record_report(
     if let Some(details) = details.filter(|details| says_more(details)) {
         let event = Event {
             subkind: Some(EventSubkind::CallsReported),
-            failure_count,
             permit: item.permit,
             reason: item.reason.clone(),
             details: Some(details),
-            ..view.event(
-                EventKind::Success,
-                Cause::Request,
-                &circuit.name,
-                metadata.clone(),
-            )
+            ..view.event(EventKind::Success, Cause::Request, &circuit.name, metadata)
         };
         events.record(event, Some(circuit));
     }
-    record_decisions(
-        &effect.transitions,
-        found,
-        (&item.reason, &metadata),
-        circuit,
-        rules,
-        events,
-    );
 }
 
 /// Records what the rules have decided. The events get this reason and this metadata.
@@ -187,6 +210,8 @@ fn report_details(
         // The same without a sample.
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
         report.order = Order::default();
+        report.consecutive.take_if(|_| !level.has_fleet_protocol());
+        report.shares_events &= level.has_fleet_protocol();
         report.results.take_if(|_| !level.has_call_results());
         if let Some(results) = &mut report.results {
             results.order = Order::default();

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
-use imbl::Vector;
+use imbl::{OrdMap, Vector};
 
 use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::ids::CircuitName;
 
 /// See [`Event::cost_bytes`]. Enough for about 20,000 events.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
@@ -17,6 +18,8 @@ const MAX_BYTES: u64 = 8 * 1024 * 1024;
 pub(crate) struct RecentChanges {
     events: Vector<Arc<Event>>,
     bytes: u64,
+    /// The last `ConnectionUnregistered` among them of each name.
+    unregistered: OrdMap<CircuitName, u64>,
 }
 
 impl RecentChanges {
@@ -24,11 +27,23 @@ impl RecentChanges {
     pub(crate) fn push(&mut self, event: &Event) {
         self.bytes += event.cost_bytes();
         self.events.push_back(Arc::new(event.clone()));
+        if let (EventKind::ConnectionUnregistered, Some(name)) = (event.kind, &event.name) {
+            self.unregistered.insert(name.clone(), event.revision);
+        }
         while self.bytes > MAX_BYTES
             && let Some(oldest) = self.events.pop_front()
         {
             self.bytes -= oldest.cost_bytes();
+            if let Some(name) = &oldest.name
+                && self.unregistered_at(name) == Some(oldest.revision)
+            {
+                self.unregistered.remove(name);
+            }
         }
+    }
+
+    pub(crate) fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
+        self.unregistered.get(name).copied()
     }
 
     pub(crate) fn after(&self, revision: u64, max: usize) -> Vec<Arc<Event>> {

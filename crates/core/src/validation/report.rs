@@ -83,6 +83,10 @@ impl ReportDetails {
     /// [`Refusal::InvalidArgument`] that names `sample`, `classes`, `order` or `results.<field>`.
     pub fn validate(&self, summary: &Summary) -> Result<(), Refusal> {
         check_details(summary, self.sample, &self.classes, &self.order)?;
+        self.consecutive
+            .as_ref()
+            .map_or(Ok(()), Summary::validate)
+            .map_err(|refusal| refusal.within("consecutive"))?;
         let results = self.results.as_deref().map_or(Ok(()), CallResults::validate);
         results.map_err(|refusal| refusal.within("results"))
     }

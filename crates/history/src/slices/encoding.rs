@@ -14,7 +14,7 @@ use crate::minute::encoded;
 
 const TENTHS: u64 = 10;
 /// In groups of three, the most frequent first.
-type Fields = [[u64; 3]; 8];
+type Fields = [[u64; 3]; 9];
 
 /// Whether the slice loses only its exact times in the short form.
 pub(super) fn can_round(slice: &Slice) -> bool {
@@ -68,7 +68,8 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
         calls,
         calls_sample,
         late,
-        [retry_after_ms, ..],
+        [retry_after_ms, picked_successes, picked_failures],
+        picked_runs,
     ] = fields;
     let [leading_failures, longest_failures, trailing_failures] = xor(runs, usual_runs(successes, failures));
     let ended = Summary {
@@ -92,6 +93,17 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
         last_ms: first_ms.checked_add(length.saturating_sub(1))?.try_into().ok()?,
         is_rounded: false,
         is_merged: length > 0,
+        picked: picked_successes.checked_sub(1).map(|successes| {
+            let [leading_failures, longest_failures, trailing_failures] = picked_runs;
+            Summary {
+                successes,
+                failures: picked_failures,
+                leading_failures,
+                longest_failures,
+                trailing_failures,
+                ..Summary::default()
+            }
+        }),
         ended,
         ended_sample: sample(ended_sample),
         calls: sample(xor(calls, numbers(ended.sample()))),
@@ -102,7 +114,7 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
 }
 
 fn fields(slice: &Slice) -> Fields {
-    let ended = &slice.ended;
+    let (ended, picked) = (&slice.ended, slice.picked.unwrap_or_default());
     let length = u64::from(slice.last_ms.saturating_sub(slice.first_ms)) + u64::from(slice.is_merged);
     let runs = [
         ended.leading_failures,
@@ -121,7 +133,18 @@ fn fields(slice: &Slice) -> Fields {
         xor(numbers(slice.calls), numbers(ended.sample())),
         xor(numbers(slice.calls_sample), numbers(slice.ended_sample)),
         numbers(slice.late),
-        [slice.retry_after_ms, 0, 0],
+        [
+            slice.retry_after_ms,
+            slice
+                .picked
+                .map_or(0, |picked| picked.successes.saturating_add(1)),
+            picked.failures,
+        ],
+        [
+            picked.leading_failures,
+            picked.longest_failures,
+            picked.trailing_failures,
+        ],
     ]
 }
 

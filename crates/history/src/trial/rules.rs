@@ -114,10 +114,10 @@ impl Finding {
 
 /// Continues a run of failures. Returns the longest run that a failure of the step completes.
 fn continue_run(length: &mut Bounds, class: Option<&Name>, step: &Step<'_>, is_whole: bool) -> Bounds {
-    let ended = &step.slice.ended;
+    let ended = step.slice.consecutive();
     let is_own = step.class == class.map_or(Class::General, Class::Own);
     let unfinished = if step.may_be_faster {
-        ended.slow.saturating_add(step.extra.slow)
+        step.slice.ended.slow.saturating_add(step.extra.slow)
     } else {
         0
     };

@@ -87,6 +87,9 @@ impl<'a> Step<'a> {
         let has_own_sample = slice.ended_sample != slice.ended.sample() || slice.calls_sample != slice.calls;
         if class == Class::Ignored {
             slice.ended = Summary::of_calls(&without_failures(slice.ended.sample()));
+            slice.picked = slice
+                .picked
+                .map(|picked| Summary::of_calls(&without_failures(picked.sample())));
             slice.calls = without_failures(slice.calls);
             if !has_own_sample {
                 (slice.ended_sample, slice.calls_sample) = (slice.ended.sample(), slice.calls);
