@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use tonic_prost_build::manual;
 
-const PUBLIC: [&str; 8] = [
+const PUBLIC: [&str; 9] = [
     "brama/v1/types.proto",
     "brama/v1/circuits.proto",
     "brama/v1/events.proto",
@@ -13,6 +13,7 @@ const PUBLIC: [&str; 8] = [
     "brama/v1/control.proto",
     "brama/v1/access.proto",
     "brama/v1/history.proto",
+    "brama/v1/fleet.proto",
     "brama/v1/errors.proto",
 ];
 const INTERNAL: [&str; 2] = ["brama/internal/v1/peer.proto", "brama/internal/v1/history.proto"];
@@ -32,9 +33,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Few of these messages have the fields, and they are large.
         .boxed(".brama.v1.ReportItem.results")
         .boxed(".brama.v1.Event.results")
+        .boxed(".brama.v1.SyncResponse.defaults")
         .boxed(".brama.v1.Event.policy_change")
         .server_mod_attribute("brama.v1", "#[cfg(feature = \"server\")]")
         .type_attribute("brama.v1.AccessRole", "#[non_exhaustive]")
+        .type_attribute("brama.v1.Admit", "#[non_exhaustive]")
         .type_attribute("brama.v1.Disk", "#[non_exhaustive]")
         .type_attribute("brama.v1.ErrorReason", "#[non_exhaustive]")
         .type_attribute("brama.v1.Mode", "#[non_exhaustive]")

@@ -12,6 +12,7 @@ pub mod config;
 mod errors;
 mod events;
 pub mod filter;
+mod fleet;
 mod health;
 mod history;
 pub mod lifecycle;

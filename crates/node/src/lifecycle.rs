@@ -40,6 +40,7 @@ use crate::api::{Api, NormalizeName};
 use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
+use crate::fleet::Fleet;
 use crate::health::Health;
 use crate::history::NodeHistory;
 use crate::metrics::{Metrics, Sources};
@@ -55,13 +56,14 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(50);
 const CLOSE_HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The services that `grpc.health.v1` reports: the node as a whole, and each service by name. A
 /// client that watches the health of the service it calls connects only if that service is listed.
-const HEALTH_NAMES: [&str; 8] = [
+const HEALTH_NAMES: [&str; 9] = [
     "",
     "brama.v1.Access",
     "brama.v1.Circuits",
     "brama.v1.Cluster",
     "brama.v1.Control",
     "brama.v1.Events",
+    "brama.v1.Fleet",
     "brama.v1.History",
     "brama.v1.Nodes",
 ];
@@ -177,6 +179,8 @@ impl Node {
         };
         let (set_quorum, quorum) = watch::channel(false);
         let notifier = EventNotifier::new();
+        // It stops with the timers, after the calls in flight.
+        let (fleet, serve_fleet) = Fleet::new(replica.clone(), quorum.clone(), node.stop_timers.clone());
         let checks = Arc::new(Health {
             replica: replica.clone(),
             stopping: node.stop_monitors.clone(),
@@ -195,6 +199,7 @@ impl Node {
             health: checks.clone(),
             requests: stats.clone(),
             subscribers: subscribers.clone(),
+            fleet: fleet.clone(),
             connections: connections.clone(),
             access: access.clone(),
             security: security.clone(),
@@ -205,6 +210,7 @@ impl Node {
             replica.clone(),
             normalize,
             notifier.clone(),
+            fleet,
             history.clone(),
             &config,
             subscribers,
@@ -236,6 +242,8 @@ impl Node {
             node.tasks
                 .spawn(replica.supervise("tokens", node.end_streams.clone(), tokens));
         }
+        node.tasks
+            .spawn(replica.supervise("fleet", node.stop_timers.clone(), serve_fleet));
         let timers = timers::run(replica.clone(), node.stop_timers.clone());
         node.tasks
             .spawn(replica.supervise("timers", node.stop_timers.clone(), timers));

@@ -134,6 +134,12 @@ methods! {
             |request| Overwrites.only_if(request.if_revision.is_none());
         list_profiles(ListProfilesRequest) -> ListProfilesResponse, |_| ReadOnly;
     }
+    fleet_client::FleetClient {
+        sync(SyncRequest) -> SyncResponse, |request| IdempotentById.only_if(
+            (request.items.is_empty() || request.session.is_some())
+                && request.acquire.iter().all(|acquire| !acquire.permit_id.is_empty())
+        );
+    }
     history_client::HistoryClient {
         read(ReadHistoryRequest) -> ReadHistoryResponse, |_| ReadOnly;
         try_policy(TryPolicyRequest) -> TryPolicyResponse, |_| ReadOnly;

@@ -209,8 +209,19 @@ impl Replica {
     ) -> Vec<Result<(Reply, Applied), ProposeError>> {
         self.parts
             .proposer
-            .propose_all(commands, self.token, deadline)
+            .propose_all(commands, &[self.token], deadline)
             .await
+    }
+
+    /// As [`Replica::propose_all`], for commands of several callers. The leader checks the token of
+    /// each.
+    pub async fn propose_for_callers(
+        &self,
+        commands: Vec<(Command, Option<TokenId>)>,
+        deadline: Instant,
+    ) -> Vec<Result<(Reply, Applied), ProposeError>> {
+        let (commands, tokens): (Vec<_>, Vec<_>) = commands.into_iter().unzip();
+        self.parts.proposer.propose_all(commands, &tokens, deadline).await
     }
 
     /// Ends the timers in `due`. Only the leader of `term` can do this, and it is never rejected

@@ -72,6 +72,8 @@ const METHODS: &[(&str, Role, bool)] = &[
     ("brama.v1.Control.ListProfiles", Role::Observe, true),
     ("brama.v1.Events.Subscribe", Role::Observe, true),
     ("brama.v1.Events.Watch", Role::Observe, true),
+    ("brama.v1.Fleet.Sync", Role::Report, true),
+    ("brama.v1.Fleet.Watch", Role::Observe, true),
     ("brama.v1.Cluster.Status", Role::Observe, true),
     ("brama.v1.Cluster.AddLearner", Role::Admin, false),
     ("brama.v1.Cluster.Promote", Role::Admin, false),

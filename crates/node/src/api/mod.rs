@@ -31,6 +31,7 @@ use crate::config::{Config, OriginConfig};
 use crate::errors;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
+use crate::fleet::Fleet;
 use crate::history::NodeHistory;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
@@ -50,6 +51,7 @@ pub struct Api {
     similar_names: SimilarNames,
     subscribers: SubscriberLimit,
     notifier: EventNotifier,
+    fleet: Arc<Fleet>,
     history: NodeHistory,
     event_messages: EventMessageCache,
     /// Also counts the errors inside report streams, which the client port does not see.
@@ -72,6 +74,7 @@ impl Api {
         replica: Replica,
         normalize: NormalizeName,
         notifier: EventNotifier,
+        fleet: Arc<Fleet>,
         history: NodeHistory,
         config: &Config,
         subscribers: SubscriberLimit,
@@ -90,6 +93,7 @@ impl Api {
             joined: Arc::new(joined),
             replica,
             notifier,
+            fleet,
             history,
             cluster_name: config.cluster.name.as_str().into(),
             cluster_id: Arc::default(),

@@ -63,6 +63,12 @@ pub(crate) struct EventFilters {
 }
 
 impl Selection {
+    /// Whether reports can be selected. The other events are kept for longer.
+    pub(crate) fn has_reports(&self) -> bool {
+        let names = self.filters.as_ref().map_or(&[][..], |filters| &filters.events);
+        names.is_empty() || names.iter().any(|name| name.selects_reports())
+    }
+
     fn selects(&self, event: &Event) -> Result<bool, TooSlow> {
         if self.policy_changes && event.changes_all_policies() {
             return Ok(true);
@@ -288,14 +294,20 @@ impl StreamState {
             }
             RecentEvents::NotCached => {
                 let position = self.subscription.position;
+                let has_reports = self.subscription.selection.has_reports();
+                let read = if has_reports {
+                    Machine::events_after
+                } else {
+                    Machine::changes_after
+                };
                 let page = self
                     .subscription
                     .replica
-                    .read(|machine| machine.events_after(position, PAGE));
+                    .read(|machine| read(machine, position, PAGE));
                 self.page = page.map_err(EndReason::Compacted)?.into();
                 let mut numbered = self.page.iter().zip(position + 1..);
                 let gapless = numbered.all(|(event, revision)| event.revision == revision);
-                assert!(gapless, "the log of events has no gap");
+                assert!(gapless || !has_reports, "the log of events has no gap");
             }
         }
         let has_events = !self.page.is_empty();

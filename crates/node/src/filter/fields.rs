@@ -210,6 +210,8 @@ pub(super) fn sample() -> Event {
                 retry_after_ms: Some(1000),
                 order: Default::default(),
                 results: None,
+                consecutive: None,
+                shares_events: false,
             })),
             reporters: 2,
             caller: Caller {

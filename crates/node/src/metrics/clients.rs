@@ -6,6 +6,7 @@ use brama_raft::Replica;
 
 use super::encoder::Encoder;
 use crate::events::subscriber_limit::SubscriberLimit;
+use crate::fleet::Fleet;
 use crate::server::connection_limit::ConnectionLimit;
 
 /// Subscribers are counted above each of these lags, in events.
@@ -71,5 +72,18 @@ pub(super) fn write(
         "Limits in the configuration of this node",
         ["limit"],
         limits,
+    )
+}
+
+pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet) -> fmt::Result {
+    encoder.gauge(
+        "brama_fleet_clients",
+        "Deciding clients that watch circuits on this node",
+        fleet.clients(),
+    )?;
+    encoder.gauge(
+        "brama_fleet_report_interval_seconds",
+        "Shortest interval of regular reports that this node asks for",
+        f64::from(fleet.pace().report_ms) / 1000.0,
     )
 }

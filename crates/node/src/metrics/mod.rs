@@ -44,6 +44,7 @@ use self::process::Process;
 use crate::access::AccessControl;
 use crate::config::Config;
 use crate::events::subscriber_limit::SubscriberLimit;
+use crate::fleet::Fleet;
 use crate::health::Health;
 use crate::history::NodeHistory;
 use crate::security::Security;
@@ -83,6 +84,7 @@ pub(crate) struct Sources {
     pub(crate) health: Arc<Health>,
     pub(crate) requests: Arc<RequestStats>,
     pub(crate) subscribers: SubscriberLimit,
+    pub(crate) fleet: Arc<Fleet>,
     pub(crate) connections: Arc<ConnectionLimit>,
     pub(crate) security: Security,
     pub(crate) access: Option<Arc<AccessControl>>,
@@ -97,6 +99,7 @@ impl Metrics {
             health,
             requests,
             subscribers,
+            fleet,
             connections,
             security,
             access,
@@ -118,7 +121,8 @@ impl Metrics {
         add.group("access", move |encoder| access::write(encoder, access.as_deref()));
         add.group("history", move |encoder| history::write(encoder, &history));
         add.group("clients", move |encoder| {
-            clients::write(encoder, &replica, &subscribers, &connections)
+            clients::write(encoder, &replica, &subscribers, &connections)?;
+            clients::write_fleet(encoder, &fleet)
         });
         add.group("security", move |encoder| security::write(encoder, &security));
         add.group("requests", move |encoder| requests::write(encoder, &requests));

@@ -123,6 +123,8 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             retry_after_ms,
             order: _,
             results,
+            consecutive: _,
+            shares_events: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);
@@ -153,6 +155,8 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
         retry_after_ms: message.retry_after_ms,
         order: Order::default(),
         results: message.results.as_deref().map(call_results),
+        consecutive: None,
+        shares_events: false,
     };
     let suspects = message.suspects.iter();
     let details = EventDetails {

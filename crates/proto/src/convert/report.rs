@@ -31,7 +31,11 @@ pub fn report(message: v1::ReportRequest) -> Result<Command, Refusal> {
     }))
 }
 
-fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
+/// Converts and checks one item.
+///
+/// # Errors
+/// [`Refusal::InvalidArgument`].
+pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
     let mut listed = Order::default();
     let summary = match (item.summary, item.outcomes.as_slice()) {
         (Some(summary), []) => summary_of(&summary),
@@ -63,6 +67,8 @@ fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
             Order::from_encoded(item.order)
         },
         results: item.results.as_deref().map(call_results),
+        consecutive: item.consecutive.as_ref().map(summary_of),
+        shares_events: false,
     }
     .boxed();
     if let Some(details) = &details {
@@ -316,6 +322,7 @@ impl From<&ReportItem> for v1::ReportItem {
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
             sample: details.and_then(|details| details.sample.as_ref().map(Into::into)),
             order: details.map_or_else(Vec::new, |details| details.order.encoded().to_vec()),
+            consecutive: details.and_then(|details| details.consecutive.as_ref().map(Into::into)),
             results: details.and_then(|details| Some(Box::new(details.results.as_deref()?.into()))),
         }
     }

@@ -8,7 +8,7 @@ pub struct CircuitName {
     #[prost(string, tag = "2")]
     pub identifier: ::prost::alloc::string::String,
 }
-/// The mode of a circuit. The circuit underneath goes on to count, and to change its state by its
+/// The mode of a circuit. The circuit underneath keeps counting, and changes its state by its
 /// policy. When the mode ends, clients obey this state again.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ModeStatus {
@@ -1087,6 +1087,10 @@ pub struct ReportItem {
     /// What the failure rules count, if calls were slow. Absent: the fields above.
     #[prost(message, optional, boxed, tag = "12")]
     pub results: ::core::option::Option<::prost::alloc::boxed::Box<CallResults>>,
+    /// The calls that count for the consecutive failures of a closed circuit. Absent: all calls. The
+    /// clients of a large fleet pick them at random: see docs/protocol.md. From feature level 7 on.
+    #[prost(message, optional, tag = "13")]
+    pub consecutive: ::core::option::Option<Summary>,
 }
 /// The outcomes that a report item would have without slow_call_duration_ms.
 ///
@@ -5274,7 +5278,7 @@ pub mod control_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Sets the mode of a circuit. The circuit goes on to count, and to change its state by its
+        /// Sets the mode of a circuit. The circuit keeps counting, and changes its state by its
         /// policy: see ModeStatus.
         pub async fn set_mode(
             &mut self,
@@ -5434,7 +5438,7 @@ pub mod control_server {
     /// Generated trait containing gRPC methods that should be implemented for use with ControlServer.
     #[async_trait]
     pub trait Control: std::marker::Send + std::marker::Sync + 'static {
-        /// Sets the mode of a circuit. The circuit goes on to count, and to change its state by its
+        /// Sets the mode of a circuit. The circuit keeps counting, and changes its state by its
         /// policy: see ModeStatus.
         async fn set_mode(
             &self,
@@ -7035,6 +7039,712 @@ pub mod history_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "brama.v1.History";
     impl<T> tonic::server::NamedService for HistoryServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SyncRequest {
+    #[prost(message, optional, tag = "1")]
+    pub client: ::core::option::Option<ClientInfo>,
+    /// The cluster of the client's views. Empty: it has none. In another cluster, `items` count in the
+    /// totals only, and `seen` is ignored.
+    #[prost(string, tag = "2")]
+    pub cluster_id: ::prost::alloc::string::String,
+    /// The node responds within this time, at most 60,000. 0: the deadline of gRPC, or 10 seconds.
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+    /// The circuits whose views the client wants. At most 1,000.
+    #[prost(message, repeated, tag = "4")]
+    pub circuits: ::prost::alloc::vec::Vec<WantedCircuit>,
+    /// Makes `items` count exactly once. Without items, it is ignored.
+    #[prost(message, optional, tag = "5")]
+    pub session: ::core::option::Option<Session>,
+    /// At most 1,000. They are applied in order.
+    #[prost(message, repeated, tag = "6")]
+    pub items: ::prost::alloc::vec::Vec<ReportItem>,
+    /// No caller waits for the response. A busy node can hold the items for up to 50 ms, and they can
+    /// share events with those of other clients.
+    #[prost(bool, tag = "7")]
+    pub can_wait: bool,
+    /// Permits for probes. At most 16.
+    #[prost(message, repeated, tag = "8")]
+    pub acquire: ::prost::alloc::vec::Vec<AcquireRequest>,
+    /// Watch: the wanted time between heartbeats, 50 to 10,000. 0: 1,000.
+    #[prost(uint32, tag = "9")]
+    pub heartbeat_ms: u32,
+    /// Views also have the whole status of their circuits.
+    #[prost(bool, tag = "10")]
+    pub with_status: bool,
+}
+/// Who sends a request. Texts are cut to 255 bytes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientInfo {
+    /// Random, and the same in all requests of one client in one process.
+    #[prost(string, tag = "1")]
+    pub instance: ::prost::alloc::string::String,
+    /// The program, e.g. "checkout".
+    #[prost(string, tag = "2")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub host: ::prost::alloc::string::String,
+    /// The library and its version, e.g. "python/0.7.0".
+    #[prost(string, tag = "4")]
+    pub version: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WantedCircuit {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<CircuitName>,
+    /// The tag of the client's view. An equal view is not sent.
+    #[prost(string, tag = "2")]
+    pub tag: ::prost::alloc::string::String,
+    /// The revision of the client's last view in which the circuit was registered. 0: there was none.
+    #[prost(uint64, tag = "3")]
+    pub seen: u64,
+    /// Sync: registers the circuit if it is missing, unless somebody has unregistered it after `seen`.
+    #[prost(message, optional, tag = "4")]
+    pub register: ::core::option::Option<CircuitRegistration>,
+}
+/// See RegisterRequest.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CircuitRegistration {
+    #[prost(message, optional, tag = "1")]
+    pub policy: ::core::option::Option<Policy>,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SyncResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// False: the views can be out of date. Use another node.
+    #[prost(bool, tag = "2")]
+    pub has_quorum: bool,
+    #[prost(message, optional, tag = "3")]
+    pub pace: ::core::option::Option<Pace>,
+    #[prost(message, repeated, tag = "4")]
+    pub views: ::prost::alloc::vec::Vec<CircuitView>,
+    /// Watch: the next message has further views, and follows at once.
+    #[prost(bool, tag = "5")]
+    pub more: bool,
+    /// One for each of `items`.
+    #[prost(message, repeated, tag = "6")]
+    pub results: ::prost::alloc::vec::Vec<SyncItemResult>,
+    /// One for each of `acquire`.
+    #[prost(message, repeated, tag = "7")]
+    pub permits: ::prost::alloc::vec::Vec<SyncPermit>,
+    /// Watch with `with_status`: the default policy, at first and whenever it may have changed.
+    #[prost(message, optional, boxed, tag = "8")]
+    pub defaults: ::core::option::Option<::prost::alloc::boxed::Box<EffectivePolicy>>,
+}
+/// How often the client and the node send. It depends on the clients and the load of the node.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Pace {
+    /// The shortest interval of regular reports, except where `Reporting.every_ms` is shorter.
+    #[prost(uint32, tag = "1")]
+    pub report_ms: u32,
+    /// The upper limit for `Reporting.share`. Below 1 only during overload.
+    #[prost(double, tag = "2")]
+    pub max_share: f64,
+    /// Watch: the longest time until the next message.
+    #[prost(uint32, tag = "3")]
+    pub heartbeat_ms: u32,
+    /// A client that loses this node waits for a random part of this time before it watches another.
+    #[prost(uint32, tag = "4")]
+    pub spread_ms: u32,
+}
+/// All that a client needs to decide about the calls of a circuit. Durations begin when the message
+/// arrives.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CircuitView {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<CircuitName>,
+    /// Differs between two views of a circuit that differ in more than the passing of time.
+    #[prost(string, tag = "2")]
+    pub tag: ::prost::alloc::string::String,
+    /// The revision of the state that the view shows.
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+    #[prost(enumeration = "Admit", tag = "4")]
+    pub admit: i32,
+    /// For people and for callbacks. `admit` decides.
+    #[prost(enumeration = "State", tag = "5")]
+    pub state: i32,
+    /// The outcome of a call has the generation of the view that admitted it.
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+    /// Why calls are rejected.
+    #[prost(string, optional, tag = "7")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    /// ADMIT_NONE: when to try again. Absent: only an operator ends the rejections.
+    #[prost(uint64, optional, tag = "8")]
+    pub retry_after_ms: ::core::option::Option<u64>,
+    /// Set while an operator's mode decides `admit`.
+    #[prost(message, optional, tag = "9")]
+    pub mode: ::core::option::Option<ViewMode>,
+    /// ADMIT_ALL: admit only a rising share of the calls.
+    #[prost(message, optional, tag = "10")]
+    pub ramp: ::core::option::Option<ViewRamp>,
+    /// ADMIT_ALL: these clients stop calling.
+    #[prost(message, optional, tag = "11")]
+    pub suspension: ::core::option::Option<Suspension>,
+    /// After so many consecutive failures of its own, the client admits no call until the cluster has
+    /// answered them. 0: never.
+    #[prost(uint32, tag = "12")]
+    pub hold_after: u32,
+    /// A call that takes longer is slow. 0: no limit.
+    #[prost(uint64, tag = "13")]
+    pub slow_ms: u64,
+    /// The classes of failures that have rules of their own.
+    #[prost(btree_map = "string, message", tag = "14")]
+    pub classes: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ViewClass,
+    >,
+    /// Absent with ADMIT_MISSING.
+    #[prost(message, optional, tag = "15")]
+    pub report: ::core::option::Option<Reporting>,
+    /// With ADMIT_MISSING: the defaults of the cluster.
+    #[prost(message, optional, tag = "16")]
+    pub offline: ::core::option::Option<OfflineRules>,
+    /// ADMIT_MISSING: somebody has unregistered the circuit after `seen`, or during this watch.
+    #[prost(bool, tag = "17")]
+    pub unregistered: bool,
+    /// The name is invalid, the token does not include it, or the registration was refused.
+    #[prost(message, optional, tag = "18")]
+    pub error: ::core::option::Option<ReportError>,
+    /// See `with_status`. A change of its counts alone sends no new view.
+    #[prost(message, optional, tag = "19")]
+    pub status: ::core::option::Option<Circuit>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewMode {
+    #[prost(enumeration = "Mode", tag = "1")]
+    pub mode: i32,
+    /// When the mode ends. Absent: only an operator ends it.
+    #[prost(uint64, optional, tag = "2")]
+    pub remaining_ms: ::core::option::Option<u64>,
+}
+/// The share of admitted calls is the elapsed part of `total_ms`, and at least `min`.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct ViewRamp {
+    #[prost(uint64, tag = "1")]
+    pub elapsed_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub total_ms: u64,
+    #[prost(double, tag = "3")]
+    pub min: f64,
+}
+/// Only these clients report failures: see min_reporters in Policy.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Suspension {
+    /// Identifies the suspension. A client obeys each one once.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// The ids of their sessions.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub sessions: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// How long they stop calling. Absent: until the generation changes.
+    #[prost(uint64, optional, tag = "3")]
+    pub remaining_ms: ::core::option::Option<u64>,
+    #[prost(string, optional, tag = "4")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ViewClass {
+    /// The failures of the class are ignored outcomes.
+    #[prost(bool, tag = "1")]
+    pub ignored: bool,
+    /// As in CircuitView, for the failures of this class. They do not count for that of the view.
+    #[prost(uint32, tag = "2")]
+    pub hold_after: u32,
+}
+/// When a client reports the outcomes of a circuit.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Reporting {
+    /// Report each failure at once.
+    #[prost(bool, tag = "1")]
+    pub failures: bool,
+    /// Report the next success at once. Without `share`, `failures` also asks for the first success
+    /// after each failure of the client.
+    #[prost(bool, tag = "2")]
+    pub next_success: bool,
+    /// Report each slow call at once.
+    #[prost(bool, tag = "3")]
+    pub slow_calls: bool,
+    /// Report a failure with a `retry_after_ms` at once, in an item of its own.
+    #[prost(bool, tag = "4")]
+    pub retry_after: bool,
+    /// Pick each success and failure with this probability, report picked calls at once, and put only
+    /// them into `ReportItem.consecutive`. Absent: all calls count, and items have no such field.
+    #[prost(double, optional, tag = "5")]
+    pub share: ::core::option::Option<f64>,
+    /// With `share`: if the failures that begin a hold took at most this time each, all are picked.
+    #[prost(uint32, tag = "6")]
+    pub burst_ms: u32,
+    /// The longest interval of regular reports. 0: no limit.
+    #[prost(uint32, tag = "7")]
+    pub every_ms: u32,
+    /// Send a regular report after so many calls. 0: no limit.
+    #[prost(uint32, tag = "8")]
+    pub every_calls: u32,
+    /// Items need `ReportItem.sample`.
+    #[prost(bool, tag = "9")]
+    pub rates: bool,
+    /// Items need `ReportItem.order`.
+    #[prost(bool, tag = "10")]
+    pub order: bool,
+}
+/// A simple breaker for the time without a cluster.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct OfflineRules {
+    /// Consecutive failures that open it. 0: off.
+    #[prost(uint32, tag = "1")]
+    pub failures: u32,
+    /// The share of failed calls in `window_ms` that opens it. 0: off.
+    #[prost(double, tag = "2")]
+    pub rate: f64,
+    /// The calls in `window_ms` that the rate needs.
+    #[prost(uint32, tag = "3")]
+    pub min_calls: u32,
+    #[prost(uint64, tag = "4")]
+    pub window_ms: u64,
+    /// How long it stays open before it admits one probe. Absent: it stays open.
+    #[prost(uint64, optional, tag = "5")]
+    pub open_ms: ::core::option::Option<u64>,
+}
+/// Has one of its fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncItemResult {
+    #[prost(message, optional, tag = "1")]
+    pub applied: ::core::option::Option<ReportItemResponse>,
+    /// The item was refused. Do not send it again.
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<ReportError>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SyncPermit {
+    /// Absent with `error`.
+    #[prost(message, optional, tag = "1")]
+    pub answer: ::core::option::Option<AcquireResponse>,
+    /// After a refusal: reject calls for about this time without asking again.
+    #[prost(uint32, tag = "2")]
+    pub pause_ms: u32,
+    #[prost(message, optional, tag = "3")]
+    pub error: ::core::option::Option<ReportError>,
+}
+#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Admit {
+    Unspecified = 0,
+    /// Admit calls.
+    All = 1,
+    /// Reject calls.
+    None = 2,
+    /// Each call needs a permit.
+    Ask = 3,
+    /// The circuit is not registered, or the view has an `error`.
+    Missing = 4,
+}
+impl Admit {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ADMIT_UNSPECIFIED",
+            Self::All => "ADMIT_ALL",
+            Self::None => "ADMIT_NONE",
+            Self::Ask => "ADMIT_ASK",
+            Self::Missing => "ADMIT_MISSING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ADMIT_UNSPECIFIED" => Some(Self::Unspecified),
+            "ADMIT_ALL" => Some(Self::All),
+            "ADMIT_NONE" => Some(Self::None),
+            "ADMIT_ASK" => Some(Self::Ask),
+            "ADMIT_MISSING" => Some(Self::Missing),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod fleet_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct FleetClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl FleetClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> FleetClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> FleetClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            FleetClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Registers missing circuits, reports outcomes, acquires permits and reads views, in this order.
+        /// Each part is optional.
+        pub async fn sync(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SyncRequest>,
+        ) -> std::result::Result<tonic::Response<super::SyncResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/brama.v1.Fleet/Sync");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Fleet", "Sync"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sends the views of `circuits`, then each view that changes, and heartbeats. Changes nothing.
+        pub async fn watch(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SyncRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::SyncResponse>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/brama.v1.Fleet/Watch");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Fleet", "Watch"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod fleet_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with FleetServer.
+    #[async_trait]
+    pub trait Fleet: std::marker::Send + std::marker::Sync + 'static {
+        /// Registers missing circuits, reports outcomes, acquires permits and reads views, in this order.
+        /// Each part is optional.
+        async fn sync(
+            &self,
+            request: tonic::Request<super::SyncRequest>,
+        ) -> std::result::Result<tonic::Response<super::SyncResponse>, tonic::Status>;
+        /// Server streaming response type for the Watch method.
+        type WatchStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::SyncResponse, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Sends the views of `circuits`, then each view that changes, and heartbeats. Changes nothing.
+        async fn watch(
+            &self,
+            request: tonic::Request<super::SyncRequest>,
+        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct FleetServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> FleetServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for FleetServer<T>
+    where
+        T: Fleet,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/brama.v1.Fleet/Sync" => {
+                    #[allow(non_camel_case_types)]
+                    struct SyncSvc<T: Fleet>(pub Arc<T>);
+                    impl<T: Fleet> tonic::server::UnaryService<super::SyncRequest>
+                    for SyncSvc<T> {
+                        type Response = super::SyncResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SyncRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Fleet>::sync(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SyncSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/brama.v1.Fleet/Watch" => {
+                    #[allow(non_camel_case_types)]
+                    struct WatchSvc<T: Fleet>(pub Arc<T>);
+                    impl<
+                        T: Fleet,
+                    > tonic::server::ServerStreamingService<super::SyncRequest>
+                    for WatchSvc<T> {
+                        type Response = super::SyncResponse;
+                        type ResponseStream = T::WatchStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SyncRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Fleet>::watch(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = WatchSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for FleetServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "brama.v1.Fleet";
+    impl<T> tonic::server::NamedService for FleetServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

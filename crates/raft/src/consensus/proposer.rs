@@ -33,25 +33,24 @@ pub(crate) struct Proposer {
 }
 
 impl Proposer {
-    /// See [`Replica::propose_all`](crate::Replica::propose_all).
+    /// See [`Replica::propose_all`](crate::Replica::propose_all). `tokens`: one for each command,
+    /// or one for all.
     pub(crate) async fn propose_all(
         &self,
         commands: Vec<Command>,
-        token: Option<TokenId>,
+        tokens: &[Option<TokenId>],
         deadline: Instant,
     ) -> Vec<Result<(Reply, Applied), ProposeError>> {
         let mut proposals = match self.check(&commands, deadline).await {
             Ok(proposals) => proposals,
             Err(error) => return commands.iter().map(|_| Err(error.clone())).collect(),
         };
+        for (proposal, token) in proposals.iter_mut().zip(tokens.iter().cycle()) {
+            proposal.encoded.token = *token;
+        }
         loop {
             let pending = || proposals.iter().filter(|proposal| proposal.result.is_none());
-            let encoded: Vec<_> = pending()
-                .map(|proposal| EncodedCommand {
-                    token,
-                    ..proposal.encoded.clone()
-                })
-                .collect();
+            let encoded: Vec<_> = pending().map(|proposal| proposal.encoded.clone()).collect();
             if encoded.is_empty() {
                 break;
             }

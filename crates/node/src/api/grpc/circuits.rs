@@ -3,6 +3,8 @@
 use std::pin::Pin;
 
 use futures::Stream;
+use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use brama_core::circuit::StateName;
@@ -129,9 +131,10 @@ impl Circuits for Api {
                 }
             }
         });
-        response
-            .map(Response::new)
-            .ok_or_else(|| not_found(name.as_ref()))
+        let mut response = Response::new(response.ok_or_else(|| not_found(name.as_ref()))?);
+        let serves = MetadataValue::from_static(if self.serves_fleet() { "1" } else { "0" });
+        response.metadata_mut().insert(brama_proto::FLEET_HEADER, serves);
+        Ok(response)
     }
 
     async fn status(
@@ -204,29 +207,7 @@ impl Circuits for Api {
         request: Request<v1::AcquireRequest>,
     ) -> Result<Response<v1::AcquireResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
-        access::check_circuit(&name)?;
-        let permit = convert::permit_id(&message.permit_id).map_err(errors::refusal)?;
-        self.ensure_consistency(None, Level::Linearizable(true), deadline)
-            .await?;
-        let (availability, revision) = self.availability(&name)?;
-        if availability.state != StateName::HalfOpen {
-            // Only half-open circuits give out permits. In other states the decision needs no log
-            // entry.
-            let mut admission = from_availability(availability);
-            self.apply_ramp(&name, &mut admission);
-            return Ok(Response::new(self.acquire_response(admission, revision)));
-        }
-        let permit = permit.unwrap_or_else(|| PermitId(rand::random()));
-        match self
-            .apply(Ok(Command::Acquire { name, permit }), deadline)
-            .await?
-        {
-            (Reply::Admission(admission), revision) => {
-                Ok(Response::new(self.acquire_response(admission, revision)))
-            }
-            (reply, _) => Err(unexpected(&reply)),
-        }
+        self.acquire_until(message, deadline).await.map(Response::new)
     }
 
     async fn report(
@@ -301,8 +282,36 @@ impl Circuits for Api {
 }
 
 impl Api {
+    pub(super) async fn acquire_until(
+        &self,
+        message: v1::AcquireRequest,
+        deadline: Instant,
+    ) -> Result<v1::AcquireResponse, Status> {
+        let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
+        access::check_circuit(&name)?;
+        let permit = convert::permit_id(&message.permit_id).map_err(errors::refusal)?;
+        self.ensure_consistency(None, Level::Linearizable(true), deadline)
+            .await?;
+        let (availability, revision) = self.availability(&name)?;
+        if availability.state != StateName::HalfOpen {
+            // Only half-open circuits give out permits. In other states the decision needs no log
+            // entry.
+            let mut admission = from_availability(availability);
+            self.apply_ramp(&name, &mut admission);
+            return Ok(self.acquire_response(admission, revision));
+        }
+        let permit = permit.unwrap_or_else(|| PermitId(rand::random()));
+        match self
+            .apply(Ok(Command::Acquire { name, permit }), deadline)
+            .await?
+        {
+            (Reply::Admission(admission), revision) => Ok(self.acquire_response(admission, revision)),
+            (reply, _) => Err(unexpected(&reply)),
+        }
+    }
+
     /// Whether a call is allowed now, by the local state and this node's clock.
-    fn availability(&self, name: &CircuitName) -> Result<(Availability, u64), Status> {
+    pub(super) fn availability(&self, name: &CircuitName) -> Result<(Availability, u64), Status> {
         let now = self.replica.now();
         self.replica
             .read(|machine| {
@@ -331,7 +340,7 @@ impl Api {
         }
     }
 
-    fn acquire_response(&self, admission: Admission, revision: u64) -> v1::AcquireResponse {
+    pub(super) fn acquire_response(&self, admission: Admission, revision: u64) -> v1::AcquireResponse {
         v1::AcquireResponse {
             header: self.header(revision),
             ..admission.into()
@@ -382,7 +391,7 @@ impl Api {
     }
 }
 
-fn from_availability(availability: Availability) -> Admission {
+pub(super) fn from_availability(availability: Availability) -> Admission {
     Admission {
         admitted: availability.state == StateName::Closed,
         state: availability.state,

@@ -73,7 +73,7 @@ impl Events for Api {
         }
         self.check_rights_again()?;
         let cluster = self.cluster_id()?;
-        let position = self.position(cluster, message.from)?;
+        let position = self.position(cluster, message.from, &selection)?;
         let encoder = MessageEncoder {
             has_filter: !message.filter.is_empty(),
             ..self.message_encoder(cluster, message.vocabulary)
@@ -277,11 +277,23 @@ impl Api {
     }
 
     /// The revision after which a subscription begins, by the position that the client requests.
-    fn position(&self, cluster: ClusterId, from: Option<v1::subscribe_request::From>) -> Result<u64, Status> {
+    fn position(
+        &self,
+        cluster: ClusterId,
+        from: Option<v1::subscribe_request::From>,
+        selection: &Selection,
+    ) -> Result<u64, Status> {
         use v1::subscribe_request::From;
-        let (newest, oldest) = self
-            .replica
-            .read(|machine| (machine.revision(), machine.oldest_revision()));
+        let (newest, oldest) = self.replica.read(|machine| {
+            (
+                machine.revision(),
+                if selection.has_reports() {
+                    machine.oldest_revision()
+                } else {
+                    machine.oldest_change_revision()
+                },
+            )
+        });
         match from {
             None => Ok(newest),
             Some(From::Oldest(true)) => Ok(oldest - 1),
@@ -299,7 +311,7 @@ impl Api {
     }
 
     /// Takes a subscriber slot; fails if the limit is reached.
-    fn subscriber_slot(&self) -> Result<SubscriberSlot, Status> {
+    pub(super) fn subscriber_slot(&self) -> Result<SubscriberSlot, Status> {
         self.subscribers.acquire().ok_or_else(|| {
             let limit = u64::from(self.subscribers.limit());
             let text = format!("this node has reached its limit of {limit} subscribers: try another node");

@@ -7,6 +7,7 @@ mod cluster;
 mod control;
 mod event_message_cache;
 mod events;
+mod fleet;
 pub(super) mod history;
 mod nodes;
 mod pagination;
@@ -32,6 +33,7 @@ use brama_proto::v1::access_server::AccessServer;
 use brama_proto::v1::circuits_server::CircuitsServer;
 use brama_proto::v1::cluster_server::ClusterServer;
 use brama_proto::v1::control_server::ControlServer;
+use brama_proto::v1::fleet_server::FleetServer;
 use brama_proto::v1::history_server::HistoryServer;
 use brama_proto::v1::nodes_server::NodesServer;
 
@@ -75,6 +77,7 @@ pub(crate) fn services(
         .add_service(ClusterServer::new(api.clone()))
         .add_service(ControlServer::new(api.clone()))
         .add_service(AccessServer::new(api.clone()))
+        .add_service(FleetServer::new(api.clone()))
         .add_service(HistoryServer::new(api.clone()))
         .add_service(NodesServer::new(api))
         .add_service(circuits.clone());

@@ -186,7 +186,7 @@ fn command(request: v1::ReportRequest, caller: Option<&Caller>) -> Result<Comman
     Ok(command)
 }
 
-fn error_response(api: &Api, status: &Status) -> v1::ReportError {
+pub(super) fn error_response(api: &Api, status: &Status) -> v1::ReportError {
     let info = status.get_details_error_info();
     let reason = info.map(|info| info.reason).unwrap_or_default();
     api.stats.count_error(ErrorReason::named(&reason));

@@ -77,7 +77,7 @@ impl Calls {
         let message = self.message(route, request).await?;
         let response = self.call(route, &message).await?;
         if route.is_stream() {
-            return Ok(stream::respond(route.output, response.into_body()));
+            return Ok(stream::respond(route, response.into_body()));
         }
         let message = single_message(response.into_body()).await?;
         let output = route.output;
@@ -125,7 +125,11 @@ impl Calls {
             json.set_session(session)?;
         }
         let mut json = json.fields.into();
-        route.input.remove_nulls(&mut json);
+        if route.is_of_fleet() {
+            route.input.repair(&mut json);
+        } else {
+            route.input.remove_nulls(&mut json);
+        }
         Ok(route.input.read(&json)?)
     }
 

@@ -1,7 +1,7 @@
 //! Builds the message of a request from path, query and body.
 
 use axum::http::{HeaderMap, StatusCode};
-use brama_proto::json::check_json_counts;
+use brama_proto::json::{check_json_counts, with_valid_unicode};
 use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value};
 
@@ -29,6 +29,8 @@ impl RequestJson {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
+        let repaired = route.is_of_fleet().then(|| with_valid_unicode(body));
+        let body = repaired.as_deref().unwrap_or(body);
         check_json_counts(body)?;
         let parsed = serde_json::from_slice(body);
         let fields =
@@ -38,7 +40,9 @@ impl RequestJson {
             };
         // Fields in the URL belong to the message, too, but not to the body.
         let is_unknown = |name: &&String| expected.fields.iter().all(|field| field.name() != **name);
-        if let Some(unknown) = fields.keys().find(is_unknown) {
+        if !route.is_of_fleet()
+            && let Some(unknown) = fields.keys().find(is_unknown)
+        {
             let names: Vec<_> = expected.fields.iter().map(FieldDescriptor::name).collect();
             let problem = format!("is unknown in the body; available: {}", names.join(", "));
             return Err(errors::invalid(unknown, &problem).into());

@@ -238,7 +238,12 @@ impl Route {
     /// Whether the request is a report, which can be made exactly-once.
     pub(super) fn is_report(&self) -> bool {
         let mut fields = self.body.iter().flat_map(|body| &body.fields);
-        fields.any(|field| field.name() == SESSION)
+        !self.is_of_fleet() && fields.any(|field| field.name() == SESSION)
+    }
+
+    /// Whether deciding clients send the request. It is read leniently.
+    pub(super) fn is_of_fleet(&self) -> bool {
+        self.method.parent_service().name() == "Fleet"
     }
 }
 

@@ -23,15 +23,17 @@ use brama_proto::v1;
 use v1::watch_response::Message;
 
 use super::call::PREFIX_BYTES;
+use super::route::Route;
 use crate::errors::problem::Problem;
 
 /// A quiet stream gets a comment after this time, because proxies close idle connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Responds with the messages in the body of a gRPC response.
-pub(super) fn respond(message_type: &'static MessageType, body: Body) -> Response {
+pub(super) fn respond(route: &Route, body: Body) -> Response {
     let messages = Messages {
-        message_type,
+        message_type: route.output,
+        has_events: !route.is_of_fleet(),
         body,
         received: BytesMut::new(),
         has_ended: false,
@@ -48,6 +50,8 @@ pub(super) fn respond(message_type: &'static MessageType, body: Body) -> Respons
 
 struct Messages {
     message_type: &'static MessageType,
+    /// Whether the messages have a cursor and a kind.
+    has_events: bool,
     body: Body,
     /// Bytes that are not a whole message yet.
     received: BytesMut,
@@ -90,11 +94,14 @@ impl Messages {
 
     /// `None` ends the stream: the message is not one of this protocol, which would be a bug.
     fn event(&self, message: &[u8]) -> Option<Event> {
-        // Each message of a stream can be read as this type.
-        let kind = v1::WatchResponse::decode(message).ok()?;
         let mut json = Vec::with_capacity(2 * message.len());
         self.message_type.write(message, &mut json).ok()?;
         let mut event = Event::default().data(String::from_utf8(json).ok()?);
+        if !self.has_events {
+            return Some(event);
+        }
+        // Each message of a stream of events can be read as this type.
+        let kind = v1::WatchResponse::decode(message).ok()?;
         if !kind.cursor.is_empty() {
             event = event.id(kind.cursor);
         }

@@ -1,0 +1,366 @@
+//! The service `brama.v1.Fleet`.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::BoxStream;
+use prost::Message as _;
+use tokio::time::Instant;
+use tonic::{Code, Request, Response, Status};
+use tonic_types::StatusExt as _;
+
+use brama_core::command::{ReportBatch, ReportItem};
+use brama_core::limits::{MAX_CALLER_BYTES, MAX_REPORT_ITEMS};
+use brama_core::name::cut;
+use brama_core::reply::Reply;
+use brama_core::{CircuitName, Machine};
+use brama_proto::reason::ErrorReason;
+use brama_proto::v1::fleet_server::Fleet;
+use brama_proto::{VOCABULARY, convert, v1};
+use brama_raft::ProposeError;
+
+use super::circuits::from_availability;
+use super::report_stream::error_response;
+use super::{MAX_TIMEOUT, open};
+use crate::api::{Api, MAX_CATCH_UP, unexpected};
+use crate::fleet::{BatchOptions, StreamOptions, Wanted};
+use crate::{access, errors};
+
+const MAX_PERMITS: usize = 16;
+const DEFAULT_HEARTBEAT_MS: u32 = 1000;
+/// No tag of a node is longer.
+const MAX_TAG_BYTES: usize = 64;
+
+/// The circuits of a request.
+#[derive(Default)]
+struct Circuits {
+    wanted: Vec<(Wanted, Option<v1::CircuitRegistration>)>,
+    /// Views with errors.
+    refused: Vec<v1::CircuitView>,
+}
+
+#[tonic::async_trait]
+impl Fleet for Api {
+    async fn sync(&self, request: Request<v1::SyncRequest>) -> Result<Response<v1::SyncResponse>, Status> {
+        let (mut request, deadline) = self.open_of_client(request).await?;
+        let mut circuits = self.wanted_circuits(&mut request);
+        // The rare parts are boxed, so that the future of a report is small.
+        if circuits.wanted.iter().any(|(_, register)| register.is_some()) {
+            Box::pin(self.register_missing(&mut circuits, request.client.as_ref(), deadline)).await?;
+        }
+        let (results, revision) = self
+            .report_items(&mut request, !circuits.wanted.is_empty(), deadline)
+            .await?;
+        let permits = join_all(
+            request
+                .acquire
+                .into_iter()
+                .map(|wanted| self.permit(wanted, deadline)),
+        )
+        .await;
+        let mut views = circuits.refused;
+        views.extend(
+            circuits
+                .wanted
+                .iter_mut()
+                .filter_map(|(wanted, _)| self.fleet.view(wanted, request.with_status)),
+        );
+        Ok(Response::new(v1::SyncResponse {
+            header: self.header(revision.unwrap_or_else(|| self.replica.read(Machine::revision))),
+            has_quorum: *self.quorum.borrow() || self.replica.has_quorum(),
+            pace: Some(self.fleet.pace()),
+            views,
+            results,
+            permits,
+            ..Default::default()
+        }))
+    }
+
+    type WatchStream = BoxStream<'static, Result<v1::SyncResponse, Status>>;
+
+    async fn watch(&self, request: Request<v1::SyncRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let slot = self.subscriber_slot()?;
+        let (mut request, _) = self.open_of_client(request).await?;
+        if !request.items.is_empty() || !request.acquire.is_empty() {
+            return Err(errors::invalid(
+                "items",
+                "and acquire must be empty: send them with Sync",
+            ));
+        }
+        let Circuits { wanted, mut refused } = self.wanted_circuits(&mut request);
+        let client = request.client.unwrap_or_default();
+        let [instance, service, host, version] =
+            [&client.instance, &client.service, &client.host, &client.version]
+                .map(|text| cut(text, MAX_CALLER_BYTES));
+        tracing::debug!(
+            ?instance,
+            ?service,
+            ?host,
+            ?version,
+            circuits = wanted.len(),
+            "a client watches circuits"
+        );
+        let options = StreamOptions {
+            heartbeat_ms: match request.heartbeat_ms {
+                0 => DEFAULT_HEARTBEAT_MS,
+                ms => ms.clamp(50, 10_000),
+            },
+            with_status: request.with_status,
+        };
+        let views = self.fleet.watch(
+            instance,
+            wanted.into_iter().map(|(wanted, _)| wanted).collect(),
+            options,
+        );
+        let api = self.clone();
+        let messages = futures::stream::unfold(views, async |mut views| Some((views.next().await, views)))
+            .map(move |(mut message, revision)| {
+                slot.position().set(revision);
+                message.header = api.header(revision);
+                if message.has_quorum {
+                    message.views.append(&mut refused);
+                }
+                Ok(message)
+            })
+            // A token of its own, because each poll locks it.
+            .take_until(self.end_streams.child_token().cancelled_owned())
+            .chain(futures::stream::once(async { Err(errors::resume_elsewhere()) }));
+        Ok(Response::new(messages.boxed()))
+    }
+}
+
+impl Api {
+    /// Whether the feature level of the cluster has this service.
+    pub(super) fn serves_fleet(&self) -> bool {
+        self.replica
+            .read(|machine| machine.feature_level().has_fleet_protocol())
+    }
+
+    /// Checks a request, and waits until this node can serve it. Returns it with its deadline.
+    async fn open_of_client(
+        &self,
+        request: Request<v1::SyncRequest>,
+    ) -> Result<(v1::SyncRequest, Instant), Status> {
+        let has_deadline = request.metadata().contains_key("grpc-timeout");
+        let (mut request, mut deadline) = open(request)?;
+        if request.timeout_ms > 0 {
+            let stated = Instant::now() + Duration::from_millis(request.timeout_ms.into()).min(MAX_TIMEOUT);
+            deadline = if has_deadline {
+                deadline.min(stated)
+            } else {
+                stated
+            };
+        }
+        for (field, entries, max) in [
+            ("circuits", request.circuits.len(), MAX_REPORT_ITEMS),
+            ("items", request.items.len(), MAX_REPORT_ITEMS),
+            ("acquire", request.acquire.len(), MAX_PERMITS),
+        ] {
+            if entries > max {
+                return Err(errors::invalid(
+                    field,
+                    &format!("has {entries} entries, at most {max} are allowed"),
+                ));
+            }
+        }
+        self.check_joined()?;
+        if !self.replica.is_recovered() || !self.serves_fleet() {
+            Box::pin(self.replica.linearize(deadline))
+                .await
+                .map_err(errors::read)?;
+            self.check_rights_again()?;
+            self.cluster_id()?;
+            if !self.serves_fleet() {
+                let text = "this client needs feature level 7: run `brama cluster upgrade` when all nodes run Brama 0.7.0 or later";
+                return Err(errors::plain(Code::Unimplemented, ErrorReason::Refused, text));
+            }
+        }
+        if !request.cluster_id.is_empty() && request.cluster_id != self.cluster_id_text() {
+            request.circuits.iter_mut().for_each(|circuit| circuit.seen = 0);
+            request
+                .items
+                .iter_mut()
+                .for_each(|item| item.generation = Some(0));
+        }
+        Ok((request, deadline))
+    }
+
+    fn wanted_circuits(&self, request: &mut v1::SyncRequest) -> Circuits {
+        let mut circuits = Circuits::default();
+        for circuit in request.circuits.drain(..) {
+            match allowed_name(circuit.name.as_ref()) {
+                Ok(name) => {
+                    let (tag, seen) = (
+                        cut(&circuit.tag, MAX_TAG_BYTES).to_owned(),
+                        Some(circuit.seen).filter(|seen| *seen > 0),
+                    );
+                    circuits
+                        .wanted
+                        .push((Wanted { name, tag, seen }, circuit.register));
+                }
+                Err(status) => circuits.refused.push(self.refused_view(circuit.name, &status)),
+            }
+        }
+        circuits
+    }
+
+    fn refused_view(&self, name: Option<v1::CircuitName>, status: &Status) -> v1::CircuitView {
+        v1::CircuitView {
+            name,
+            revision: self.replica.read(Machine::revision),
+            admit: v1::Admit::Missing.into(),
+            error: Some(error_response(self, status)),
+            ..Default::default()
+        }
+    }
+
+    /// A circuit that the cluster refuses moves to `refused`. Other errors fail the request.
+    async fn register_missing(
+        &self,
+        circuits: &mut Circuits,
+        client: Option<&v1::ClientInfo>,
+        deadline: Instant,
+    ) -> Result<(), Status> {
+        let is_due = |(wanted, register): &(Wanted, Option<_>)| {
+            register.is_some()
+                && self.replica.read(|machine| {
+                    machine.available(&wanted.name, machine.time()).is_none()
+                        && !wanted.was_unregistered(machine.unregistered_at(&wanted.name))
+                })
+        };
+        if !circuits.wanted.iter().any(is_due) {
+            return Ok(());
+        }
+        // This node may not know yet that somebody has unregistered a circuit.
+        self.replica.linearize(deadline).await.map_err(errors::read)?;
+        let stated = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let due: Vec<_> = circuits
+            .wanted
+            .extract_if(.., |circuit| is_due(circuit))
+            .collect();
+        let registrations = due.into_iter().map(|(wanted, register)| {
+            let v1::CircuitRegistration { policy, metadata } = register.unwrap_or_default();
+            let command = convert::register(v1::RegisterRequest {
+                name: Some((&wanted.name).into()),
+                policy,
+                metadata,
+                if_exists: v1::IfExists::Keep.into(),
+                vocabulary: VOCABULARY,
+                actor: client.and_then(|client| stated(&client.service)),
+                origin: client.and_then(|client| stated(&client.host)),
+            });
+            async move { (wanted, self.apply(command, deadline).await) }
+        });
+        for (wanted, result) in join_all(registrations).await {
+            match result {
+                Ok(_) => circuits.wanted.push((wanted, None)),
+                Err(status) if is_refusal(&status) => circuits
+                    .refused
+                    .push(self.refused_view(Some((&wanted.name).into()), &status)),
+                Err(status) => return Err(status),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a result for each item, and the revision after them. `reads_views`: this node then
+    /// has applied them.
+    async fn report_items(
+        &self,
+        request: &mut v1::SyncRequest,
+        reads_views: bool,
+        deadline: Instant,
+    ) -> Result<(Vec<v1::SyncItemResult>, Option<u64>), Status> {
+        let options = BatchOptions {
+            can_wait: request.can_wait,
+            bytes: request.encoded_len(),
+            token: access::token(),
+            deadline,
+        };
+        let mut items = Vec::with_capacity(request.items.len());
+        let check = |item| v1::SyncItemResult {
+            applied: None,
+            error: allowed_item(item)
+                .map(|item| items.push(item))
+                .err()
+                .map(|status| error_response(self, &status)),
+        };
+        let mut results: Vec<_> = request.items.drain(..).map(check).collect();
+        if items.is_empty() {
+            return Ok((results, None));
+        }
+        let count = items.len();
+        let session = convert::session(request.session.take()).map_err(errors::refusal)?;
+        let (reply, applied) = self
+            .fleet
+            .report(ReportBatch { session, items }, options)
+            .await
+            .map_err(errors::propose)?;
+        let Reply::Reported(reply) = reply else {
+            return Err(unexpected(&reply));
+        };
+        let accepted = results.iter_mut().filter(|result| result.error.is_none());
+        if reply.items.len() == count {
+            accepted
+                .zip(&reply.items)
+                .for_each(|(result, item)| result.applied = Some(item.into()));
+        } else {
+            let cause = "this sequence was applied before, with other items or other rights".to_owned();
+            let error = error_response(self, &errors::propose(ProposeError::Unknown { cause }));
+            accepted.for_each(|result| result.error = Some(error.clone()));
+        }
+        if reads_views {
+            self.replica
+                .catch_up(
+                    applied,
+                    MAX_CATCH_UP.min(deadline.saturating_duration_since(Instant::now())),
+                )
+                .await;
+        }
+        Ok((results, Some(applied.revision)))
+    }
+
+    async fn permit(&self, request: v1::AcquireRequest, deadline: Instant) -> v1::SyncPermit {
+        let answer = async {
+            let name = allowed_name(request.name.as_ref())?;
+            // A whole fleet waits for one probe. Refusing it needs neither the leader nor the log.
+            if self.fleet.is_large(&name) {
+                let permit = convert::permit_id(&request.permit_id).map_err(errors::refusal)?;
+                let (availability, revision) = self.availability(&name)?;
+                let is_retry = permit
+                    .is_some_and(|permit| self.replica.read(|machine| machine.has_permit(&name, permit)));
+                if !availability.available && !is_retry {
+                    return Ok(self.acquire_response(from_availability(availability), revision));
+                }
+            }
+            self.acquire_until(request, deadline).await
+        };
+        let answer = answer.await;
+        v1::SyncPermit {
+            pause_ms: self.fleet.permit_pause_ms(),
+            error: answer.as_ref().err().map(|status| error_response(self, status)),
+            answer: answer.ok(),
+        }
+    }
+}
+
+fn allowed_name(name: Option<&v1::CircuitName>) -> Result<CircuitName, Status> {
+    // So JSON passes an entry that it cannot read.
+    let name = name
+        .ok_or_else(|| errors::invalid("name", "is missing, or a field of the entry has the wrong type"))?;
+    let name = convert::circuit_name(Some(name)).map_err(errors::refusal)?;
+    access::check_circuit(&name)?;
+    Ok(name)
+}
+
+fn allowed_item(item: v1::ReportItem) -> Result<ReportItem, Status> {
+    allowed_name(item.name.as_ref())?;
+    convert::report_item(item).map_err(errors::refusal)
+}
+
+/// Whether a registration would fail again.
+fn is_refusal(status: &Status) -> bool {
+    matches!(status.code(), Code::InvalidArgument | Code::ResourceExhausted)
+        && status.get_details_retry_info().is_none()
+}

@@ -1,0 +1,163 @@
+//! Serves the clients that decide locally, see docs/protocol.md.
+//!
+//! ```text
+//!  Sync ──► report queue ──► Raft ──► events ──► feeds ──► views ──► Watch
+//!    └────► rates of calls and requests ──► pace, shares ─────┘
+//! ```
+//!
+//! Nothing here is replicated: each node paces its own clients.
+
+mod feeds;
+mod pace;
+mod report_queue;
+mod sampling;
+mod stream;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+
+use brama_core::CircuitName;
+use brama_core::command::ReportBatch;
+use brama_proto::v1;
+use brama_raft::{Replica, TokenId};
+
+use self::feeds::Feeds;
+use self::pace::Pace;
+use self::report_queue::{Answer, Priority, Report, ReportQueue};
+pub(crate) use self::stream::StreamOptions;
+pub(crate) use self::view::Wanted;
+
+/// Up to this many clients of a node are a small fleet. All their calls count for consecutive
+/// failures, and each is told of a failure.
+const SMALL_FLEET: usize = 8;
+/// The time between two updates of the shares.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The deciding clients of this node.
+pub(crate) struct Fleet {
+    replica: Replica,
+    /// Locked before the state machine.
+    feeds: Mutex<Feeds>,
+    pace: Mutex<Pace>,
+    reports: ReportQueue,
+}
+
+/// What a request says about its batch.
+pub(crate) struct BatchOptions {
+    pub(crate) can_wait: bool,
+    /// The size of the request.
+    pub(crate) bytes: usize,
+    pub(crate) token: Option<TokenId>,
+    pub(crate) deadline: Instant,
+}
+
+impl Fleet {
+    /// Also returns the task that the fleet needs. It runs until `stop` is cancelled.
+    pub(crate) fn new(
+        replica: Replica,
+        quorum: watch::Receiver<bool>,
+        stop: CancellationToken,
+    ) -> (Arc<Self>, impl Future<Output = ()>) {
+        let (reports, propose) = ReportQueue::new(replica.clone());
+        let fleet = Arc::new(Self {
+            replica,
+            feeds: Mutex::default(),
+            pace: Mutex::new(Pace::new(Instant::now())),
+            reports,
+        });
+        let follow = fleet.clone().follow(quorum);
+        let task = async move {
+            stop.run_until_cancelled(futures::future::join(follow, propose))
+                .await;
+        };
+        (fleet, task)
+    }
+
+    /// Wakes the streams whose views may have changed.
+    async fn follow(self: Arc<Self>, mut quorum: watch::Receiver<bool>) {
+        let mut applied = self.replica.applied();
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut had_quorum_at = None;
+        loop {
+            tokio::select! {
+                Ok(()) = applied.changed() => {
+                    self.feeds.lock().read_events(&self.replica);
+                    continue;
+                }
+                Ok(()) = quorum.changed() => {}
+                _ = ticks.tick() => self.feeds.lock().tick(Instant::now()),
+            }
+            let has_quorum = *quorum.borrow_and_update();
+            if has_quorum {
+                had_quorum_at = Some(Instant::now());
+            }
+            let grace = self.pace.lock().quorum_grace();
+            self.feeds
+                .lock()
+                .set_quorum(has_quorum || had_quorum_at.is_some_and(|at| at.elapsed() < grace));
+        }
+    }
+
+    /// Proposes a batch, together with others if it can wait.
+    pub(crate) async fn report(&self, mut batch: ReportBatch, options: BatchOptions) -> Answer {
+        let began = Instant::now();
+        self.feeds.lock().count_calls(&mut batch.items, began);
+        let priority = Priority::of(&batch, options.can_wait);
+        let hold = if options.can_wait {
+            self.pace.lock().count_report(&batch, began)
+        } else {
+            Duration::ZERO
+        };
+        if !hold.is_zero() {
+            for item in &mut batch.items {
+                item.details.get_or_insert_default().shares_events = true;
+            }
+        }
+        let answer = self
+            .reports
+            .propose(Report {
+                batch,
+                options,
+                priority,
+                hold,
+            })
+            .await;
+        self.pace
+            .lock()
+            .count_latency(began.elapsed().saturating_sub(hold));
+        answer
+    }
+
+    /// The view of a circuit for a client without a stream. `None`: the client has it.
+    pub(crate) fn view(&self, wanted: &mut Wanted, with_status: bool) -> Option<v1::CircuitView> {
+        let context = self.feeds.lock().context_without_stream(&wanted.name);
+        wanted.take(&view::build(&self.replica, &wanted.name, &context), with_status)
+    }
+
+    /// The pace in the response to a `Sync`.
+    pub(crate) fn pace(&self) -> v1::Pace {
+        self.pace.lock().message(0, Instant::now())
+    }
+
+    /// The number of streams.
+    pub(crate) fn clients(&self) -> usize {
+        self.pace.lock().clients
+    }
+
+    /// Whether so many clients use a circuit that only some of their calls are picked.
+    pub(crate) fn is_large(&self, name: &CircuitName) -> bool {
+        self.feeds.lock().is_large(name)
+    }
+
+    /// How long a client waits after it got no permit, in milliseconds.
+    pub(crate) fn permit_pause_ms(&self) -> u32 {
+        self.pace.lock().permit_pause_ms()
+    }
+}
