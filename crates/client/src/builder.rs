@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::connectivity::OnUnreachable;
 use crate::error::Error;
 use crate::random;
-use crate::sync::policy_refresh;
+use crate::sync::legacy::policy_refresh;
 use crate::transport::channel::{CredentialSources, TokenSource};
 
 /// The longest timeout of a request. The nodes have the same limit.
@@ -22,7 +22,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct ClientBuilder {
     endpoints: Vec<String>,
     pub(crate) timeout: Duration,
-    first: Option<usize>,
+    keeps_order: bool,
     pub(crate) acquire_timeout: Duration,
     pub(crate) report_interval: Duration,
     pub(crate) on_unreachable: OnUnreachable,
@@ -39,7 +39,7 @@ impl ClientBuilder {
         Self {
             endpoints: Vec::new(),
             timeout: Duration::from_secs(5),
-            first: None,
+            keeps_order: false,
             acquire_timeout: Duration::from_secs(1),
             report_interval: Duration::from_secs(1),
             on_unreachable: OnUnreachable::default(),
@@ -72,13 +72,13 @@ impl ClientBuilder {
     /// Starts with the first endpoint, for example because it is near. Default: a random one, so
     /// that the clients of a fleet are spread over the nodes.
     pub fn begin_with_first(mut self) -> Self {
-        self.first = Some(0);
+        self.keeps_order = true;
         self
     }
 
     /// How long a guarded call may wait for the cluster before it is made: for a permit of a
-    /// half-open circuit, and for the state of a circuit at its first use. Default: 1 s, at most 60
-    /// s.
+    /// half-open circuit, for the state of a circuit at its first use, and for the answer to
+    /// failures that would open it. Default: 1 s, at most 60 s.
     pub fn acquire_timeout(mut self, timeout: Duration) -> Self {
         self.acquire_timeout = timeout;
         self
@@ -86,6 +86,7 @@ impl ClientBuilder {
 
     /// How long outcomes that cannot change a decision may wait before they are reported: successes
     /// of a closed circuit without failures, and rejected calls. Default: 1 s, from 1 ms to 1 min.
+    /// A node with many clients asks for a longer interval.
     pub fn report_interval(mut self, interval: Duration) -> Self {
         self.report_interval = interval.clamp(Duration::from_millis(1), Duration::from_secs(60));
         self
@@ -200,14 +201,14 @@ impl ClientBuilder {
         }
     }
 
-    pub(crate) fn endpoint_list(&self) -> &[String] {
-        &self.endpoints
-    }
-
-    /// The index of the endpoint to start with.
-    pub(crate) fn first_endpoint(&self) -> usize {
-        let count = self.endpoints.len().max(1);
-        self.first.unwrap_or_else(|| random::index(count))
+    /// The endpoints in the order in which they are tried. If each client has another order, those
+    /// of a dead node spread over all others.
+    pub(crate) fn ordered_endpoints(&self) -> Vec<String> {
+        let mut endpoints = self.endpoints.clone();
+        if !self.keeps_order {
+            (1..endpoints.len()).for_each(|i| endpoints.swap(i, random::index(i + 1)));
+        }
+        endpoints
     }
 
     /// Creates a client that connects at its first use.

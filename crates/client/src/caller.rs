@@ -4,6 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use brama_core::command::Caller;
+use brama_proto::v1;
+
+use crate::random;
 
 /// The name of this program and of its host, as far as they are known.
 pub(crate) fn this_program() -> Caller {
@@ -19,6 +22,17 @@ pub(crate) fn this_program() -> Caller {
 pub(crate) fn fields(caller: &Caller) -> (Option<String>, Option<String>) {
     let text = |text: &Option<Arc<str>>| text.as_deref().map(str::to_owned);
     (text(&caller.actor), text(&caller.origin))
+}
+
+/// How a new client names itself to `brama.v1.Fleet`.
+pub(crate) fn client_info(caller: &Caller) -> v1::ClientInfo {
+    let (service, host) = fields(caller);
+    v1::ClientInfo {
+        instance: format!("{:016x}", random::random::<u64>()),
+        service: service.unwrap_or_default(),
+        host: host.unwrap_or_default(),
+        version: concat!("rust/", env!("CARGO_PKG_VERSION")).to_owned(),
+    }
 }
 
 fn program() -> Option<Arc<str>> {

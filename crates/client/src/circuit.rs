@@ -1,6 +1,7 @@
 //! A handle for one circuit, and requests about it.
 //!
-//! [`crate::calls::admission`] decides whether a call is allowed, and [`crate::calls::guarded`] makes guarded calls.
+//! [`crate::calls::admission`] decides whether a call is allowed, and [`crate::calls::guarded`]
+//! makes guarded calls.
 
 use std::sync::{Arc, OnceLock};
 

@@ -58,7 +58,6 @@ struct Parts {
     state: Arc<ClientState>,
     registry: Arc<Registry>,
     reports: ReportQueue,
-    acquire_timeout: Duration,
     /// `None` once the task runs. It starts when a circuit is first used inside a runtime.
     unstarted_sync: Mutex<Option<CacheSync>>,
     /// Stops the cache sync when the last clone is dropped.
@@ -79,18 +78,19 @@ impl Client {
 
     pub(crate) fn new(settings: &ClientBuilder) -> Result<Self, Error> {
         let pool = Arc::new(Pool::new(
-            settings.endpoint_list(),
-            settings.first_endpoint(),
+            &settings.ordered_endpoints(),
             settings.credentials.read()?,
         )?);
         let mut state = ClientState::new(settings.on_unreachable);
         state.drop_limit = settings.drop_limit;
         state.caller = settings.caller.clone();
+        state.info = caller::client_info(&settings.caller);
+        state.acquire_timeout = clamp(settings.acquire_timeout);
         let state = Arc::new(state);
         let registry = Arc::new(Registry::new(state.clone()));
         let timeout = clamp(settings.timeout);
         let reports = ReportQueue::new(
-            Reporter::new(pool.clone(), timeout, state.sessions.clone()),
+            Reporter::new(pool.clone(), timeout, state.sessions.clone()).of_client(state.info.clone()),
             state.clone(),
             registry.clone(),
             settings.report_interval,
@@ -107,7 +107,7 @@ impl Client {
             state,
             registry,
             reports,
-            acquire_timeout: clamp(settings.acquire_timeout),
+
             unstarted_sync: Mutex::new(Some(cache_sync)),
             stop: CancellationToken::new(),
         };
@@ -339,7 +339,7 @@ impl Client {
     }
 
     pub(crate) fn acquire_timeout(&self) -> Duration {
-        self.parts.acquire_timeout
+        self.parts.state.acquire_timeout
     }
 
     pub(crate) fn timeout(&self) -> Duration {

@@ -30,7 +30,11 @@ pub fn availability(message: v1::AvailableResponse) -> Result<(), String> {
 }
 
 pub fn report(message: v1::ReportResponse) -> Result<(), String> {
-    from_proto::batch_reply(message).map(drop).map_err(text)
+    message
+        .items
+        .into_iter()
+        .try_for_each(|item| from_proto::item_reply(item).map(drop))
+        .map_err(text)
 }
 
 fn assert_round_trip<T: prost::Message + Clone>(message: T, read: impl Fn(T) -> Result<T, Error>) {

@@ -21,12 +21,14 @@ pub(super) struct CallWindow {
 }
 
 impl CallWindow {
-    pub(super) fn set_policy(&self, policy: &EffectivePolicy) {
+    /// `of_node`: the most calls of a report, if the node says it.
+    pub(super) fn set_policy(&self, policy: &EffectivePolicy, of_node: Option<u32>) {
         let max_calls = match policy.window {
             Window::Calls(calls) if relevance::has_rate_rules(policy) => (calls / 10).max(1),
             _ => 0,
         };
-        self.max_calls.store(max_calls, Ordering::Relaxed);
+        self.max_calls
+            .store(of_node.unwrap_or(max_calls), Ordering::Relaxed);
     }
 
     /// Whether the calls of the circuit must be counted.

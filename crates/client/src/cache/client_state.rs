@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 use brama_core::ClusterTime;
 use brama_core::command::Caller;
 use brama_core::policy::EffectivePolicy;
+use brama_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::pace::Pace;
 use super::pending_outcomes::Recorded;
 use super::rate_sample::RateReports;
 use super::slow_calls::SlowCallTimers;
@@ -24,6 +26,11 @@ pub(crate) struct ClientState {
     pub(crate) drop_limit: Option<Duration>,
     /// Who sends the requests, for events.
     pub(crate) caller: Caller,
+    pub(crate) info: v1::ClientInfo,
+    pub(crate) acquire_timeout: Duration,
+    pub(crate) pace: Pace,
+    /// Whether the node must not hold the next batch.
+    pub(crate) cannot_wait: AtomicBool,
     pub(crate) connectivity: Connectivity,
     /// Whether the log says that the client decides without the cluster.
     pub(super) decides_alone: AtomicBool,
@@ -78,6 +85,10 @@ impl ClientState {
             on_unreachable,
             drop_limit: None,
             caller: Caller::default(),
+            info: v1::ClientInfo::default(),
+            acquire_timeout: Duration::from_secs(1),
+            pace: Pace::default(),
+            cannot_wait: AtomicBool::new(false),
             connectivity: Connectivity::new(),
             decides_alone: AtomicBool::new(false),
             urgent: Mutex::default(),

@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventSubkind};
@@ -18,7 +19,7 @@ use brama_core::{ClusterTime, ramp};
 
 use super::admitted_call::AdmittedCall;
 use super::packed_state::PackedState;
-use super::{CachedCircuit, CircuitDetails, ClusterClock, LockedState};
+use super::{CachedCircuit, CircuitDetails, LockedState};
 use crate::random;
 use crate::reports::item::fitting_reason;
 
@@ -98,7 +99,7 @@ impl CachedCircuit {
 
     /// Updates whether the closed circuit allows all calls, also in the packed state.
     pub(super) fn update_allowed_part(&self, locked: &LockedState) {
-        let allows_part = locked.is_suspended || self.details.load().ramp.is_some();
+        let allows_part = locked.is_suspended || locked.hold.is_some() || self.details.load().ramp.is_some();
         self.allows_part.store(allows_part, Ordering::Relaxed);
         self.set_packed_state(self.packed_state());
     }
@@ -110,18 +111,18 @@ impl CachedCircuit {
             && details.is_some_and(|details| self.client.sessions.contain_any(&details.suspects))
     }
 
-    /// Stops the calls of this client, as the event says. Then probes decide, as for any open
+    /// Stops the calls of this client. Then probes decide, as for any open
     /// circuit.
-    pub(super) fn suspend(&self, locked: &mut LockedState, event: &Event, clock: &ClusterClock) {
+    pub(super) fn suspend(&self, locked: &mut LockedState, reason: Option<&str>, ends_at: Option<Instant>) {
         if locked.is_suspended || !self.packed_state().is_closed() {
             return;
         }
         let mut text = "only the calls of this client fail".to_owned();
-        if let Some(reason) = &event.reason {
+        if let Some(reason) = reason {
             text.push_str(": ");
             text.push_str(reason);
         }
-        let ends_at = event.expires_at.map(|at| clock.to_instant(at));
+
         let breaker = self.new_local_breaker(locked);
         breaker.suspend(ends_at, fitting_reason(&text));
         locked.is_suspended = true;

@@ -54,24 +54,25 @@ impl ThreadCounters {
         }
     }
 
-    /// Wait-free. Allocates nothing, except when a thread counts for the first time.
+    /// Wait-free. Allocates nothing, except when a thread counts for the first time. Returns the
+    /// count of its slot before.
     #[inline]
-    pub(crate) fn add(&self, counter: Counter) {
+    pub(crate) fn add(&self, counter: Counter) -> u64 {
         let thread = thread_number();
         if let Some(slot) = self.own.get(thread) {
             // No other thread writes here, see `ThreadNumber`.
             let count = &slot.0[counter as usize];
-            count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+            let before = count.load(Ordering::Relaxed);
+            count.store(before + 1, Ordering::Relaxed);
+            before
         } else {
-            self.add_shared(thread, counter);
+            self.add_shared(thread, counter)
         }
     }
 
     #[cold]
-    fn add_shared(&self, thread: usize, counter: Counter) {
-        if let Some(slot) = self.shared.get(thread % self.shared.len()) {
-            slot.0[counter as usize].fetch_add(1, Ordering::Relaxed);
-        }
+    fn add_shared(&self, thread: usize, counter: Counter) -> u64 {
+        self.shared[thread % self.shared.len()].0[counter as usize].fetch_add(1, Ordering::Relaxed)
     }
 
     /// What was counted since the last call. `read`: the values that the last call read.

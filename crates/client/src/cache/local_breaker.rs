@@ -93,7 +93,7 @@ impl CachedCircuit {
     pub(crate) fn ask_local_breaker(&self) -> Result<AdmittedCall, Admission> {
         let asked = {
             let mut locked = self.lock_to_change();
-            if locked.local_breaker.is_none() && self.packed_state().is_closed() {
+            if locked.local_breaker.is_none() && locked.hold.is_none() && self.packed_state().is_closed() {
                 // The cluster decides again since a moment ago.
                 None
             } else {
@@ -139,7 +139,10 @@ impl CachedCircuit {
         let details = self.details.load();
         let own = locked.registration.local_policy(details.state.is_some());
         let defaults = self.client.defaults();
-        let breaker = LocalBreaker::new(&self.name, &details, own, defaults.as_deref());
+        let mut breaker = LocalBreaker::new(&self.name, &details, own, defaults.as_deref());
+        if let Some(hold) = &locked.hold {
+            breaker.suspend(None, hold.reason.clone());
+        }
         self.set_slow_limit(locked, breaker.slow_call_duration());
         locked.local_breaker_number += 1;
         locked.local_breaker.insert(breaker)
@@ -251,14 +254,7 @@ impl LocalBreaker {
             && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
         {
             let failures = details.failure_count.min(policy.max_attempts.saturating_sub(1));
-            let failures = u64::from(failures);
-            let run = Summary {
-                failures,
-                leading_failures: failures,
-                longest_failures: failures,
-                trailing_failures: failures,
-                ..Summary::default()
-            };
+            let run = Summary::of_failures(failures.into());
             self.apply_report(run.into(), None, None);
         }
         let openings = match details.state {

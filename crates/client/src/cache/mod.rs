@@ -31,14 +31,17 @@ mod cluster_clock;
 mod counters;
 mod details;
 mod failure_rule;
+mod hold;
 mod known_mode;
 mod local_breaker;
 mod local_policy;
 pub(crate) mod outcomes;
+mod pace;
 pub(crate) mod packed_state;
 mod pending_item;
 mod pending_outcomes;
 mod permit_backoff;
+mod picker;
 pub(crate) mod rate_sample;
 pub(crate) mod registration;
 pub(crate) mod registry;
@@ -56,6 +59,7 @@ use arc_swap::{ArcSwap, Guard};
 use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
+use brama_proto::v1;
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;
 use slab::Slab;
@@ -70,10 +74,12 @@ pub(crate) use self::closed_limit::Ramp;
 pub(crate) use self::cluster_clock::ClusterClock;
 use self::counters::{Counter, ThreadCounters};
 pub(crate) use self::details::CircuitDetails;
+use self::hold::{Hold, OwnRun};
 use self::local_breaker::LocalBreaker;
 use self::packed_state::{PackedState, Tag};
 use self::pending_outcomes::PendingOutcomes;
 use self::permit_backoff::PermitBackoff;
+use self::picker::Picker;
 use self::registration::Registration;
 use self::shown_state::ShownState;
 use self::slow_calls::WatchedCalls;
@@ -88,9 +94,10 @@ pub(crate) struct CachedCircuit {
     /// A [`PackedState`]. Written only by the holder of the lock `locked`.
     packed_state: CachePadded<AtomicU64>,
     counters: ThreadCounters,
+    picker: Picker,
     details: ArcSwap<CircuitDetails>,
     locked: Mutex<LockedState>,
-    /// Notified when the state of the circuit becomes known.
+    /// Notified when the state of the circuit becomes known, and when a hold ends.
     became_known: Notify,
     /// Requests for a permit in progress.
     permit_requests: AtomicU32,
@@ -115,8 +122,15 @@ struct LockedState {
     local_breaker_number: u64,
     /// Whether the local breaker decides although the cluster is reachable, see [`closed_limit`].
     is_suspended: bool,
+    /// The revision of the last suspension in a view.
+    last_suspension: u64,
     /// Failures of this process since its last success, in the current generation.
     own_failures: u32,
+    /// Those of them that have begun no hold, by rule.
+    own_runs: Vec<OwnRun>,
+    hold: Option<Hold>,
+    /// How the node wants reports. `None`: it sends no views.
+    reporting: Option<v1::Reporting>,
     permit_backoff: PermitBackoff,
     registration: Registration,
 }
@@ -135,6 +149,7 @@ impl CachedCircuit {
             client,
             packed_state: CachePadded::new(AtomicU64::new(PackedState::new(tag, 0, false).bits())),
             counters: ThreadCounters::new(),
+            picker: Picker::new(),
             details: ArcSwap::from_pointee(CircuitDetails::unknown()),
             locked: Mutex::default(),
             became_known: Notify::new(),
@@ -152,6 +167,10 @@ impl CachedCircuit {
 
     pub(crate) fn on_unreachable(&self) -> OnUnreachable {
         self.client.on_unreachable
+    }
+
+    pub(crate) fn client_info(&self) -> &v1::ClientInfo {
+        &self.client.info
     }
 
     /// Who sends the requests of the client.
@@ -205,7 +224,12 @@ impl CachedCircuit {
 
     /// The interval of regular reports that the rates of the circuit need.
     pub(crate) fn rate_report_interval(&self) -> Option<Duration> {
-        rate_sample::report_interval(&self.details.load().policy)
+        match self.locked.lock().reporting {
+            Some(reporting) => {
+                (reporting.every_ms > 0).then(|| Duration::from_millis(reporting.every_ms.into()))
+            }
+            None => rate_sample::report_interval(&self.details.load().policy),
+        }
     }
 
     pub(crate) fn count_rejection(&self) {

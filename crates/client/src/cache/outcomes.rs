@@ -1,6 +1,7 @@
 //! Records the outcomes of calls until they are reported.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use brama_core::Name;
@@ -29,6 +30,8 @@ pub(crate) struct Outcomes {
     pub(crate) retry_after_ms: Option<u64>,
     /// This is the result of a call that was counted as slow before.
     pub(crate) ends_slow_call: bool,
+    /// The calls do not count for consecutive failures, see [`super::picker`].
+    pub(crate) is_unpicked: bool,
 }
 
 impl From<Summary> for Outcomes {
@@ -87,9 +90,16 @@ impl CachedCircuit {
         // the generation is the same and a success does not matter.
         let is_irrelevant = self.packed_state() == admitted_at && admitted_at.is_closed_and_unchecked();
         if is_irrelevant {
-            self.counters.add(Counter::Success);
+            self.add_success(admitted_at);
         }
         is_irrelevant
+    }
+
+    #[inline]
+    fn add_success(&self, admitted_at: PackedState) {
+        if self.picker.picks_nth(self.counters.add(Counter::Success)) {
+            self.pick_success(admitted_at);
+        }
     }
 
     #[cold]
@@ -104,9 +114,9 @@ impl CachedCircuit {
         if !is_irrelevant {
             return self.record_result(ended, Outcome::Success.into());
         }
-        self.counters.add(Counter::Success);
+        self.add_success(call.state);
         if self.call_window.count() {
-            self.announce(&mut self.locked.lock().pending);
+            self.announce_early(&mut self.locked.lock().pending);
         }
     }
 
@@ -128,7 +138,7 @@ impl CachedCircuit {
             // The totals have it already.
             _ if was_slow => {}
             // Its place in the order does not matter.
-            HeldPermit::None => self.counters.add(Counter::Ignored),
+            HeldPermit::None => _ = self.counters.add(Counter::Ignored),
             _ => self.record(call, Outcome::Ignored.into()),
         }
     }
@@ -159,14 +169,44 @@ impl CachedCircuit {
                 self.announce(pending);
             }
             HeldPermit::None => {
-                let matters = Relevance::of(&outcomes.summary, rule.as_ref(), &details.policy);
-                let asks_to_wait = rule == Some(FailureRule::RetryAfter);
-                reports.add_recorded(pending.append(admitted_in, outcomes, rule));
+                let mut matters = Relevance::of(&outcomes.summary, rule.as_ref(), &details.policy);
+                let is_result = matches!(matters.kind, Kind::Success | Kind::Failure);
+                let is_sampled = pending.is_sampled && state.is_closed();
+                let is_picked = is_sampled && is_result && self.picker.picks();
+                if let Some(reporting) = locked.reporting.filter(|_| is_result) {
+                    matters.is_urgent =
+                        reporting.failures && (!is_sampled || matches!(matters.kind, Kind::Failure));
+                }
+                let is_current = state.is_closed()
+                    && state.generation() == call.state.generation()
+                    && details.counts_outcomes();
+                let own_failure = (is_current && matches!(matters.kind, Kind::Failure)).then(|| Outcomes {
+                    is_unpicked: is_sampled && !is_picked,
+                    ..outcomes.clone()
+                });
                 // A `retry_after` can extend an opening, also if the call was admitted before it.
-                if self.call_window.count() || asks_to_wait {
+                if rule == Some(FailureRule::RetryAfter) {
                     self.announce(pending);
                 }
+                let summary = outcomes.summary;
+                reports.add_recorded(pending.append(
+                    admitted_in,
+                    Outcomes {
+                        is_unpicked: is_sampled,
+                        ..outcomes
+                    },
+                    rule,
+                ));
+                if is_picked {
+                    pending.pick(admitted_in, &summary);
+                }
+                if self.call_window.count() || is_picked {
+                    self.announce_early(pending);
+                }
                 self.recorded(locked, state, call, matters);
+                if let Some(failure) = own_failure {
+                    self.count_own_failure(locked, &failure);
+                }
             }
             HeldPermit::LocalBreaker {
                 number,
@@ -231,7 +271,10 @@ impl CachedCircuit {
         let is_counted = is_closed && state.generation() == call.state.generation();
         match outcome.kind {
             Kind::Failure if is_counted => locked.own_failures = locked.own_failures.saturating_add(1),
-            Kind::Success if is_counted && state.success_matters() => locked.own_failures = 0,
+            Kind::Success if is_counted && state.success_matters() => {
+                locked.own_failures = 0;
+                locked.own_runs.clear();
+            }
             Kind::Slow if is_counted && outcome.is_urgent => return self.announce(&mut locked.pending),
             // The state of the circuit was not known: the cluster counts the failure.
             Kind::Failure if call.state.reported_generation().is_none() => {
@@ -247,7 +290,16 @@ impl CachedCircuit {
     }
 
     /// Has the report task take the outcomes at once.
-    fn announce(&self, pending: &mut PendingOutcomes) {
+    pub(super) fn announce(&self, pending: &mut PendingOutcomes) {
+        self.client.cannot_wait.store(true, Ordering::Relaxed);
+        self.announce_early(pending);
+    }
+
+    /// The same, but the node of a large fleet may hold them for a moment.
+    pub(super) fn announce_early(&self, pending: &mut PendingOutcomes) {
+        if self.client.pace.report_interval().is_zero() {
+            self.client.cannot_wait.store(true, Ordering::Relaxed);
+        }
         if !pending.is_announced
             && let Some(this) = self.this.upgrade()
         {
@@ -302,6 +354,9 @@ impl CachedCircuit {
             }
         }
         pending.is_announced = false;
+        if let Some(hold) = &mut locked.hold {
+            hold.is_sent = true;
+        }
         true
     }
 }

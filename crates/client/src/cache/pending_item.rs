@@ -19,6 +19,8 @@ pub(super) struct PendingItem {
     pub(super) calls: CallResults,
     /// Each call when it ends. Without slow calls, this equals `calls` and is not sent.
     pub(super) results: CallResults,
+    /// The picked calls. `None`: all results count for consecutive failures.
+    pub(super) picked: Option<Summary>,
     reason: Option<Arc<str>>,
     retry_after_ms: Option<u64>,
 }
@@ -37,6 +39,11 @@ impl PendingItem {
     /// Appends outcomes. `keeps_order`: whether the policy has a window of calls.
     pub(super) fn add(&mut self, outcomes: Outcomes, keeps_order: bool) {
         let has_failures = self.results.summary.failures > 0;
+        if outcomes.is_unpicked {
+            self.picked.get_or_insert(self.results.summary);
+        } else if let Some(picked) = &mut self.picked {
+            *picked = picked.then(&outcomes.summary);
+        }
         if !outcomes.ends_slow_call {
             add(&mut self.calls, &outcomes, keeps_order);
         }
@@ -83,6 +90,8 @@ impl PendingItem {
             classes: self.calls.classes,
             order: self.calls.order,
             retry_after_ms: self.retry_after_ms,
+            consecutive: self.picked,
+            shares_events: false,
         };
         ReportItem {
             name: name.clone(),

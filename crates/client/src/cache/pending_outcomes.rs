@@ -36,6 +36,8 @@ pub(crate) struct PendingOutcomes {
     pub(super) unreported_results: UnreportedCalls,
     /// Whether the policy has a window of calls, which needs their order.
     pub(super) keeps_order: bool,
+    /// Whether only picked calls count for consecutive failures, see [`super::picker`].
+    pub(super) is_sampled: bool,
     /// In degraded mode: when the window of the outcomes that still count began.
     window_began: Option<Instant>,
     counted: Counts,
@@ -65,7 +67,31 @@ impl PendingOutcomes {
             rejected: new[Counter::Rejected as usize],
             ..Summary::default()
         };
-        self.append(generation, summary.into(), None)
+        self.append(
+            generation,
+            Outcomes {
+                is_unpicked: self.is_sampled,
+                ..summary.into()
+            },
+            None,
+        )
+    }
+
+    /// Makes calls count for consecutive failures that were appended as not picked.
+    pub(super) fn pick(&mut self, generation: Option<u64>, calls: &Summary) {
+        // The item with the calls may be on its way already.
+        self.append(
+            generation,
+            Outcomes {
+                is_unpicked: true,
+                ..Outcomes::default()
+            },
+            None,
+        );
+        let last = self.items.back_mut().filter(|item| item.generation == generation);
+        if let Some(picked) = last.and_then(|item| item.picked.as_mut()) {
+            *picked = picked.then(calls);
+        }
     }
 
     /// Appends outcomes of calls without a permit of the cluster. `rule`: for the failures.

@@ -25,9 +25,12 @@ impl PermitBackoff {
     }
 
     /// `free_in`: when the cluster expects to have a permit again.
-    fn refused(&mut self, free_in: Option<Duration>) {
+    fn refused(&mut self, free_in: Option<Duration>, min_pause: Duration) {
         let doubled = MIN_PAUSE.saturating_mul(1 << self.refusals.min(16));
-        let pause = doubled.min(MAX_PAUSE).min(free_in.unwrap_or(MAX_PAUSE));
+        let pause = doubled
+            .min(MAX_PAUSE)
+            .max(min_pause)
+            .min(free_in.unwrap_or(Duration::MAX));
         // Jitter: clients that were refused together do not ask again together.
         let pause = pause.mul_f64(random::factor(0.75, 1.25));
         self.refusals += 1;
@@ -56,8 +59,8 @@ impl CachedCircuit {
     }
 
     /// The cluster refused a permit. `free_in`: when it expects to have one again.
-    pub(crate) fn permit_refused(&self, free_in: Option<Duration>) {
-        self.locked.lock().permit_backoff.refused(free_in);
+    pub(crate) fn permit_refused(&self, free_in: Option<Duration>, min_pause: Duration) {
+        self.locked.lock().permit_backoff.refused(free_in, min_pause);
     }
 }
 
@@ -75,14 +78,14 @@ mod tests {
             })
         };
         assert!(backoff.allows_request());
-        backoff.refused(Some(Duration::from_secs(30)));
+        backoff.refused(Some(Duration::from_secs(30)), Duration::ZERO);
         assert!(pause(&backoff) <= MIN_PAUSE.mul_f64(1.25));
         for _ in 0..20 {
-            backoff.refused(Some(Duration::from_secs(30)));
+            backoff.refused(Some(Duration::from_secs(30)), Duration::ZERO);
         }
         assert!(pause(&backoff) > MAX_PAUSE / 2 && pause(&backoff) < MAX_PAUSE * 2);
         assert!(!backoff.allows_request());
-        backoff.refused(Some(Duration::from_millis(10)));
+        backoff.refused(Some(Duration::from_millis(10)), Duration::ZERO);
         assert!(pause(&backoff) <= Duration::from_millis(13));
     }
 }

@@ -95,6 +95,16 @@ impl Registry {
         Ok(circuit)
     }
 
+    /// Limits the share of picked calls of all circuits.
+    pub(crate) fn set_max_share(&self, share: f64) {
+        if self.client.pace.set_max_share(share) {
+            self.map
+                .load()
+                .values()
+                .for_each(|circuit| circuit.update_share());
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.map.load().len()
     }

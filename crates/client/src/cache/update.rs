@@ -11,6 +11,7 @@ use brama_core::policy::Window;
 use brama_core::query::CircuitStatus;
 use brama_core::relevance;
 use brama_core::reply::ItemReply;
+use brama_proto::v1;
 
 use super::closed_limit::Ramp;
 use super::packed_state::{PackedState, Tag};
@@ -32,6 +33,49 @@ impl CachedCircuit {
             CircuitDetails::from_status(status, clock)
         };
         self.set_details(&mut locked, details);
+    }
+
+    /// The view of a registered circuit. The local breaker needs the whole status.
+    pub(crate) fn update_from_view(
+        &self,
+        view: &v1::CircuitView,
+        mut status: CircuitStatus,
+        clock: &ClusterClock,
+    ) {
+        status.last_reason = view
+            .reason
+            .as_deref()
+            .map(Arc::from)
+            .or(status.last_reason.filter(|_| status.state == StateName::Closed));
+        self.set_reporting(view.report);
+        self.update_from_status(&status, clock);
+        let Some(suspension) = &view.suspension else {
+            return;
+        };
+        let sessions = suspension.sessions.iter().filter_map(|id| id[..].try_into().ok());
+        let sessions: Vec<_> = sessions.map(u128::from_be_bytes).collect();
+        let mut locked = self.lock_to_change();
+        let is_new =
+            std::mem::replace(&mut locked.last_suspension, suspension.revision) != suspension.revision;
+        if is_new
+            && view.generation == self.packed_state().generation()
+            && self.client.sessions.contain_any(&sessions)
+        {
+            let ends_at = suspension
+                .remaining_ms
+                .and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
+            self.suspend(&mut locked, suspension.reason.as_deref(), ends_at);
+        }
+    }
+
+    /// The view of a circuit that the cluster does not have.
+    pub(crate) fn update_from_missing(&self, view: &v1::CircuitView) {
+        if view.unregistered {
+            self.on_unregistered_before(view.revision);
+        } else if self.is_missing_at(view.revision) {
+            self.locked.lock().registration.on_removed();
+        }
+        self.update_not_registered(view.revision);
     }
 
     /// The circuit in a response. Decisions need not wait for the event.
@@ -95,7 +139,11 @@ impl CachedCircuit {
             locked.permit_backoff = backoff;
         }
         if self.is_suspected(event) {
-            self.suspend(&mut locked, event, clock);
+            self.suspend(
+                &mut locked,
+                event.reason.as_deref(),
+                event.expires_at.map(|at| clock.to_instant(at)),
+            );
         }
     }
 
@@ -192,13 +240,15 @@ impl CachedCircuit {
         let stayed_closed =
             details.state == Some(StateName::Closed) && details.generation == before.generation();
         locked.is_suspended &= stayed_closed && details.mode.is_none();
-        if !locked.is_suspended {
+        let ended_hold = locked.hold.take_if(|_| !stayed_closed || details.mode.is_some());
+        if !locked.is_suspended && locked.hold.is_none() {
             locked.local_breaker = None;
             self.set_shown_state(details.state);
         }
         locked.permit_backoff = PermitBackoff::default();
         if before.generation() != details.generation {
             locked.own_failures = 0;
+            locked.own_runs.clear();
         }
         let tag = match details.state {
             None => Tag::NotRegistered,
@@ -219,12 +269,22 @@ impl CachedCircuit {
         }
         let slow_ms = details.policy.slow_call_duration_ms;
         self.set_slow_limit(locked, (slow_ms > 0).then(|| Duration::from_millis(slow_ms)));
-        self.call_window.set_policy(&details.policy);
+        self.call_window.set_policy(
+            &details.policy,
+            locked.reporting.map(|reporting| reporting.every_calls),
+        );
         locked.pending.keeps_order = matches!(details.policy.window, Window::Calls(_));
-        let allows_part = locked.is_suspended || details.ramp.is_some();
+        // Until the packed state says that the circuit is open, a call must not find all allowed.
+        let allows_part = (tag != Tag::Closed && !self.allows_all())
+            || locked.is_suspended
+            || locked.hold.is_some()
+            || details.ramp.is_some();
         self.allows_part.store(allows_part, Ordering::Relaxed);
         self.details.store(Arc::new(details));
         self.set_packed_state(state);
+        if ended_hold.is_some() {
+            self.became_known.notify_waiters();
+        }
     }
 
     /// The caller holds the lock `locked`.

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | closed | allowed, with the exceptions in `crate::cache::closed_limit` |
 //! | open | rejected |
+//! | closed, but the failures of this client would open it | waits, see `crate::cache::hold` |
 //! | half-open | the cluster grants or refuses a permit |
 //! | not registered | not found, unless this program can register the circuit again |
 //! | unknown: first use | waits for the state, then one of the others |
@@ -22,6 +23,7 @@ use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::reply::Admission;
+use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -41,7 +43,7 @@ use crate::random;
 use crate::registration::register_again;
 use crate::requests::Register;
 use crate::transport::retry::RequestError;
-use crate::transport::{from_proto, to_proto};
+use crate::transport::{fleet, from_proto, retry, to_proto};
 
 /// The result of [`Circuit::decide`].
 #[derive(Debug)]
@@ -144,7 +146,10 @@ impl Circuit {
         match decide(cached) {
             CachedDecision::Allowed(call) => Ok(Some(Permit::new(cached, call))),
             CachedDecision::Rejected(rejection) => Err(Box::new(rejection)),
-            CachedDecision::NeedsPermit | CachedDecision::Unknown | CachedDecision::NotRegistered => Ok(None),
+            CachedDecision::NeedsPermit
+            | CachedDecision::Held
+            | CachedDecision::Unknown
+            | CachedDecision::NotRegistered => Ok(None),
         }
     }
 
@@ -199,6 +204,7 @@ impl Circuit {
             CachedDecision::Allowed(call) => Ok(OwnedPermit::new(cached.clone(), call)),
             CachedDecision::Rejected(rejection) => Err(rejection.into()),
             CachedDecision::NotRegistered => Err(CallError::Cluster(not_registered(cached.name()))),
+            CachedDecision::Held => Err(reject(cached, StateName::Open).into()),
             CachedDecision::NeedsPermit | CachedDecision::Unknown => {
                 Err(reject(cached, StateName::HalfOpen).into())
             }
@@ -222,7 +228,9 @@ impl Circuit {
     pub async fn acquire(&self) -> Result<Admission, Error> {
         let deadline = Instant::now() + self.client().timeout();
         let permit = PermitId(random::random());
-        Ok(send_acquire(self.client(), self.name(), permit, deadline).await?)
+        Ok(send_acquire(self.client(), None, self.name(), permit, deadline)
+            .await?
+            .0)
     }
 }
 
@@ -256,7 +264,10 @@ impl Client {
         let call = match decide(&cached) {
             CachedDecision::Allowed(call) => call,
             CachedDecision::Rejected(rejection) => return Err(rejection.into()),
-            CachedDecision::NeedsPermit | CachedDecision::Unknown | CachedDecision::NotRegistered => {
+            CachedDecision::NeedsPermit
+            | CachedDecision::Held
+            | CachedDecision::Unknown
+            | CachedDecision::NotRegistered => {
                 // Boxed, so that the future of a closed circuit is small.
                 ask_cluster(self, &cached).boxed().await?
             }
@@ -291,6 +302,8 @@ enum CachedDecision {
     Rejected(Rejection),
     /// The circuit is half-open: a call needs a permit of the cluster.
     NeedsPermit,
+    /// The cluster has not answered failures that would open the circuit.
+    Held,
     /// The cluster has not sent the state yet.
     Unknown,
     NotRegistered,
@@ -309,7 +322,13 @@ fn decide(cached: &CachedCircuit) -> CachedDecision {
 #[cold]
 fn decide_unless_closed(cached: &CachedCircuit, state: PackedState) -> CachedDecision {
     match state.tag() {
-        Tag::Closed => by_admission(cached, cached.admit_checked(state)),
+        Tag::Closed => match cached.held_until() {
+            // The hold may just have ended, because the circuit has opened.
+            None if !cached.packed_state().is_closed() => decide(cached),
+            None => by_admission(cached, cached.admit_checked(state)),
+            Some(until) if Instant::now() < until => CachedDecision::Held,
+            Some(_) => decide_degraded(cached),
+        },
         Tag::Open => CachedDecision::Rejected(reject(cached, StateName::Open)),
         Tag::HalfOpen => CachedDecision::NeedsPermit,
         Tag::Unknown => CachedDecision::Unknown,
@@ -389,13 +408,17 @@ async fn ask_cluster(client: &Client, cached: &Arc<CachedCircuit>) -> Result<Adm
             decide_degraded(cached)
         };
     }
+    while matches!(decision, CachedDecision::Held) && Instant::now() < deadline {
+        let _ = tokio::time::timeout_at(deadline, cached.wait_for_answer()).await;
+        decision = decide(cached);
+    }
     match decision {
         CachedDecision::Allowed(call) => Ok(call),
         CachedDecision::Rejected(rejection) => Err(rejection.into()),
         CachedDecision::NeedsPermit => request_permit(client, cached, deadline).await,
         CachedDecision::NotRegistered => Err(CallError::Cluster(not_registered(cached.name()))),
         // A known state never becomes unknown again.
-        CachedDecision::Unknown => Err(reject(cached, StateName::Open).into()),
+        CachedDecision::Unknown | CachedDecision::Held => Err(reject(cached, StateName::Open).into()),
     }
 }
 
@@ -426,14 +449,22 @@ async fn request_permit(
     let Some(mut request) = PermitRequest::begin(cached) else {
         return Err(reject(cached, StateName::HalfOpen).into());
     };
-    match send_acquire(client, cached.name(), request.permit, deadline).await {
-        Ok(admission) => {
+    match send_acquire(
+        client,
+        Some(cached.client_info()),
+        cached.name(),
+        request.permit,
+        deadline,
+    )
+    .await
+    {
+        Ok((admission, pause)) => {
             request.may_be_granted = false;
             if admission.admitted {
                 return Ok(cached.timed(admitted_by_cluster(&admission)));
             }
             cached.count_rejection();
-            cached.permit_refused(admission.retry_after_ms.map(Duration::from_millis));
+            cached.permit_refused(admission.retry_after_ms.map(Duration::from_millis), pause);
             Err(Rejection::from(admission).into())
         }
         Err(failed) => {
@@ -505,21 +536,27 @@ impl Drop for PermitRequest<'_> {
 }
 
 /// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
+/// See [`fleet::acquire`].
 async fn send_acquire(
     client: &Client,
+    info: Option<&v1::ClientInfo>,
     name: &CircuitName,
     permit: PermitId,
     deadline: Instant,
-) -> Result<Admission, RequestError> {
+) -> Result<(Admission, Duration), RequestError> {
     let request = v1::AcquireRequest {
         name: Some(name.into()),
         permit_id: to_proto::permit(permit),
     };
-    let response = client.call_until(deadline, request).await?;
-    from_proto::admission(response).map_err(|error| RequestError {
-        error,
-        may_be_applied: true,
-    })
+    let send = |channel, request| fleet::acquire(client.pool(), channel, info, request);
+    let (response, pause) =
+        retry::call(client.pool(), request.idempotency(), deadline, request, send).await?;
+    from_proto::admission(response)
+        .map(|admission| (admission, pause))
+        .map_err(|error| RequestError {
+            error,
+            may_be_applied: true,
+        })
 }
 
 #[cfg(test)]

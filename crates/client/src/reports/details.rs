@@ -22,7 +22,10 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
     let stays_apart = |item: &ReportItem| {
         let details = item.details.as_ref();
         details.is_some_and(|details| {
-            details.retry_after_ms.is_some() || details.results.is_some() || details.sample.is_some()
+            details.retry_after_ms.is_some()
+                || details.results.is_some()
+                || details.sample.is_some()
+                || details.consecutive.is_some()
         })
     };
     if stays_apart(earlier) || stays_apart(later) {

@@ -13,20 +13,19 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use brama_core::limits::SESSION_IDLE_MS;
-use brama_core::reply::BatchReply;
+use brama_core::reply::{BatchReply, ItemReply};
 use brama_proto::reason::ErrorReason;
 use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
-use brama_proto::v1::circuits_client::CircuitsClient;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::error::Error;
 use crate::random;
 use crate::reports::item::{Item, merge};
-use crate::transport::from_proto;
 use crate::transport::pool::Pool;
 use crate::transport::retry;
+use crate::transport::{fleet, from_proto};
 
 /// How long a batch that may have been applied is sent again. If the cluster has forgotten the
 /// session, the first batch of a session would start it again and count twice. Two minutes are left
@@ -96,6 +95,8 @@ pub struct Reporter {
     cluster_id: String,
     /// See [`Reporter::lacked_rights`].
     lacked_rights: AtomicBool,
+    /// Set for the reports of cached circuits.
+    client: Option<v1::ClientInfo>,
 }
 
 /// A batch that is not acknowledged yet.
@@ -106,6 +107,25 @@ struct Pending {
     merged_into: Vec<usize>,
     first_sent: Instant,
     may_be_applied: bool,
+    can_wait: bool,
+}
+
+/// The answer to a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Acknowledgement {
+    revision: u64,
+    /// Only `Fleet.Sync` refuses single items.
+    pub(crate) items: Vec<Result<ItemReply, v1::ReportError>>,
+    pub(crate) pace: Option<v1::Pace>,
+}
+
+impl Acknowledgement {
+    fn into_reply(self) -> BatchReply {
+        BatchReply {
+            revision: self.revision,
+            items: self.items.into_iter().flatten().collect(),
+        }
+    }
 }
 
 impl Reporter {
@@ -120,9 +140,18 @@ impl Reporter {
             pending: None,
             cluster_id: String::new(),
             lacked_rights: AtomicBool::new(false),
+            client: None,
         };
         reporter.start_session();
         reporter
+    }
+
+    /// Uses `Fleet.Sync` if the cluster has it.
+    pub(crate) fn of_client(self, client: v1::ClientInfo) -> Self {
+        Self {
+            client: Some(client),
+            ..self
+        }
     }
 
     pub(crate) fn pool(&self) -> &Pool {
@@ -149,6 +178,15 @@ impl Reporter {
     /// # Errors
     /// [`ReportError`]. Only with [`Pending`](ReportError::Pending) the session keeps the items.
     pub async fn report(&mut self, items: Vec<Item>) -> Result<BatchReply, ReportError> {
+        self.send(items, false).await.map(Acknowledgement::into_reply)
+    }
+
+    /// As [`Reporter::report`]. `can_wait`: the node may hold the batch for a moment.
+    pub(crate) async fn send(
+        &mut self,
+        items: Vec<Item>,
+        can_wait: bool,
+    ) -> Result<Acknowledgement, ReportError> {
         if let Err(earlier) = self.flush().await {
             return Err(ReportError::NotTaken {
                 items,
@@ -166,6 +204,7 @@ impl Reporter {
             merged_into,
             first_sent: Instant::now(),
             may_be_applied: false,
+            can_wait,
         });
         self.send_pending().await
     }
@@ -176,7 +215,7 @@ impl Reporter {
     /// As [`Reporter::report`].
     pub async fn flush(&mut self) -> Result<Option<BatchReply>, ReportError> {
         match self.pending {
-            Some(_) => self.send_pending().await.map(Some),
+            Some(_) => Ok(Some(self.send_pending().await?.into_reply())),
             None => Ok(None),
         }
     }
@@ -186,7 +225,7 @@ impl Reporter {
         self.pending.is_some()
     }
 
-    async fn send_pending(&mut self) -> Result<BatchReply, ReportError> {
+    pub(crate) async fn send_pending(&mut self) -> Result<Acknowledgement, ReportError> {
         let deadline = Instant::now() + self.timeout;
         loop {
             let session = v1::Session {
@@ -194,10 +233,7 @@ impl Reporter {
                 sequence: self.sequence,
             };
             let Some(pending) = &mut self.pending else {
-                return Ok(BatchReply {
-                    revision: 0,
-                    items: Vec::new(),
-                });
+                return Ok(Acknowledgement::default());
             };
             let before = pending.may_be_applied;
             if before && pending.first_sent.elapsed() > RETRY_FOR {
@@ -210,18 +246,21 @@ impl Reporter {
             }
             // If this future is dropped from here on, the batch may have been sent.
             pending.may_be_applied = true;
-            let request = v1::ReportRequest {
+            let request = v1::SyncRequest {
+                client: self.client.clone(),
                 session: Some(session),
                 items: pending.items.clone(),
+                can_wait: pending.can_wait,
+                ..Default::default()
             };
-            let lacked_rights = &self.lacked_rights;
+            let (pool, lacked_rights) = (&*self.pool, &self.lacked_rights);
             let response = retry::call(
                 &self.pool,
                 request.idempotency(),
                 deadline,
                 request,
                 |channel, request| async move {
-                    let response = CircuitsClient::new(channel).report(request).await;
+                    let response = fleet::report(pool, channel, request).await;
                     let code = response.as_ref().err().map(tonic::Status::code);
                     lacked_rights.store(code == Some(tonic::Code::PermissionDenied), Relaxed);
                     response
@@ -247,25 +286,32 @@ impl Reporter {
         }
     }
 
-    fn acknowledged(&mut self, response: v1::ReportResponse) -> Result<BatchReply, ReportError> {
+    fn acknowledged(&mut self, response: v1::SyncResponse) -> Result<Acknowledgement, ReportError> {
         self.sequence += 1;
-        self.cluster_id = response
-            .header
-            .as_ref()
-            .map(|header| header.cluster_id.clone())
+        let header = response.header.unwrap_or_default();
+        self.cluster_id = header.cluster_id;
+        let merged_into = self
+            .pending
+            .take()
+            .map(|pending| pending.merged_into)
             .unwrap_or_default();
-        let pending = self.pending.take();
-        let merged_into = pending.map(|pending| pending.merged_into).unwrap_or_default();
-        let reply = from_proto::batch_reply(response).map_err(ReportError::OutcomeUnknown)?;
-        let items: Option<Vec<_>> = merged_into
-            .iter()
-            .map(|&index| reply.items.get(index).copied())
-            .collect();
-        let items = items
-            .ok_or_else(|| ReportError::OutcomeUnknown(Error::protocol("the reply has too few items")))?;
-        Ok(BatchReply {
-            revision: reply.revision,
-            items,
+        let items = merged_into
+            .into_iter()
+            .map(|index| match response.results.get(index) {
+                Some(v1::SyncItemResult {
+                    applied: Some(item), ..
+                }) => from_proto::item_reply(*item).map(Ok),
+                Some(v1::SyncItemResult {
+                    error: Some(error), ..
+                }) => Ok(Err(error.clone())),
+                _ => Err(Error::protocol("the reply has too few items")),
+            });
+        Ok(Acknowledgement {
+            revision: header.revision,
+            items: items
+                .collect::<Result<_, _>>()
+                .map_err(ReportError::OutcomeUnknown)?,
+            pace: response.pace,
         })
     }
 

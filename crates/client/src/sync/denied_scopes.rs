@@ -1,8 +1,9 @@
 //! Keeps circuits outside the token's scopes from affecting the others.
 //!
-//! A node refuses a whole batch or watch if it names one such circuit. The client does not know the
-//! rights of its token, and they change when the token is replaced. So it keeps trying: it reports
-//! on these scopes in batches of their own, and asks about them when a watch is refused.
+//! Without `brama.v1.Fleet`, a node refuses a whole batch or watch for one such circuit. The client
+//! does not know the rights of its token, and they change when the token is replaced. So it keeps
+//! trying: it reports on these scopes in batches of their own, and asks about them when a watch is
+//! refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,10 @@ const MAX_QUESTIONS: usize = 16;
 pub(super) struct DeniedScopes(BTreeSet<String>);
 
 impl DeniedScopes {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn contains(&self, name: &CircuitName) -> bool {
         self.0.contains(scope(name))
     }

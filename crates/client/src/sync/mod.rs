@@ -3,8 +3,8 @@
 mod batch;
 pub(crate) mod cache_sync;
 mod denied_scopes;
-mod open_watch;
-pub(crate) mod policy_refresh;
+pub(crate) mod legacy;
+mod open_views;
 mod rate_limit;
-mod removals;
 pub(crate) mod report_task;
+mod view_sync;

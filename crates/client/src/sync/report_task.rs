@@ -10,7 +10,7 @@
 //! success after one, the end of a probe. Other outcomes wait for at most `report_interval`, or for
 //! a tenth of the circuit's window if that is shorter (see [`crate::cache::rate_sample`]). A
 //! program with constant failures would send a batch in each round trip, so a [`RateLimit`]
-//! applies.
+//! applies. In a large fleet, the node sets a longer interval, and only picked calls begin a batch.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -19,9 +19,11 @@ use std::time::Duration;
 
 use brama_core::reply::ItemReply;
 use brama_proto::convert::escaped;
+use brama_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use tonic::Code;
 
 use super::batch::{Batch, Origin, ReplySender};
 use super::denied_scopes::{self, DeniedScopes};
@@ -229,7 +231,7 @@ impl ReportTask {
 
     /// Waits until there is something to report. Returns false if no client is left.
     async fn receive(&mut self, queue: &mut mpsc::Receiver<Message>, received: &mut Vec<Message>) -> bool {
-        let (interval, has_collected) = (self.report_interval, self.has_collected);
+        let (interval, has_collected) = (self.interval(), self.has_collected);
         let collect_at = *self
             .collect_at
             .get_or_insert_with(|| Instant::now() + random_delay(interval, has_collected));
@@ -263,6 +265,11 @@ impl ReportTask {
         true
     }
 
+    /// The interval of regular reports.
+    fn interval(&self) -> Duration {
+        self.report_interval.max(self.client.pace.report_interval())
+    }
+
     /// Puts the outcomes of all circuits into the next batches.
     fn collect(&mut self) {
         self.collect_at = None;
@@ -278,7 +285,7 @@ impl ReportTask {
         let mut shortest: Option<Duration> = None;
         for circuit in self.registry.all() {
             let interval = circuit.rate_report_interval();
-            if let Some(interval) = interval.filter(|rates| *rates < self.report_interval) {
+            if let Some(interval) = interval.filter(|rates| *rates < self.interval()) {
                 shortest = Some(shortest.map_or(interval, |shortest| shortest.min(interval)));
                 self.circuits.push_back((circuit, ReportKind::Regular));
             }
@@ -289,6 +296,7 @@ impl ReportTask {
 
     fn next_batch(&mut self) -> Batch {
         let mut batch = Batch::default();
+        batch.can_wait = !self.client.cannot_wait.swap(false, Ordering::Relaxed) && self.messages.is_empty();
         while batch.has_room() {
             match self.messages.pop_front() {
                 Some(Message::Item(item, reply)) => batch.add(*item, Origin::Caller(reply)),
@@ -333,7 +341,13 @@ impl ReportTask {
     /// for it.
     async fn send(&mut self, mut batch: Batch, queue: &mpsc::Receiver<Message>) -> Vec<oneshot::Sender<()>> {
         let flushes = std::mem::take(&mut batch.flushes);
+        let circuit = |origin: &Origin| match origin {
+            Origin::Circuit(circuit) => Some(circuit.clone()),
+            Origin::Caller(_) => None,
+        };
+        let circuits: Vec<_> = batch.origins.iter().filter_map(circuit).collect();
         let not_found = self.send_items(batch, queue).await;
+        circuits.iter().for_each(|circuit| circuit.on_batch_done());
         let (registered, unknown) = self.register(not_found, queue).await;
         let mut not_found = unknown;
         if !registered.items.is_empty() {
@@ -365,10 +379,11 @@ impl ReportTask {
             return Batch::default();
         };
         let outcomes = batch.outcomes();
-        let counters = &self.client.reports;
+        let client = self.client.clone();
+        let counters = &client.reports;
         let mut not_found = Batch::default();
         let mut pauses = pauses();
-        let mut result = self.reporter.report(batch.items.clone()).await.map(Some);
+        let mut result = self.reporter.send(batch.items.clone(), batch.can_wait).await;
         while let Err(ReportError::Pending(error)) = &result {
             if queue.is_closed() {
                 tracing::warn!(%error, outcomes, "the client was dropped before its outcomes were reported");
@@ -377,14 +392,19 @@ impl ReportTask {
             }
             tracing::debug!(%error, outcomes, "could not report outcomes; retrying");
             tokio::time::sleep(pauses.next().unwrap_or(MAX_PAUSE)).await;
-            result = self.reporter.flush().await;
+            result = self.reporter.send_pending().await;
         }
         let is_refused = matches!(result, Err(ReportError::Refused(_)));
         let result = match result {
             Ok(reply) => {
                 add(&counters.batches, 1);
-                self.denied.remove(&first);
-                Ok(reply.map(|reply| reply.items).unwrap_or_default())
+                if reply.items.first().is_some_and(Result::is_ok) {
+                    self.denied.remove(&first);
+                }
+                if let Some(pace) = reply.pace {
+                    self.registry.set_max_share(pace.max_share);
+                }
+                Ok(reply.items)
             }
             Err(ReportError::OutcomeUnknown(error)) => {
                 tracing::warn!(%error, outcomes, "it is unknown whether the cluster counted outcomes");
@@ -426,7 +446,13 @@ impl ReportTask {
         let is_acknowledged = result.is_ok();
         let mut replies = result.unwrap_or_default().into_iter();
         for (item, origin) in batch.items.into_iter().zip(batch.origins) {
-            let reply = replies.next();
+            let reply = match replies.next().transpose() {
+                Ok(reply) => reply,
+                Err(error) => {
+                    self.on_item_error(&item, origin, error);
+                    continue;
+                }
+            };
             let is_not_found = reply == Some(ItemReply::NotFound);
             if is_acknowledged && !is_not_found {
                 add(&counters.acknowledged, item.0.summary.calls());
@@ -446,6 +472,37 @@ impl ReportTask {
             }
         }
         not_found
+    }
+
+    /// The cluster has applied the batch without this item.
+    fn on_item_error(
+        &mut self,
+        item: &Item,
+        origin: Origin,
+        v1::ReportError { code, message, .. }: v1::ReportError,
+    ) {
+        let counters = &self.client.reports;
+        let (counter, error) = match Code::from(code) {
+            Code::PermissionDenied => (&counters.refused, Error::Denied { message }),
+            Code::DeadlineExceeded => (&counters.unknown, unknown(&message)),
+            _ => (
+                &counters.refused,
+                Error::InvalidArgument {
+                    field: "item".to_owned(),
+                    message,
+                },
+            ),
+        };
+        add(counter, item.0.summary.calls());
+        let circuit = escaped(&item.0.name);
+        if !matches!(error, Error::Denied { .. }) {
+            tracing::warn!(%error, circuit, "the cluster did not acknowledge outcomes");
+        } else if self.denied.insert(&item.0.name) {
+            tracing::warn!(%error, circuit, "the cluster refuses the outcomes of this scope");
+        }
+        if let Origin::Caller(sender) = origin {
+            let _ = sender.send(Err(error));
+        }
     }
 
     /// Registers the circuits of these items that the program has registered, and that this cluster

@@ -9,7 +9,7 @@ use brama_core::event::{Cause, Event, EventKind, EventSubkind};
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::profile::{Profile, ProfileStatus};
 use brama_core::query::{Availability, CircuitStatus, Totals};
-use brama_core::reply::{Admission, BatchReply, ItemReply};
+use brama_core::reply::{Admission, ItemReply};
 use brama_core::{CircuitName, ClusterTime, Metadata, Name, Refusal};
 use brama_proto::{convert, v1};
 use prost_types::Timestamp;
@@ -113,19 +113,7 @@ pub(crate) fn availability(response: v1::AvailableResponse) -> Result<Availabili
     })
 }
 
-pub(crate) fn batch_reply(response: v1::ReportResponse) -> Result<BatchReply, Error> {
-    let items = response
-        .items
-        .into_iter()
-        .map(item_reply)
-        .collect::<Result<_, _>>()?;
-    Ok(BatchReply {
-        revision: response.revision,
-        items,
-    })
-}
-
-fn item_reply(item: v1::ReportItemResponse) -> Result<ItemReply, Error> {
+pub(crate) fn item_reply(item: v1::ReportItemResponse) -> Result<ItemReply, Error> {
     let late = match item.result() {
         v1::ItemResult::NotFound => return Ok(ItemReply::NotFound),
         v1::ItemResult::Applied => false,

@@ -20,6 +20,14 @@ use super::from_proto;
 /// A node that is still recovering its state waits for this long, and then says so.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// What a node says about its cluster.
+#[derive(Clone, Debug)]
+pub(super) struct ClusterInfo {
+    pub(super) defaults: Arc<EffectivePolicy>,
+    /// `None`: the node is older than `brama.v1.Fleet`.
+    pub(super) has_fleet_protocol: Option<bool>,
+}
+
 /// Why an endpoint cannot be used.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectError {
@@ -39,7 +47,7 @@ impl ConnectError {
 
 /// Reads the cluster's default policy: every version has this request, and it changes nothing.
 /// `None`: it is a node, but it cannot serve requests now.
-pub(super) async fn identify(channel: Channel) -> Result<Option<Arc<EffectivePolicy>>, ConnectError> {
+pub(super) async fn identify(channel: Channel) -> Result<Option<ClusterInfo>, ConnectError> {
     let mut request = Request::new(v1::GetConfigRequest {
         name: None,
         consistency: Some(v1::Consistency {
@@ -48,9 +56,19 @@ pub(super) async fn identify(channel: Channel) -> Result<Option<Arc<EffectivePol
     });
     request.set_timeout(NODE_TIMEOUT);
     match CircuitsClient::new(channel).get_config(request).await {
-        Ok(response) => Ok(from_proto::effective(response.into_inner().policy)
-            .ok()
-            .map(Arc::new)),
+        Ok(response) => {
+            let has_fleet_protocol = response
+                .metadata()
+                .get(brama_proto::FLEET_HEADER)
+                .map(|value| value == "1");
+            let v1::GetConfigResponse { header, policy, .. } = response.into_inner();
+            // A new cluster has no feature level before it has an id.
+            let policy = policy.filter(|_| header.is_none_or(|header| !header.cluster_id.is_empty()));
+            Ok(from_proto::effective(policy).ok().map(|policy| ClusterInfo {
+                defaults: Arc::new(policy),
+                has_fleet_protocol,
+            }))
+        }
         Err(status) if is_from_node(&status) => Ok(None),
         Err(status) => Err(ConnectError {
             message: describe(&status).into(),

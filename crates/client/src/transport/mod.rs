@@ -2,6 +2,7 @@
 
 pub(crate) mod attempt_error;
 pub(crate) mod channel;
+pub(crate) mod fleet;
 pub(crate) mod from_proto;
 mod identify;
 pub(crate) mod pool;

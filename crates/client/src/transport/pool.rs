@@ -1,7 +1,7 @@
 //! Connections to the nodes, and the choice of a node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use brama_core::policy::EffectivePolicy;
@@ -36,6 +36,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Pool {
     nodes: Vec<Node>,
     preferred: AtomicUsize,
+    /// What the last new connection has found.
+    has_fleet_protocol: Arc<AtomicBool>,
     credentials: Credentials,
 }
 
@@ -64,12 +66,14 @@ pub(crate) struct NodeChannel {
     pub(crate) channel: Channel,
     /// The cluster's default policy. `None` if the node could not read it.
     pub(crate) defaults: Option<Arc<EffectivePolicy>>,
+    /// Whether the node can begin to serve `brama.v1.Fleet` without a restart.
+    pub(crate) may_upgrade: bool,
 }
 
 impl Pool {
     /// `endpoints`: each `host:port` or `http://host:port`, or `https://` if connections are
-    /// encrypted. `first`: the index of the node to use first.
-    pub(crate) fn new(endpoints: &[String], first: usize, credentials: Credentials) -> Result<Self, Error> {
+    /// encrypted. They are tried in this order.
+    pub(crate) fn new(endpoints: &[String], credentials: Credentials) -> Result<Self, Error> {
         let nodes = endpoints
             .iter()
             .map(|text| Node::new(text, &credentials))
@@ -79,10 +83,11 @@ impl Pool {
                 endpoint: String::new(),
             });
         }
-        let preferred = AtomicUsize::new(first % nodes.len());
+
         Ok(Self {
             nodes,
-            preferred,
+            preferred: AtomicUsize::new(0),
+            has_fleet_protocol: Arc::default(),
             credentials,
         })
     }
@@ -107,6 +112,19 @@ impl Pool {
         next
     }
 
+    /// Prefers `node`, and drops the connections to the others.
+    pub(crate) fn use_only(&self, node: usize) {
+        self.preferred.store(node, Ordering::Relaxed);
+        (0..self.len())
+            .filter(|other| *other != node)
+            .for_each(|other| self.drop_connection(other));
+    }
+
+    /// Whether the cluster serves `brama.v1.Fleet`. False before the first connection.
+    pub(crate) fn has_fleet_protocol(&self) -> bool {
+        self.has_fleet_protocol.load(Ordering::Relaxed)
+    }
+
     /// The shared connection to `node`.
     ///
     /// # Errors
@@ -117,7 +135,7 @@ impl Pool {
         let connection = node
             .connection
             .lock()
-            .get_or_insert_with(|| connect(node.endpoint.clone(), self.credentials.clone()))
+            .get_or_insert_with(|| connect(node.endpoint.clone(), self))
             .clone();
         let connected = connection.clone().await;
         if connected.is_err() {
@@ -140,7 +158,7 @@ impl Pool {
     pub(crate) async fn dedicated_channel(&self, node: usize) -> Result<Channel, Arc<str>> {
         let node = &self.nodes[node];
         node.check_pause()?;
-        node.on_connected(connect(node.endpoint.clone(), self.credentials.clone()).await)
+        node.on_connected(connect(node.endpoint.clone(), self).await)
             .map(|connected| connected.channel)
     }
 
@@ -154,7 +172,7 @@ impl Pool {
         node.check_pause()?;
         let endpoint = node.endpoint.clone();
         let endpoint = endpoint.http2_keep_alive_interval(ping).keep_alive_timeout(ping);
-        node.on_connected(connect(endpoint, self.credentials.clone()).await)
+        node.on_connected(connect(endpoint, self).await)
     }
 
     /// Lets a request be retried if its token, `used`, was refused and the token file has changed.
@@ -266,7 +284,8 @@ impl Node {
     }
 }
 
-fn connect(endpoint: Endpoint, credentials: Credentials) -> Connection {
+fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
+    let (credentials, has_fleet_protocol) = (pool.credentials.clone(), pool.has_fleet_protocol.clone());
     async move {
         let address = endpoint.uri();
         // tonic's timeout covers the TCP connection only.
@@ -284,7 +303,16 @@ fn connect(endpoint: Endpoint, credentials: Credentials) -> Connection {
             }
         };
         match tokio::time::timeout(IDENTIFY_TIMEOUT, identify(channel.clone())).await {
-            Ok(Ok(defaults)) => Ok(NodeChannel { channel, defaults }),
+            Ok(Ok(cluster)) => {
+                if let Some(cluster) = &cluster {
+                    has_fleet_protocol.store(cluster.has_fleet_protocol == Some(true), Ordering::Relaxed);
+                }
+                Ok(NodeChannel {
+                    channel,
+                    may_upgrade: cluster.as_ref().is_none_or(|it| it.has_fleet_protocol.is_some()),
+                    defaults: cluster.map(|cluster| cluster.defaults),
+                })
+            }
             Ok(Err(error)) if error.is_other_server => Err(ConnectError {
                 message: Arc::from(format!(
                     "{address} is not the client port of a Brama node, but perhaps its peer port or \

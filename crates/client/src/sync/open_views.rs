@@ -1,0 +1,115 @@
+//! Opens the streams of views, and reads their first messages.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brama_core::CircuitName;
+use brama_core::limits::MAX_REPORT_ITEMS;
+use brama_proto::v1;
+use brama_proto::v1::fleet_client::FleetClient;
+use futures::StreamExt;
+use futures::stream::{BoxStream, SelectAll};
+use tonic::Status;
+
+use crate::cache::CachedCircuit;
+use crate::transport::pool::Pool;
+
+/// The tags of views.
+pub(super) type Tags = HashMap<CircuitName, String>;
+
+pub(super) struct ViewRequest {
+    pub(super) pool: Arc<Pool>,
+    pub(super) node: usize,
+    /// Without circuits.
+    pub(super) request: v1::SyncRequest,
+    pub(super) circuits: Vec<Arc<CachedCircuit>>,
+    /// Views that the node need not send again.
+    pub(super) tags: Tags,
+    /// The longest time for all of it.
+    pub(super) timeout: Duration,
+}
+
+/// One stream for each 1,000 circuits. Each ends with an error.
+pub(super) struct ViewStreams {
+    pub(super) node: usize,
+    pub(super) messages: SelectAll<BoxStream<'static, Result<v1::SyncResponse, Status>>>,
+    /// The views that the node believes the client to have.
+    pub(super) tags: Tags,
+}
+
+/// The streams, and their messages up to the last of the first views.
+pub(super) type Opened = (ViewStreams, Vec<v1::SyncResponse>);
+
+/// `None`: try another node.
+pub(super) async fn open_views(request: ViewRequest) -> Option<Opened> {
+    let (pool, node) = (request.pool.clone(), request.node);
+    let opened = tokio::time::timeout(request.timeout, open(request)).await;
+    opened
+        .unwrap_or_else(|_| Err(Status::deadline_exceeded("no views in time")))
+        .unwrap_or_else(|status| {
+            tracing::debug!(node = %pool.address(node), error = status.message(), "could not watch circuits");
+            // The next connection reads the token again, and finds out which protocol the node has.
+            pool.drop_connection(node);
+            None
+        })
+}
+
+/// `None`: the node has no quorum, or not this protocol.
+async fn open(
+    ViewRequest {
+        pool,
+        node,
+        request,
+        circuits,
+        tags,
+        ..
+    }: ViewRequest,
+) -> Result<Option<Opened>, Status> {
+    // The connection of the reports: the streams are always read, so they never block it.
+    let channel = pool
+        .channel(node)
+        .await
+        .map_err(|error| Status::unavailable(&*error))?;
+    if !pool.has_fleet_protocol() {
+        return Ok(None);
+    }
+    let ended = || Status::unavailable("the stream ended");
+    let (mut messages, mut first) = (SelectAll::new(), Vec::new());
+    for circuits in circuits.chunks(MAX_REPORT_ITEMS) {
+        let circuits = circuits.iter().map(|circuit| wanted(circuit, &tags)).collect();
+        let request = v1::SyncRequest {
+            circuits,
+            ..request.clone()
+        };
+        let mut stream = FleetClient::new(channel.clone())
+            .watch(request)
+            .await?
+            .into_inner();
+        let mut more = true;
+        while more {
+            let message = stream.message().await?.ok_or_else(ended)?;
+            if !message.has_quorum {
+                return Ok(None);
+            }
+            more = message.more;
+            first.push(message);
+        }
+        messages.push(
+            stream
+                .chain(futures::stream::once(async move { Err(ended()) }))
+                .boxed(),
+        );
+    }
+    Ok(Some((ViewStreams { node, messages, tags }, first)))
+}
+
+fn wanted(circuit: &CachedCircuit, tags: &Tags) -> v1::WantedCircuit {
+    let details = circuit.details();
+    v1::WantedCircuit {
+        name: Some(circuit.name().into()),
+        tag: tags.get(circuit.name()).cloned().unwrap_or_default(),
+        seen: details.state.map_or(0, |_| details.revision),
+        register: None,
+    }
+}

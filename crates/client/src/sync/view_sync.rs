@@ -1,0 +1,264 @@
+//! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/protocol.md.
+//!
+//! New streams replace the old ones only after they have sent their first views.
+
+use std::time::Duration;
+
+use brama_proto::convert::{self, escaped};
+use brama_proto::v1;
+use futures::future::{BoxFuture, OptionFuture};
+use futures::{FutureExt, StreamExt};
+use tokio::time::Instant;
+
+use super::cache_sync::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
+use super::denied_scopes::DeniedScopes;
+use super::open_views::{Opened, Tags, ViewRequest, ViewStreams, open_views};
+use crate::cache::ClusterClock;
+use crate::error::Error;
+use crate::random;
+use crate::time::sleep_until;
+use crate::transport::from_proto;
+
+/// After this process was stopped, its connection needs a moment to read what has arrived.
+const SILENCE_GRACE: Duration = Duration::from_millis(100);
+/// A client of a large fleet tries to return to its first node within this time.
+const RETURN_WITHIN: Duration = Duration::from_secs(30);
+
+struct ViewSync<'a> {
+    sync: &'a CacheSync,
+    plan: &'a mut WatchPlan,
+    streams: Option<ViewStreams>,
+    /// With whether it only returns to the first node.
+    opening: Option<(BoxFuture<'static, Option<Opened>>, bool)>,
+    /// Of the last message.
+    pace: v1::Pace,
+    has_quorum: bool,
+    /// When the node counts as dead, and whether that includes [`SILENCE_GRACE`].
+    silence: Option<(Instant, bool)>,
+    /// When to leave a node without a quorum.
+    leave_at: Option<Instant>,
+    return_at: Option<Instant>,
+    /// The scopes that the log already names.
+    denied: DeniedScopes,
+}
+
+/// Runs for as long as the cluster has this protocol.
+pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
+    let mut views = ViewSync {
+        sync,
+        plan,
+        streams: None,
+        opening: None,
+        pace: v1::Pace::default(),
+        has_quorum: false,
+        silence: None,
+        leave_at: None,
+        return_at: None,
+        denied: DeniedScopes::default(),
+    };
+    while sync.pool.has_fleet_protocol() {
+        views.step().await;
+    }
+    sync.state.pace.set_report_ms(0);
+    sync.registry
+        .all()
+        .iter()
+        .for_each(|circuit| circuit.set_reporting(None));
+}
+
+impl ViewSync<'_> {
+    async fn step(&mut self) {
+        let may_open = self.opening.as_ref().is_none_or(|(_, is_return)| *is_return);
+        let return_at = self.return_at.filter(|_| self.opening.is_none());
+        let opened = OptionFuture::from(self.opening.as_mut().map(|(opening, _)| opening));
+        let message = OptionFuture::from(self.streams.as_mut().map(|streams| streams.messages.next()));
+        tokio::select! {
+            biased;
+            Some(opened) = opened => self.on_opened(opened),
+            () = self.sync.registry.added.notified() => self.plan.open_within(REFRESH_DELAY),
+            () = sleep_until(self.plan.open_at), if may_open => {
+                self.plan.open_at = None;
+                self.opening = Some((self.open(self.plan.node), false));
+            }
+            () = sleep_until(self.sync.degrade_at(self.plan)), if !self.has_quorum => self.sync.enter_degraded_mode(),
+            () = sleep_until(self.leave_at) => self.leave(Duration::ZERO),
+            () = sleep_until(return_at) => {
+                self.return_at = None;
+                self.opening = Some((self.open(0), true));
+            }
+            Some(Some(message)) = message => match message {
+                Ok(message) => self.on_message(message),
+                Err(status) => self.on_broken(status.message()),
+            },
+            () = sleep_until(self.silence.map(|(at, _)| at)) => match self.silence {
+                Some((_, false)) => self.silence = Some((Instant::now() + SILENCE_GRACE, true)),
+                _ => self.on_broken("the node sends no heartbeats"),
+            },
+        }
+    }
+
+    fn open(&self, node: usize) -> BoxFuture<'static, Option<Opened>> {
+        let CacheSync {
+            pool,
+            registry,
+            state,
+            ..
+        } = self.sync;
+        if !self.denied.is_empty() {
+            // The token may have been replaced.
+            pool.drop_connection(node);
+        }
+        let current = self
+            .streams
+            .as_ref()
+            .filter(|streams| streams.node == node && self.has_quorum);
+        open_views(ViewRequest {
+            pool: pool.clone(),
+            node,
+            request: v1::SyncRequest {
+                client: Some(state.info.clone()),
+                cluster_id: state.cluster_id(),
+                heartbeat_ms: self.sync.ping_interval().as_millis() as u32,
+                with_status: true,
+                ..Default::default()
+            },
+            circuits: registry.all(),
+            tags: current.map(|streams| streams.tags.clone()).unwrap_or_default(),
+            timeout: self.sync.open_timeout(),
+        })
+        .boxed()
+    }
+
+    fn on_opened(&mut self, opened: Option<Opened>) {
+        let is_return = self.opening.take().is_some_and(|(_, is_return)| is_return);
+        let Some((streams, first)) = opened else {
+            if !is_return {
+                self.plan
+                    .try_next_node(self.sync.pool.len(), self.random_spread());
+            }
+            return;
+        };
+        let (node, claimed) = (streams.node, streams.tags.clone());
+        let before = self.streams.replace(streams).filter(|before| before.node == node);
+        // The cache can have changed since the request named its views.
+        let still_has = |tags: &Tags| claimed.iter().all(|(name, tag)| tags.get(name) == Some(tag));
+        let is_complete = claimed.is_empty()
+            || (self.has_quorum && before.as_ref().is_some_and(|before| still_has(&before.tags)));
+        if before.is_none() || is_return {
+            self.sync.pool.use_only(node);
+        }
+        self.plan.on_opened(node);
+        if let Some(header) = first.first().and_then(|message| message.header.as_ref()) {
+            self.sync.check_cluster(&header.cluster_id);
+        }
+        self.sync.state.connectivity.enter_connected();
+        first.into_iter().for_each(|message| self.on_message(message));
+        if let Some(streams) = self.streams.as_mut().filter(|_| !is_complete) {
+            streams.tags.clear();
+            self.plan.open_within(REFRESH_DELAY);
+        }
+    }
+
+    fn on_message(&mut self, message: v1::SyncResponse) {
+        let (state, now) = (&self.sync.state, Instant::now());
+        self.pace = message.pace.unwrap_or_default();
+        let silence_ms = 2 * u64::from(self.pace.heartbeat_ms) + u64::from(self.pace.spread_ms);
+        self.silence = Some((now + Duration::from_millis(silence_ms), false));
+        if !message.has_quorum {
+            if std::mem::take(&mut self.has_quorum) {
+                self.leave_at = Some(now + NO_QUORUM_TIMEOUT + self.random_spread());
+            }
+            return;
+        }
+        if state.connectivity.is_degraded() {
+            // Only the views of all circuits end degraded mode.
+            return self.plan.open_within(Duration::ZERO);
+        }
+        (self.has_quorum, self.leave_at) = (true, None);
+        let header = message.header.unwrap_or_default();
+        let clock = self.sync.on_contact(
+            self.plan,
+            convert::cluster_time(&header.cluster_time.unwrap_or_default()),
+        );
+        state.pace.set_report_ms(self.pace.report_ms);
+        self.sync.registry.set_max_share(self.pace.max_share);
+        if let Some(Ok(defaults)) = message
+            .defaults
+            .map(|policy| from_proto::effective(Some(*policy)))
+        {
+            state.set_defaults(defaults.into());
+        }
+        for view in message.views {
+            if let Err(error) = self.on_view(view, &clock) {
+                tracing::warn!(%error, "received an invalid view; watching again");
+                self.plan.open_within(Duration::from_secs(1));
+            }
+        }
+        state.advance_revision(header.revision);
+        let is_displaced =
+            self.pace.spread_ms > 0 && (self.plan.node != 0 || self.sync.pool.preferred() != 0);
+        self.return_at = is_displaced.then(|| {
+            self.return_at
+                .unwrap_or_else(|| now + RETURN_WITHIN.mul_f64(random::factor(1.0 / 6.0, 1.0)))
+        });
+    }
+
+    fn on_view(&mut self, mut view: v1::CircuitView, clock: &ClusterClock) -> Result<(), Error> {
+        let name = convert::circuit_name(view.name.as_ref())?;
+        let (Some(circuit), Some(streams)) = (self.sync.registry.get(&name), &mut self.streams) else {
+            return Ok(());
+        };
+        if view.error.is_none() {
+            self.denied.remove(&name);
+        } else {
+            if self.denied.insert(&name) {
+                tracing::warn!(
+                    circuit = escaped(&name),
+                    "the token does not include this scope, so its circuits cannot be watched"
+                );
+            }
+            self.plan.open_within(DENIED_RETRY);
+        }
+        streams.tags.remove(&name);
+        match view.status.take() {
+            Some(status) => {
+                circuit.update_from_view(&view, from_proto::circuit(status)?, clock);
+                streams.tags.insert(name, view.tag);
+            }
+            None => circuit.update_from_missing(&view),
+        }
+        Ok(())
+    }
+
+    fn on_broken(&mut self, error: &str) {
+        let delay = self.random_spread();
+        if std::mem::take(&mut self.has_quorum) {
+            self.sync.on_broken(self.plan, delay);
+        }
+        self.leave(delay);
+        if let Some(streams) = self.streams.take() {
+            tracing::debug!(node = %self.sync.pool.address(streams.node), error, "a watch broke");
+            self.sync.pool.drop_connection(streams.node);
+        }
+        (self.silence, self.return_at) = (None, None);
+    }
+
+    /// Continues with the next node after `delay`.
+    fn leave(&mut self, delay: Duration) {
+        self.leave_at = None;
+        if self
+            .streams
+            .as_ref()
+            .is_some_and(|streams| streams.node == self.plan.node)
+        {
+            self.plan.node = self.sync.pool.advance(self.plan.node);
+            // It waits for the same node.
+            self.opening = None;
+        }
+        self.plan.open_within(delay);
+    }
+
+    fn random_spread(&self) -> Duration {
+        Duration::from_millis(self.pace.spread_ms.into()).mul_f64(random::random())
+    }
+}
