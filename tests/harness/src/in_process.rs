@@ -35,6 +35,8 @@ pub struct Options {
     pub settings: Vec<(String, String)>,
     /// Whether clients connect through a [`Link`] to each node.
     pub links: bool,
+    /// Whether nodes connect through a [`Link`] to each node that creates the cluster.
+    pub peer_links: bool,
     /// `security.mode` of all nodes. `None`: they have no `[security]`.
     pub security: Option<&'static str>,
 }
@@ -47,6 +49,7 @@ impl Default for Options {
             file: String::new(),
             settings: Vec::new(),
             links: false,
+            peer_links: false,
             security: None,
         }
     }
@@ -65,6 +68,7 @@ impl Options {
 /// Nodes with temporary data. The indexes of nodes begin with 0, their ids with 1.
 pub struct Cluster {
     members: Vec<Member>,
+    peer_links: Vec<Link>,
     options: Options,
     certificates: Certificates,
     data: TempDir,
@@ -102,14 +106,23 @@ impl Cluster {
     /// Writes the configurations. Starts no node.
     pub fn prepare(options: Options) -> Self {
         let data = tempfile::tempdir().expect("a directory");
-        let specs: Vec<_> = (1..=options.nodes)
+        let mut specs: Vec<_> = (1..=options.nodes)
             .map(|id| NodeSpec::on_loopback(id, data.path()).expect("free ports"))
             .collect();
+        let mut peer_links = Vec::new();
+        if options.peer_links {
+            for (spec, _) in &mut specs {
+                let link = Link::to(spec.peer);
+                spec.peer_address = link.address();
+                peer_links.push(link);
+            }
+        }
         let origin = Origin::members(specs.iter().map(|(spec, _)| spec));
         let certificates = Certificates::new(data.path().join("certificates"));
         let member = |(spec, ports)| Member::new(spec, ports, &origin, &options, &certificates);
         Self {
             members: specs.into_iter().map(member).collect(),
+            peer_links,
             certificates,
             options,
             data,
@@ -188,6 +201,11 @@ impl Cluster {
     /// The link to a node. The cluster must have links.
     pub fn link(&self, i: usize) -> &Link {
         self.members[i].link.as_ref().expect("the cluster has links")
+    }
+
+    /// The only way from other nodes to a node. The cluster must have peer links.
+    pub fn peer_link(&self, i: usize) -> &Link {
+        &self.peer_links[i]
     }
 
     /// Starts a node with the data that it has.

@@ -111,16 +111,19 @@ async fn serve(
 ) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
+        // In this order, a connection cannot miss a concurrent `down`.
+        let mut cut = cuts.subscribe();
         if *down.borrow() {
             continue;
         }
-        let mut cut = cuts.subscribe();
         let lose = lose.clone();
         let frozen = frozen.subscribe();
         connections.spawn(async move {
             let Ok(far) = TcpStream::connect(node).await else {
                 return;
             };
+            // Nagle's algorithm would delay small messages by 40 ms.
+            let _ = (near.set_nodelay(true), far.set_nodelay(true));
             tokio::select! {
                 _ = cut.changed() => {}
                 () = forward(near, far, &lose, frozen) => {}

@@ -48,6 +48,10 @@ impl SecureCluster {
             security: Some(mode),
             ..Default::default()
         };
+        Self::start_with(options).await
+    }
+
+    async fn start_with(options: Options) -> Self {
         let cluster = Cluster::start(options).await;
         let tls = cluster.certificates().client(None);
         Self { cluster, tls }

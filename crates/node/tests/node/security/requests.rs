@@ -1,6 +1,6 @@
 //! Requests over HTTPS to any node of a secured cluster.
 
-use brama_harness::in_process::{Cluster, Options};
+use brama_harness::in_process::Options;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tower_service::Service as _;
@@ -58,9 +58,7 @@ impl SecureCluster {
             file: file.to_owned(),
             ..Default::default()
         };
-        let cluster = Cluster::start(options).await;
-        let tls = cluster.certificates().client(None);
-        Self { cluster, tls }
+        Self::start_with(options).await
     }
 
     /// Sends a request such as `POST /v1/circuits {..}`. The response has no chunks.

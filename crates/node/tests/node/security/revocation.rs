@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use brama_core::command::{RecordAction, RevokeToken};
 use brama_core::{Command, Machine};
-use brama_harness::link::Link;
+use brama_harness::in_process::Options;
 use brama_proto::v1;
 use brama_raft::{ProposeError, TokenId};
 use tokio::time::Instant;
@@ -21,49 +21,39 @@ fn deadline() -> Instant {
     Instant::now() + Duration::from_secs(20)
 }
 
-/// A follower that gets no log any more, but still reaches the leader.
-struct CutOff {
-    leader: usize,
-    node: usize,
-    link: Link,
+/// The links must also be in the configurations: peer discovery finds a node at its address there.
+async fn start_with_peer_links() -> SecureCluster {
+    let options = Options {
+        security: Some("required"),
+        peer_links: true,
+        ..Default::default()
+    };
+    SecureCluster::start_with(options).await
 }
 
-async fn cut_off_a_follower(cluster: &SecureCluster) -> CutOff {
+/// Returns the leader, and a follower that gets no log any more, but still reaches the leader.
+async fn cut_off_a_follower(cluster: &SecureCluster) -> (usize, usize) {
     let nodes = &cluster.cluster;
     let leader = nodes.leader().await;
     let node = (leader + 1) % 3;
-    let link = Link::to(nodes.config(node).node.peer_listen);
     let replica = nodes.node(node).replica();
-    let moved = replica.add_learner(
-        replica.node_id(),
-        link.address().to_string(),
-        String::new(),
-        deadline(),
-    );
-    moved.await.unwrap();
-    // Open connections keep the old address. Those of the next leader use the link.
-    let leader = (leader + 2) % 3;
-    replica
-        .transfer_leader(Some(leader as u64 + 1), deadline())
-        .await
-        .unwrap();
     replica.linearize(deadline()).await.unwrap();
-    link.down();
+    nodes.peer_link(node).down();
     within("the follower notices the cut", async {
         while replica.has_quorum() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
     .await;
-    CutOff { leader, node, link }
+    (leader, node)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_token_writes_nothing_through_a_node_that_gets_no_log() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = start_with_peer_links().await;
     cluster.register(name("a")).await;
     let old = cluster.new_token(0, OLD).await;
-    let CutOff { leader, node, link } = cut_off_a_follower(&cluster).await;
+    let (leader, node) = cut_off_a_follower(&cluster).await;
     let (batches, waiting) = futures::channel::mpsc::unbounded();
     let mut circuits = CircuitsClient::new(cluster.channel(node, &old).await);
     let mut answers = circuits.report_stream(waiting).await.unwrap().into_inner();
@@ -119,7 +109,7 @@ async fn a_revoked_token_writes_nothing_through_a_node_that_gets_no_log() {
     cluster.send(node, &bearer(&new), read).await.expect(503);
     // A read that waits for the current state also gets the current rights.
     let mut waiting = cluster.begin(node, &bearer(&old), "GET /v1/circuits").await;
-    link.up();
+    cluster.cluster.peer_link(node).up();
     read_until(&mut waiting, "401 Unauthorized").await;
     cluster.send(node, &bearer(&new), read).await.expect(200);
     cluster.send(node, &bearer(&old), read).await.expect(401);
@@ -178,12 +168,8 @@ async fn who_revokes_the_own_token_gets_a_response_and_its_streams_say_why_they_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_members_have_access_as_nodes() {
-    let cluster = SecureCluster::start("required").await;
-    let CutOff {
-        leader,
-        node,
-        link: _link,
-    } = cut_off_a_follower(&cluster).await;
+    let cluster = start_with_peer_links().await;
+    let (leader, node) = cut_off_a_follower(&cluster).await;
     let certificates = cluster.cluster.certificates();
     certificates.issue_node(7);
     let code = async |id: usize, method: &str| {
