@@ -5,6 +5,7 @@ mod support;
 
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
+use futures::StreamExt as _;
 use serde_json::{Value, json};
 use support::proxy::DroppingProxy;
 use support::{CommandOutput, DevCluster, eventually};
@@ -32,7 +33,10 @@ fn register_many(endpoint: &str) {
                 client.register(request).await.expect("registered");
             }
         });
-        futures::future::join_all(registrations).await;
+        // All at once would keep a debug build from its heartbeats and deadlines.
+        futures::stream::iter(registrations)
+            .for_each_concurrent(16, |registration| registration)
+            .await;
     });
 }
 

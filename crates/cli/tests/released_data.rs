@@ -14,7 +14,6 @@ mod support;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
@@ -48,13 +47,9 @@ fn a_cluster_continues_with_the_data_of_earlier_releases() {
     if let Some(more) = std::env::var_os("BRAMA_RELEASED_DATA") {
         archives.extend(std::env::split_paths(&more));
     }
-    // Two at a time, because more would only compete for the processor.
-    for pair in archives.chunks(2) {
-        std::thread::scope(|scope| {
-            for archive in pair {
-                scope.spawn(|| check_archive(archive));
-            }
-        });
+    // One at a time: a child of another thread holds a port that is being probed until its `exec`.
+    for archive in &archives {
+        check_archive(archive);
     }
 }
 
@@ -122,9 +117,9 @@ impl Cluster {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let faketime = faketime();
         if faketime.is_none() {
-            // `eprintln!` would be hidden if the test passes.
-            let skipped = "SKIPPED: circuits and repeated batches: libfaketime is not installed (Debian: apt-get install faketime)";
-            writeln!(std::io::stderr(), "{name}: {skipped}").expect("written");
+            brama_harness::skip(
+                "circuits and repeated batches need libfaketime (Debian: apt-get install faketime)",
+            );
         }
         Self {
             _ports: reserve_ports(&name, &expected),

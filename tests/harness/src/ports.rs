@@ -9,10 +9,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-/// The first port.
-const FIRST: u16 = 20_000;
+/// The first port. The data in `tests/released` needs fixed ports below it.
+const FIRST: u16 = 24_000;
 /// The number of ports.
-const COUNT: u16 = 12_000;
+const COUNT: u16 = 8_000;
 
 /// A port that no other test uses until this is dropped.
 #[derive(Debug)]

@@ -178,12 +178,11 @@ impl Site {
         eventually(|| (self.try_sh(script).code == 0).then_some(()));
     }
 
-    /// Whether a program is installed. In CI it must be.
+    /// Whether a program is installed. If not, the test counts as skipped.
     pub(crate) fn has(&self, program: &str) -> bool {
         let is_there = self.try_sh(&format!("command -v {program}")).code == 0;
         if !is_there {
-            assert!(std::env::var_os("CI").is_none(), "{program} is missing");
-            eprintln!("SKIPPED: {program} is missing");
+            brama_harness::skip(&format!("{program} is missing"));
         }
         is_there
     }

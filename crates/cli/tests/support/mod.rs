@@ -194,8 +194,9 @@ pub(crate) fn run_with_timeout(command: &mut Command, timeout: Duration) -> Outp
 
 /// Sends a signal, such as "TERM".
 pub(crate) fn send_signal(process: &Child, name: &str) {
-    let status = Command::new("kill")
-        .args([format!("-{name}"), process.id().to_string()])
+    // The program `kill` is not on every machine.
+    let status = Command::new("sh")
+        .args(["-c", &format!("kill -{name} {}", process.id())])
         .status();
     assert!(status.expect("kill runs").success());
 }

@@ -15,7 +15,7 @@ const CIRCUITS: u64 = 1000;
 const DAYS: u64 = 14;
 
 #[test]
-#[ignore = "takes minutes"]
+#[ignore = "a measurement"]
 fn two_weeks_of_a_thousand_circuits() {
     // In memory: a real node writes one minute a minute, and need not wait for the disk.
     let folder = tempfile::tempdir_in("/dev/shm").expect("a folder");

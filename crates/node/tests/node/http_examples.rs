@@ -13,7 +13,7 @@ use crate::common::{TestCluster, within};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_work_and_call_every_method() {
     if Command::new("curl").arg("--version").output().await.is_err() {
-        println!("SKIPPED: there is no curl (Debian: apt-get install curl)");
+        brama_harness::skip("there is no curl (Debian: apt-get install curl)");
         return;
     }
     let mut cluster = TestCluster::start().await;
