@@ -70,3 +70,18 @@ python_environment() {
   "$1/bin/pip" install --quiet --disable-pip-version-check -r "$2"
   cp "$2" "$1/installed"
 }
+
+# `record_tests COMMAND ARGUMENT..`: `debug_cargo`, which records test programs for run-tests.
+record_tests() {
+  mkdir -p "$target"
+  debug_cargo "$@" --message-format=json-render-diagnostics > "$target/tests.json"
+}
+
+# Exports TMPDIR as a new folder, which the caller removes. It is in memory if 2 GiB are free there:
+# on a disk, a compiler can delay the `fsync` of a node for longer than an election timeout.
+new_tmpdir() {
+  local parent=${TMPDIR:-/tmp}
+  if [ -w /dev/shm ] && (($(df -k --output=avail /dev/shm | tail -n 1) >= 2 << 20)); then parent=/dev/shm; fi
+  TMPDIR=$(mktemp -d "$parent/brama.XXXXXX")
+  export TMPDIR
+}

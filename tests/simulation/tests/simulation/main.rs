@@ -43,6 +43,10 @@ fn main() -> ExitCode {
     if let Some(seed) = value("--worker") {
         return run::worker(seed, options);
     }
+    if has("--list") {
+        println!("simulation: test");
+        return ExitCode::SUCCESS;
+    }
     if has("--help") {
         println!(
             "--seeds N [--from M]   runs N seeds\n--seed N [--log]       runs one seed and prints its trace (and the logs of the nodes)\n--lying-disks          uses disks that confirm data without writing it"
