@@ -4,7 +4,13 @@
 new_tmpdir
 export BRAMA_SKIPPED=$TMPDIR/skipped BRAMA_FAILED=$TMPDIR/failed
 touch "$BRAMA_SKIPPED" "$BRAMA_FAILED"
-trap 'for job in $(jobs -rp); do kill -- "-$job"; done; rm -rf --one-file-system "$TMPDIR"' EXIT
+
+clean_up() {
+  local code=$? job
+  for job in $(jobs -rp); do kill -- "-$job"; done
+  if [ "$code" = 1 ]; then echo "what the tests left is in $TMPDIR"; else rm -rf --one-file-system "$TMPDIR"; fi
+}
+trap clean_up EXIT
 trap 'exit 130' INT TERM
 
 # `step NAME COMMAND..`
