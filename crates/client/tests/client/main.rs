@@ -6,6 +6,7 @@ mod calls;
 mod edges;
 mod failover;
 mod fake;
+mod fleet;
 mod guide;
 mod layer;
 mod local;

@@ -79,7 +79,6 @@ impl Pace {
         self.reports.add(1, now);
         self.calls
             .add(batch.items.iter().map(|item| item.summary.calls()).sum(), now);
-        // Regular reports of many circuits have calls, too, but a smaller share does not stop them.
         let mut sampled = batch.items.iter().filter(|item| {
             item.details
                 .as_ref()

@@ -8,6 +8,7 @@ mod common;
 mod control;
 mod elixir_defects;
 mod errors;
+mod fleet;
 mod http;
 mod http_clients;
 mod http_examples;

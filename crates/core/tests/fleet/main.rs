@@ -4,6 +4,8 @@
 //! of the whole interval once in each interval, which is a tenth of the window.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod picked_calls;
+#[path = "../support/mod.rs"]
 mod support;
 
 use brama_core::Summary;
