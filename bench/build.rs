@@ -2,7 +2,7 @@
 //! Brama's events.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["proto/etcd.proto", "proto/told.proto"];
+    let files = ["proto/etcd.proto", "proto/events.proto"];
     for file in files {
         println!("cargo:rerun-if-changed={file}");
     }

@@ -21,7 +21,7 @@ use crate::figures::{Figures, Latencies};
 use crate::load::WARM_UP;
 use crate::operations::{circuit, key};
 use crate::pb::etcd;
-use crate::pb::events::Told as EventMessage;
+use crate::pb::events::EventMessage;
 use crate::system::Kind;
 use crate::wire::Messages;
 

@@ -14,7 +14,6 @@ mod fanout;
 mod figures;
 mod floor;
 mod load;
-mod metrics;
 mod operations;
 mod pb;
 mod secure;
@@ -29,7 +28,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use brama_faults::findings::{Findings, Verdict};
+use brama_harness::findings::{Findings, Verdict};
+use brama_harness::process_stats;
 use clap::{Parser, Subcommand};
 
 use crate::compare::Compare;
@@ -130,7 +130,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
                     .await?;
                 println!("{}", workload::line(on, &workload, &figures));
             }
-            let memory = cpu::resident_bytes(&system.pids());
+            let memory = process_stats::resident_bytes(&system.pids());
             println!(
                 "resident MiB: {:?}",
                 memory.iter().map(|bytes| bytes >> 20).collect::<Vec<_>>()

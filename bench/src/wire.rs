@@ -160,10 +160,10 @@ pub(crate) fn first(received: &[u8]) -> anyhow::Result<Option<&[u8]>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pb::events::{Told as EventMessage, ToldEvent};
+    use crate::pb::events::{EventMessage, ReducedEvent};
 
     fn event(reason: &str) -> EventMessage {
-        let event = ToldEvent {
+        let event = ReducedEvent {
             revision: 7,
             reason: reason.into(),
         };

@@ -16,6 +16,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
+use brama_harness::process_stats;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
@@ -25,7 +26,6 @@ use self::machine::Machine;
 use self::plan::{Scale, Step, Topic};
 use self::round::{Round, Turn};
 use self::sweep::Sweep;
-use crate::cpu;
 use crate::figures::Figures;
 use crate::floor::Floor;
 use crate::operations;
@@ -220,7 +220,7 @@ async fn turn(kind: Kind, topics: &[Topic], scale: &Scale, data: &Path) -> anyho
             }
         }
     }
-    turn.resident_mib = cpu::resident_bytes(&system.pids())
+    turn.resident_mib = process_stats::resident_bytes(&system.pids())
         .into_iter()
         .map(|bytes| bytes >> 20)
         .collect();

@@ -12,7 +12,7 @@ use brama_core::command::{Batch, IfExists, Register, ReportBatch, ReportItem};
 use brama_core::policy::Policy;
 use brama_core::report::{Outcome, Summary};
 use brama_core::{CircuitName, ClusterTime, Command, Machine};
-use brama_faults::findings::Findings;
+use brama_harness::findings::Findings;
 use brama_proto::convert;
 use nix::time::{ClockId, clock_gettime};
 

@@ -10,11 +10,11 @@ use brama_core::policy::Policy;
 use brama_core::report::{Outcome, Summary};
 use brama_core::snapshot::Frozen;
 use brama_core::{CircuitName, ClusterTime, Command, Machine};
-use brama_faults::findings::Findings;
+use brama_harness::findings::Findings;
+use brama_harness::process_stats;
 use brama_proto::convert;
 
 use super::{shown, test_cluster};
-use crate::cpu;
 
 /// The number of circuits at a time.
 const CIRCUITS: u64 = 2000;
@@ -40,7 +40,7 @@ pub(super) fn measure() -> anyhow::Result<Findings> {
     for step in 0..ENTRIES {
         churn.entry(step)?;
         if (step + SNAPSHOT[0] / 2).is_multiple_of(ENTRIES / MEASUREMENTS) {
-            let bytes = cpu::resident_bytes(&[std::process::id()]);
+            let bytes = process_stats::resident_bytes(&[std::process::id()]);
             measured.push(*bytes.first().context("cannot read the memory of this process")? as f64);
         }
     }

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use brama_faults::findings::Findings;
-use brama_faults::rpc::reason;
+use brama_harness::findings::Findings;
+use brama_harness::process_stats;
+use brama_harness::rpc::reason;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use tonic::Status;
 
 use super::test_cluster::{TestCluster, item, registration, session};
 use super::{Sizes, check_node, reads, restart, shown};
-use crate::cpu;
 
 /// The maximum memory of a circuit, in bytes.
 const CIRCUIT: f64 = 1024.0;
@@ -57,7 +57,7 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
     findings.figure("a session", shown(session_bytes));
     findings.merge(reads::measure(&test_cluster, sizes).await?);
     findings.merge(one_more(&test_cluster, sizes).await);
-    let peak = cpu::peak_bytes(&test_cluster.pids())
+    let peak = process_stats::peak_bytes(&test_cluster.pids())
         .into_iter()
         .max()
         .unwrap_or(0);
@@ -73,7 +73,7 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
     );
     findings.merge(restart::measure(&test_cluster, "with all of it").await?);
     // Includes the nodes that kept running and sent the missing entries to the restarted one.
-    let peak = cpu::peak_bytes(&test_cluster.pids())
+    let peak = process_stats::peak_bytes(&test_cluster.pids())
         .into_iter()
         .max()
         .unwrap_or(0);

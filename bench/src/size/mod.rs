@@ -23,7 +23,7 @@ mod test_cluster;
 
 use std::path::Path;
 
-use brama_faults::findings::Findings;
+use brama_harness::findings::Findings;
 use clap::{Args, ValueEnum};
 
 /// The maximum memory of a node with all data, in bytes, at any time including its start.

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use brama_faults::findings::Findings;
+use brama_harness::findings::Findings;
+use brama_harness::metrics;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::v1::consistency::Level;
@@ -15,7 +16,6 @@ use super::test_cluster::{TestCluster, item};
 use crate::connection::Connection;
 use crate::figures::Figures;
 use crate::load::{self, Operation};
-use crate::metrics;
 
 /// Reports per second.
 const RATE: f64 = 200.0;

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use brama_faults::findings::Findings;
+use brama_harness::findings::Findings;
+use brama_harness::process_stats;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::v1::consistency::Level;
@@ -14,7 +15,6 @@ use tokio::time::Instant;
 use super::test_cluster::{TestCluster, name};
 use super::{Sizes, check_node, shown};
 use crate::connect;
-use crate::cpu;
 use crate::load;
 use crate::operations;
 
@@ -118,10 +118,13 @@ async fn held(test_cluster: &TestCluster, position: usize, how: &str) -> anyhow:
     let mut figures = Vec::new();
     for later in MEASUREMENTS {
         tokio::time::sleep(later).await;
-        let now = cpu::resident_bytes(&[pid]).first().copied().unwrap_or(0);
+        let now = process_stats::resident_bytes(&[pid])
+            .first()
+            .copied()
+            .unwrap_or(0);
         figures.push(shown(now as f64));
     }
-    let peak = cpu::peak_bytes(&[pid]).first().copied().unwrap_or(0);
+    let peak = process_stats::peak_bytes(&[pid]).first().copied().unwrap_or(0);
     findings.figure(format!("memory after a restart {how}"), figures.join(", then "));
     check_node(
         &mut findings,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use brama_faults::findings::Findings;
+use brama_harness::findings::Findings;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::Instant;

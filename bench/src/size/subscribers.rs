@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use brama_faults::findings::Findings;
-use brama_faults::rpc::reason;
+use brama_harness::findings::Findings;
+use brama_harness::process_stats;
+use brama_harness::rpc::reason;
 use brama_proto::v1;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::subscribe_response::Message;
@@ -19,7 +20,6 @@ use tonic::transport::Channel;
 use super::test_cluster::{TestCluster, name};
 use super::{Sizes, shown};
 use crate::connect;
-use crate::cpu;
 use crate::load;
 use crate::operations;
 
@@ -94,17 +94,17 @@ struct Cost {
 /// The share of a processor that this node uses while idle, and during the load.
 async fn cost(test_cluster: &TestCluster, pid: u32) -> (f64, Cost) {
     let began = Instant::now();
-    let before = cpu::time(&[pid]);
+    let before = process_stats::cpu_time(&[pid]);
     tokio::time::sleep(HOW_LONG / 2).await;
-    let idle = (cpu::time(&[pid]) - before).as_secs_f64() / began.elapsed().as_secs_f64();
+    let idle = (process_stats::cpu_time(&[pid]) - before).as_secs_f64() / began.elapsed().as_secs_f64();
     let operation = operations::Failure {
         connections: test_cluster.connections(),
         circuits: 1,
     };
     let began = Instant::now();
-    let before = cpu::time(&[pid]);
+    let before = process_stats::cpu_time(&[pid]);
     let figures = load::open(operation, RATE, HOW_LONG, &test_cluster.pids()).await;
-    let busy = (cpu::time(&[pid]) - before).as_secs_f64() / began.elapsed().as_secs_f64();
+    let busy = (process_stats::cpu_time(&[pid]) - before).as_secs_f64() / began.elapsed().as_secs_f64();
     (idle, Cost { busy, figures })
 }
 

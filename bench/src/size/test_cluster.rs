@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use brama_faults::cluster::{Cluster, ClusterOptions, Setting};
-use brama_faults::rpc::Nodes;
+use brama_harness::process_stats;
+use brama_harness::rpc::Nodes;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use futures::{StreamExt, TryStreamExt};
@@ -14,7 +15,6 @@ use tonic::transport::Channel;
 
 use crate::connect;
 use crate::connection::Connection;
-use crate::cpu;
 use crate::operations;
 
 /// The number of circuits in a batch of reports.
@@ -56,7 +56,7 @@ impl TestCluster {
     pub(super) async fn resident(&self) -> Vec<u64> {
         // Some memory is freed with a delay, e.g. copies for a snapshot and pages of the allocator.
         tokio::time::sleep(Duration::from_secs(3)).await;
-        cpu::resident_bytes(&self.pids())
+        process_stats::resident_bytes(&self.pids())
     }
 
     pub(super) fn pids(&self) -> Vec<u32> {

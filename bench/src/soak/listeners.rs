@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use brama_faults::findings::Findings;
-use brama_faults::rpc::{endpoint, reason};
+use brama_harness::findings::Findings;
+use brama_harness::rpc::{endpoint, reason};
 use brama_proto::v1;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::subscribe_request::From;

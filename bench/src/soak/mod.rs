@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use brama_faults::cluster::{Cluster, ClusterOptions};
-use brama_faults::findings::Findings;
 use brama_faults::monitor::Monitor;
+use brama_harness::findings::Findings;
 use clap::Args;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use brama_faults::cluster::{Cluster, status};
 use brama_faults::monitor::Monitor;
+use brama_harness::metrics;
+use brama_harness::process_stats;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::growth::{Bound, Point};
 use super::restarts::Processes;
 use super::traffic::Traffic;
-use crate::{cpu, metrics};
 
 /// The gauge for the tasks in a node's runtime.
 const TASKS: &str = "brama_runtime_tasks";
@@ -273,7 +274,7 @@ async fn look(
     let node = &cluster.nodes()[position];
     let pid = node.pid().filter(|_| node.is_up())?;
     let page = metrics::scrape(node.spec.client).await;
-    let resident = cpu::resident_bytes(&[pid])
+    let resident = process_stats::resident_bytes(&[pid])
         .first()
         .copied()
         .filter(|bytes| *bytes > 0)?;
@@ -281,9 +282,9 @@ async fn look(
         life: 0,
         age: 0.0,
         memory_mib: resident as f64 / MIB,
-        disk_mib: cpu::disk_bytes(&node.data_dir()) as f64 / MIB,
-        descriptors: cpu::entries(pid, "fd")? as f64,
-        threads: cpu::entries(pid, "task")? as f64,
+        disk_mib: process_stats::disk_bytes(&node.data_dir()) as f64 / MIB,
+        descriptors: process_stats::descriptors(pid)? as f64,
+        threads: process_stats::threads(pid)? as f64,
         tasks: page.ok().and_then(|page| metrics::value(&page, TASKS)),
         circuits: status.circuits,
         sessions: status.sessions,

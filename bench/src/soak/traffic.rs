@@ -17,8 +17,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use brama_faults::cluster::Cluster;
-use brama_faults::findings::Findings;
-use brama_faults::rpc::{Failure, Nodes, answer, timed};
+use brama_harness::findings::Findings;
+use brama_harness::rpc::{Failure, Nodes, answer, timed};
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use futures::{StreamExt, TryStreamExt};

@@ -16,10 +16,15 @@
 //! crate, which depends on it.
 
 pub mod certificates;
+pub mod findings;
 pub mod in_process;
 pub mod link;
+pub mod metrics;
 pub mod ports;
+#[cfg(target_os = "linux")]
+pub mod process_stats;
 pub mod processes;
+pub mod rpc;
 pub mod spec;
 
 use std::fs::OpenOptions;

@@ -131,7 +131,8 @@ impl Circuits {
         circuits
     }
 
-    fn extend(&mut self, specs: impl IntoIterator<Item = Spec>) {
+    /// Adds circuits after the existing ones.
+    pub fn extend(&mut self, specs: impl IntoIterator<Item = Spec>) {
         for spec in specs {
             self.positions.insert(spec.name.clone(), self.specs.len());
             self.specs.push(spec);

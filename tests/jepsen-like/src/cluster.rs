@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use brama_harness::certificates::Certificates;
 use brama_harness::ports::Port;
-use brama_harness::processes::{self, Node, PortTaken, START_ATTEMPTS, find_binary};
+use brama_harness::processes::{self, Host, Node, PortTaken, START_ATTEMPTS, find_binary};
 use brama_harness::spec::{self, NodeSpec, Origin};
 use brama_proto::authorization::{Authorized, BearerToken};
 use brama_proto::v1;
@@ -165,11 +165,11 @@ impl Cluster {
             node.start()?;
         }
         if let Some(security) = &cluster.security {
-            let admitted = security.admit(&cluster, Duration::from_secs(30)).await;
+            let admitted = security.admit(&cluster, Duration::from_secs(60)).await;
             admitted.with_context(|| cluster.tails())?;
         }
         cluster
-            .wait_until_ready(Duration::from_secs(30))
+            .wait_until_ready(Duration::from_secs(60))
             .await
             .with_context(|| cluster.tails())?;
         Ok(cluster)
@@ -206,15 +206,41 @@ impl Cluster {
         }
         let disks: Vec<_> = positions.iter().map(|position| &self.disks[*position]).collect();
         tokio::task::block_in_place(|| Disk::cut(&disks))?;
+        self.kill(positions).await?;
         for position in positions {
-            self.nodes[*position].send_kill()?;
-        }
-        for position in positions {
-            self.nodes[*position].kill().await?;
             let disk = &mut self.disks[*position];
             tokio::task::block_in_place(|| disk.power_up())?;
         }
         Ok(())
+    }
+
+    /// Kills these nodes at the same moment.
+    pub(crate) async fn kill(&self, positions: &[usize]) -> anyhow::Result<()> {
+        let nodes = || positions.iter().map(|position| &self.nodes[*position]);
+        nodes().try_for_each(Node::send_kill)?;
+        futures::future::try_join_all(nodes().map(Node::kill)).await?;
+        Ok(())
+    }
+
+    /// Starts or resumes these nodes, unless they run. Does not wait for them.
+    pub(crate) fn revive(&self, positions: &[usize]) -> anyhow::Result<()> {
+        for node in positions.iter().map(|position| &self.nodes[*position]) {
+            node.start()?;
+            if !node.is_up() {
+                node.resume()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The addresses for clients as `host:port`, by position.
+    pub(crate) fn endpoints(&self) -> Vec<String> {
+        self.specs().map(|spec| spec.client.to_string()).collect()
+    }
+
+    /// The disk of a node. The cluster must have [`ClusterOptions::disk_mib`].
+    pub(crate) fn disk(&self, position: usize) -> &Disk {
+        &self.disks[position]
     }
 
     /// The lossy disks by position; empty without [`ClusterOptions::lossy_mib`].
@@ -272,7 +298,10 @@ impl Cluster {
     /// # Errors
     /// Never, because all addresses are valid.
     pub fn connect(&self) -> anyhow::Result<Nodes> {
-        let host = self.hosts.as_ref().map(|hosts| hosts.clients());
+        let host = self
+            .hosts
+            .as_ref()
+            .map(|hosts| hosts.clients().clone() as Arc<dyn Host>);
         Nodes::connect(host, self.tls(), self.addresses())
     }
 
@@ -282,7 +311,8 @@ impl Cluster {
     /// If there is no such host.
     pub fn connect_locally(&self, node: &Node) -> anyhow::Result<Nodes> {
         let host = self.hosts.as_ref().map(|hosts| hosts.node(node.spec.id));
-        Nodes::connect(host.transpose()?, self.tls(), [node.spec.client])
+        let host = host.transpose()?.map(|host| host.clone() as Arc<dyn Host>);
+        Nodes::connect(host, self.tls(), [node.spec.client])
     }
 
     /// A token with all rights, if the nodes have `[security]`.

@@ -7,12 +7,14 @@
 //! that was never synced is missing. [`Disk::proves_itself`] verifies this behaviour on the current
 //! machine.
 //!
-//! It requires root, loop devices, and the commands `mkfs.ext4`, `mount`, `umount`, `cp` and
-//! `perl`.
+//! It requires root, loop devices, and the commands `mkfs.ext4`, `mount`, `umount`, `cp`,
+//! `fsfreeze` and `perl`.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -39,7 +41,7 @@ impl Disk {
         if !Path::new("/dev/loop-control").exists() {
             return Some("this machine has no loop devices".into());
         }
-        let missing = ["mkfs.ext4", "mount", "umount", "cp", "perl"]
+        let missing = ["mkfs.ext4", "mount", "umount", "cp", "fsfreeze", "perl"]
             .into_iter()
             .find(|name| {
                 let output = Command::new("sh")
@@ -59,7 +61,7 @@ impl Disk {
             .and_then(|file| file.set_len(u64::from(mib) * 1024 * 1024))
             .with_context(|| format!("cannot make {}", image.display()))?;
         fs::create_dir_all(mount)?;
-        run(Command::new("mkfs.ext4").arg("-q").arg(image))?;
+        run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(image))?;
         let mut disk = Self {
             image: image.to_owned(),
             mount: mount.to_owned(),
@@ -128,6 +130,35 @@ impl Disk {
         Ok(())
     }
 
+    /// Lets all writes wait.
+    pub(crate) fn freeze(&self) -> anyhow::Result<DiskFault> {
+        let mount = self.mount.clone();
+        let fsfreeze = move |flag| run(Command::new("fsfreeze").arg(flag).arg(&mount));
+        fsfreeze("-f")?;
+        Ok(DiskFault(Some(Box::new(move || fsfreeze("-u")))))
+    }
+
+    /// Fills the disk, and then whatever becomes free.
+    pub(crate) fn fill(&self) -> anyhow::Result<DiskFault> {
+        let path = self.mount.join("filler");
+        let mut file = File::create(&path)?;
+        let (stop, stopped) = mpsc::sync_channel::<()>(0);
+        let filler = std::thread::spawn(move || {
+            let mut zeros = vec![0; 1024 * 1024];
+            // For each failed attempt, the file system commits its journal to find free space.
+            // Frequent attempts would slow down all disks.
+            while stopped.recv_timeout(Duration::from_millis(50)) == Err(RecvTimeoutError::Timeout) {
+                while file.write(&zeros).is_ok() {}
+                zeros.truncate(4096);
+            }
+        });
+        Ok(DiskFault(Some(Box::new(move || {
+            drop(stop);
+            anyhow::ensure!(filler.join().is_ok(), "the filler panicked");
+            Ok(fs::remove_file(path)?)
+        }))))
+    }
+
     fn mount(&mut self) -> anyhow::Result<()> {
         let mut mount = Command::new("mount");
         run(mount
@@ -148,6 +179,17 @@ impl Disk {
         }
         self.is_mounted = false;
         Ok(())
+    }
+}
+
+/// A fault of a disk. It ends when this is dropped.
+pub(crate) struct DiskFault(Option<Box<dyn FnOnce() -> anyhow::Result<()> + Send>>);
+
+impl Drop for DiskFault {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.take().map(|end| end()) {
+            eprintln!("cannot end the fault of a disk: {error:#}");
+        }
     }
 }
 

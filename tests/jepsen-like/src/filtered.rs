@@ -20,6 +20,7 @@ use crate::circuits::{Circuits, TEAM_KEY};
 use crate::findings::Findings;
 use crate::ledger::SeenEvent;
 use crate::rpc::Nodes;
+use crate::speed::Speed as _;
 
 /// The nodes of a run send progress at least every half second, so a stream that is silent for
 /// longer belongs to a paused node.
@@ -219,7 +220,7 @@ pub fn check(records: &[(Filter, Arc<Mutex<Received>>)], events: &BTreeMap<u64, 
         delivered += received.events.len();
         check_one(filter, &received, events, &mut findings);
         if received.events.is_empty() {
-            findings.inconclusive(format!("a subscriber to {} received no events", filter.name));
+            findings.missed(format!("a subscriber to {} received no events", filter.name));
         }
     }
     findings.checked(

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::circuits::CircuitIndex;
 use crate::controls::{BulkChange, Mode, Profile, Selection};
+use crate::rpc::Failure;
 use crate::rules::{OptionName, Options, PerClass, Rules};
 use crate::time::{Clock, Micros};
 
@@ -607,6 +608,17 @@ pub struct History {
     floor: AtomicU64,
     /// The number of acknowledged operations.
     acknowledged: AtomicU64,
+}
+
+impl OpResult {
+    /// The result of a call. `answer` converts its response.
+    pub fn of<T>(result: &Result<T, Failure>, answer: impl FnOnce(&T) -> Answer) -> Self {
+        match result {
+            Ok(response) => Self::Ok(answer(response)),
+            Err(Failure::Refused { reason, .. }) => Self::Refused(reason.clone()),
+            Err(Failure::Unknown(message)) => Self::Unknown(message.clone()),
+        }
+    }
 }
 
 impl History {

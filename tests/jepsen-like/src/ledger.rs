@@ -145,14 +145,11 @@ impl Ledger {
         self.deliveries.lock().subscribers.clone()
     }
 
-    /// The first event that `matches`, with its arrival.
-    pub fn find(&self, matches: impl Fn(&v1::Event) -> bool) -> Option<SeenEvent> {
+    /// The first event after `revision` that `matches`, with its arrival.
+    pub fn find_after(&self, revision: u64, matches: impl Fn(&v1::Event) -> bool) -> Option<SeenEvent> {
         let deliveries = self.deliveries.lock();
-        deliveries
-            .events
-            .values()
-            .find(|seen| matches(&seen.event))
-            .cloned()
+        let mut later = deliveries.events.range(revision + 1..).map(|(_, seen)| seen);
+        later.find(|seen| matches(&seen.event)).cloned()
     }
 
     /// The event with this revision, if a subscriber received it.

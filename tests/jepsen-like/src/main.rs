@@ -14,8 +14,9 @@ use brama_faults::progress;
 use brama_faults::recorded;
 use brama_faults::releases::previous_release;
 use brama_faults::report::Folder;
-use brama_faults::run::{Keep, RunOptions, run};
+use brama_faults::run::{RunOptions, run};
 use brama_faults::scenario::{self, Scenario, Seed};
+use brama_faults::speed;
 use brama_faults::workload::Mix;
 use clap::{ArgAction, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -58,6 +59,9 @@ enum Internal {
     /// Print the name of each scenario, and what it needs
     #[command(hide = true)]
     Scenarios,
+    /// Fail with the reason if this machine cannot run a scenario
+    #[command(hide = true)]
+    CanRun { scenario: String },
     /// Print the commit that `upgrade` starts from, according to the table in docs/operations.md
     #[command(hide = true)]
     PreviousRelease {
@@ -171,11 +175,7 @@ impl RunArgs {
             mix: self.workload,
             small_log: self.small_log,
             secure: self.secure,
-            keep: if self.keep {
-                Keep::Always
-            } else {
-                Keep::UnlessItHolds
-            },
+            keep: self.keep,
             report: Some(match self.report {
                 Some(page) => Folder::with_page(page),
                 None => Folder::of_run(seed)?,
@@ -238,6 +238,7 @@ impl Command {
             Self::Run(args) => {
                 let options = args.options()?;
                 println!("fault run; repeat it with: {}", options.command());
+                speed::decide().await?;
                 run(options).await
             }
             Self::Check { folder } => {
@@ -247,6 +248,7 @@ impl Command {
             }
             Self::Scenario(scenario) => {
                 println!("repeat it with: scripts/faults {}", command_line(matches));
+                speed::decide().await?;
                 scenario.run().await
             }
             Self::Mutants { names } => {
@@ -297,9 +299,14 @@ impl Internal {
         let (outcome, on_error) = match self {
             Self::Scenarios => {
                 for (name, requirement) in Scenario::all() {
-                    println!("{name} {}", requirement.name());
+                    println!("{name} {requirement:?}");
                 }
                 return ExitCode::SUCCESS;
+            }
+            Self::CanRun { scenario } => {
+                let mut named = Scenario::all().into_iter().filter(|(name, _)| *name == scenario);
+                let checked = named.try_for_each(|(_, requirement)| requirement.check());
+                (checked.map(|()| ExitCode::SUCCESS), ExitCode::FAILURE)
             }
             Self::PreviousRelease { page } => {
                 let commit = read_previous_release(&page);

@@ -4,9 +4,9 @@
 mod availability;
 mod coverage;
 mod idle_check;
+mod node_writer;
 mod options;
 mod resources;
-mod steady_writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,17 +31,18 @@ use crate::nemesis::{Nemesis, NemesisOptions};
 use crate::progress::{self, RunProgress};
 use crate::recorded;
 use crate::report::{self, FaultBar, Keeps, Report};
+use crate::speed::{SLOWDOWN, Speed as _, distribution};
 use crate::subscriber::{Subscriber, reread};
-use crate::time::{Clock, Micros, percentile, show_ms};
+use crate::time::{Clock, Micros};
 use crate::tokens::TokenWorkload;
 use crate::workload::Client;
 use coverage::ChosenFaults;
 use idle_check::IdleCheck;
+use node_writer::NodeWriter;
 use resources::RunResources;
-use steady_writer::SteadyWriter;
 
 pub use availability::{Second, timeline};
-pub use options::{Keep, RunOptions};
+pub use options::RunOptions;
 
 /// Circuits with the options of the first release.
 const CIRCUITS: usize = 20;
@@ -53,7 +54,7 @@ const INHERITING_CIRCUITS: usize = 4;
 const CALM: Duration = Duration::from_secs(4);
 /// How long the cluster may take after the last fault until all nodes and subscribers are in the
 /// same state.
-const HEAL: Duration = Duration::from_secs(30);
+const HEAL: Duration = Duration::from_secs(30 * SLOWDOWN);
 
 /// Runs the cluster with faults and returns the findings.
 ///
@@ -82,11 +83,10 @@ pub async fn run(options: RunOptions) -> anyhow::Result<Findings> {
         circuits,
     };
     let outcome = run.play().await;
-    let keeps = match outcome.as_ref().map(|(findings, ..)| findings.verdict()) {
-        Ok(Verdict::Holds) => keep == Keep::Always,
-        Ok(Verdict::Unknown) => keep != Keep::IfBroken,
-        Ok(Verdict::Broken) | Err(_) => true,
-    };
+    let holds = outcome
+        .as_ref()
+        .is_ok_and(|(findings, ..)| findings.verdict() == Verdict::Holds);
+    let keeps = keep || !holds;
     if let (Some(folder), Ok((findings, evidence, last_arrivals))) = (&run.options.report, &outcome) {
         let keeps = if keeps { Keeps::Everything } else { Keeps::ThePage };
         let report = Report {
@@ -139,16 +139,6 @@ fn settings(small_log: bool) -> Vec<Setting> {
 
 /// The findings, their evidence, and when the last subscriber received each event.
 type RunOutput = (Findings, Evidence, BTreeMap<u64, Micros>);
-
-fn starts(mut took: Vec<Micros>) -> String {
-    took.sort_unstable();
-    format!(
-        "p50 {}, max {} ({} starts)",
-        show_ms(percentile(&took, 50)),
-        show_ms(percentile(&took, 100)),
-        took.len()
-    )
-}
 
 struct Run {
     options: RunOptions,
@@ -210,7 +200,7 @@ impl Run {
             clients.spawn(self.client(id, &history)?.run(working.clone()));
         }
         for node in 0..self.cluster.nodes().len() {
-            clients.spawn(self.steady_writer(node, &history)?.run(working.clone()));
+            clients.spawn(self.node_writer(node, &history)?.run(working.clone()));
         }
         let tokens = Arc::new(TokenWorkload::new(self.cluster.connect()?, *clock));
         if options.secure {
@@ -316,7 +306,10 @@ impl Run {
             },
         ));
         findings.merge(availability::judge(&evidence));
-        findings.figure("time from a start to the first answer", starts(faults.starts()));
+        findings.figure(
+            "time from a start to the first answer",
+            distribution(&mut faults.starts()),
+        );
         findings.figure("terms with a leader", observed.leaders.to_string());
         findings.figure(
             "log",
@@ -334,10 +327,10 @@ impl Run {
             findings.inconclusive("no two nodes ever reported the same log position");
         }
         if observed.leaders < 2 {
-            findings.inconclusive("the leader never changed");
+            findings.missed("the leader never changed");
         }
         if options.small_log && (observed.snapshot == 0 || observed.purged == 0) {
-            findings.inconclusive("the log was never compacted");
+            findings.missed("the log was never compacted");
         }
         findings.merge(delivered);
         findings.merge(observed.findings);
@@ -369,8 +362,8 @@ impl Run {
         ))
     }
 
-    fn steady_writer(&self, node: usize, history: &Arc<History>) -> anyhow::Result<SteadyWriter> {
-        Ok(SteadyWriter {
+    fn node_writer(&self, node: usize, history: &Arc<History>) -> anyhow::Result<NodeWriter> {
+        Ok(NodeWriter {
             nodes: self.cluster.connect()?,
             node,
             circuits: self.circuits.clone(),
@@ -419,11 +412,11 @@ impl Run {
             ),
         );
         if reconnects == 0 {
-            findings.inconclusive("no subscriber ever reconnected");
+            findings.missed("no subscriber ever reconnected");
         }
         if self.options.small_log {
             if compactions == 0 {
-                findings.inconclusive("no subscriber ever fell behind the oldest event");
+                findings.missed("no subscriber ever fell behind the oldest event");
             }
         } else {
             findings.require(compactions == 0, "G7", || {

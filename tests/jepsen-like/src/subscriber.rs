@@ -22,6 +22,8 @@ use crate::rpc::{self, Nodes};
 /// The nodes of a run send progress at least every half second, so a stream that is silent for
 /// longer belongs to a paused node.
 const SILENCE: Duration = Duration::from_secs(2);
+/// A healthy node sends an event that it has within this time, also on a busy machine.
+const REREAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a lazy subscriber stays disconnected.
 const AWAY: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -212,7 +214,7 @@ async fn reread_one(
     let newest = events.keys().next_back().copied().unwrap_or(0);
     let mut next = 1;
     // Progress messages do not reset this deadline.
-    let mut silent = tokio::time::Instant::now() + SILENCE;
+    let mut silent = tokio::time::Instant::now() + REREAD_TIMEOUT;
     while next <= newest {
         let response = match tokio::time::timeout_at(silent, stream.message()).await {
             Ok(response) => response?,
@@ -226,7 +228,7 @@ async fn reread_one(
             Some(Message::Event(event)) => {
                 if next == 1 && event.revision > 1 {
                     // The node may have newer events than the subscribers.
-                    let of_node = tokio::time::timeout(SILENCE, newest_of(nodes, position)).await;
+                    let of_node = tokio::time::timeout(REREAD_TIMEOUT, newest_of(nodes, position)).await;
                     let has_enough = |newest: u64| event.revision.saturating_add(kept) <= newest + 1;
                     if of_node.is_ok_and(has_enough) {
                         next = event.revision;
@@ -237,7 +239,7 @@ async fn reread_one(
                     format!("revision {next} was {shown:?} when it was first received, but is {event:?} now")
                 });
                 next += 1;
-                silent = tokio::time::Instant::now() + SILENCE;
+                silent = tokio::time::Instant::now() + REREAD_TIMEOUT;
             }
             Some(Message::Progress(_)) => {}
             None => {

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 /// A mounted disk. `None` with a message if this machine cannot have one.
 fn mounted() -> Option<(LossyMount, TempDir)> {
     if let Some(why) = LossyMount::is_impossible() {
-        println!("SKIPPED: {why}");
+        brama_harness::skip(&why);
         return None;
     }
     let folder = TempDir::new().expect("cannot create a temporary folder");
@@ -206,7 +206,7 @@ fn data_of_a_failed_sync_is_never_written() {
     let (path, disk) = (mount.path().join("file"), mount.disk());
     durable(&path, &[1; 100]);
     let file = File::options().write(true).open(&path).unwrap();
-    disk.fail_fsync(2, Failing::Unwritten);
+    disk.fail_fsync("", 2, Failing::Unwritten);
     file.sync_data().unwrap();
     file.write_all_at(&[2; 100], 0).unwrap();
     file.sync_data().unwrap();
@@ -222,7 +222,7 @@ fn data_of_a_failed_sync_is_never_written() {
     assert_eq!(fs::read(&path).unwrap(), [2; 100], "not on the disk");
 
     let file = File::options().write(true).open(&path).unwrap();
-    disk.fail_fsync(1, Failing::Written);
+    disk.fail_fsync("", 1, Failing::Written);
     file.write_all_at(&[4; 100], 0).unwrap();
     file.sync_data().unwrap_err();
     drop(file);

@@ -35,6 +35,12 @@ pub trait Host: Debug + Send + Sync {
     /// # Errors
     /// If it cannot be started.
     fn spawn(&self, command: Command) -> anyhow::Result<Child>;
+
+    /// Creates a socket there that is not connected.
+    ///
+    /// # Errors
+    /// If the system refuses.
+    fn socket(&self) -> anyhow::Result<tokio::net::TcpSocket>;
 }
 
 /// A node, running or not. Dropping it kills the process.

@@ -19,6 +19,7 @@ use crate::circuits::CircuitIndex;
 use crate::controls::{BulkChange, Mode, Selection};
 use crate::findings::Findings;
 use crate::history::{Action, Answer, Op, OpResult};
+use crate::speed::Speed as _;
 
 /// One step changes at most this many circuits. With more, the moment of each circuit is unknown.
 const MAX_STEP: usize = 500;
@@ -120,7 +121,7 @@ pub(super) fn check(evidence: &Evidence, underneath: &Underneath) -> Findings {
         );
     }
     if evidence.kinds.contains(&"bulk") && changed == 0 {
-        findings.inconclusive("no bulk command changed a circuit");
+        findings.missed("no bulk command changed a circuit");
     }
     findings
 }

@@ -7,6 +7,7 @@ use super::Evidence;
 use crate::findings::Findings;
 use crate::history::{Op, OpResult};
 use crate::nemesis::FaultRecord;
+use crate::speed::Speed as _;
 
 /// Counts operations and events. The result is inconclusive if a kind of operation that the clients
 /// chose from never succeeded during a fault.
@@ -49,7 +50,7 @@ fn count_ops(evidence: &Evidence, findings: &mut Findings) {
         );
         findings.figure(kind, text);
         if count.in_faults == 0 {
-            findings.inconclusive(format!("no {kind} succeeded during a fault"));
+            findings.missed(format!("no {kind} succeeded during a fault"));
         }
     }
     let refusals: Vec<_> = refusals

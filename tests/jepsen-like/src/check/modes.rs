@@ -18,6 +18,7 @@ use crate::findings::Findings;
 use crate::history::{Action, Op};
 use crate::ledger::SeenEvent;
 use crate::nemesis::FaultRecord;
+use crate::speed::Speed as _;
 use crate::time::{Micros, of_timestamp, percentile, show_ms};
 
 /// Cluster time may run faster than the harness's clock by this much: 0.1 % (in millionths).
@@ -123,7 +124,7 @@ pub(super) fn check(evidence: &Evidence, underneath: &Underneath) -> Findings {
         );
     }
     if evidence.kinds.contains(&"set-mode") && (late.is_empty() || underneath == 0) {
-        findings.inconclusive(format!(
+        findings.missed(format!(
             "only {} modes ended by their time, and {underneath} transitions happened underneath a mode",
             late.len()
         ));

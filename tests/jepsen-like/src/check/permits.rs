@@ -10,6 +10,7 @@ use super::{Evidence, show};
 use crate::findings::Findings;
 use crate::ledger::SeenEvent;
 use crate::rules::Rules;
+use crate::speed::Speed as _;
 use crate::time::{Micros, of_timestamp};
 
 pub(super) fn check(evidence: &Evidence) -> Findings {
@@ -74,7 +75,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
         format!("{granted} permits granted, {expired} expired, at most {most} valid at once in one circuit"),
     );
     if evidence.kinds.contains(&"acquire") && (granted == 0 || expired == 0) {
-        findings.inconclusive(format!(
+        findings.missed(format!(
             "only {granted} permits were granted and {expired} expired: too few to check them"
         ));
     }

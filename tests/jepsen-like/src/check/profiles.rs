@@ -14,6 +14,7 @@ use crate::controls::Profile;
 use crate::findings::Findings;
 use crate::history::{Action, Answer, Level, Op, OpResult, OptionSet, ShownCircuit, ShownProfile};
 use crate::rules::Options;
+use crate::speed::Speed as _;
 
 /// A profile after a change.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -279,7 +280,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
         );
     }
     if evidence.kinds.contains(&"put-profile") && changed == 0 {
-        findings.inconclusive("no profile changed");
+        findings.missed("no profile changed");
     }
     findings
 }

@@ -20,6 +20,7 @@ use crate::history::{Action, Item, Op};
 use crate::ledger::SeenEvent;
 use crate::nemesis::FaultRecord;
 use crate::rules::{Length, Rules};
+use crate::speed::Speed as _;
 use crate::time::{Micros, of_timestamp, percentile, show_ms};
 
 /// Cluster time may run faster than the harness's clock by this much: 0.1 % (in millionths).
@@ -88,7 +89,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
     }
     findings.checked("G4", format!("{ended} openings ended, none early"));
     if ended == 0 {
-        findings.inconclusive("no opening ended by its expiry");
+        findings.missed("no opening ended by its expiry");
     }
     figure(&mut findings, "delay by cluster time", stamped);
     figure(

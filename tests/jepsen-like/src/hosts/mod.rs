@@ -223,7 +223,7 @@ mod tests {
     #[tokio::test]
     async fn hosts_reach_each_other_and_leave_nothing_behind() {
         if let Some(why) = are_impossible() {
-            println!("SKIPPED: {why}");
+            brama_harness::skip(&why);
             return;
         }
         let hosts = Hosts::make(3).unwrap();

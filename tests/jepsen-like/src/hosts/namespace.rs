@@ -93,14 +93,6 @@ impl Namespace {
             .with_context(|| format!("a job in the namespace {} panicked", self.name))
     }
 
-    /// Creates a socket that is not connected.
-    ///
-    /// # Errors
-    /// If the system refuses.
-    pub fn socket(&self) -> anyhow::Result<TcpSocket> {
-        Ok(self.run(TcpSocket::new_v4)??)
-    }
-
     /// Connects from this host.
     ///
     /// # Errors
@@ -173,6 +165,10 @@ impl Namespace {
 }
 
 impl Host for Namespace {
+    fn socket(&self) -> anyhow::Result<TcpSocket> {
+        Ok(self.run(TcpSocket::new_v4)??)
+    }
+
     fn spawn(&self, mut command: Command) -> anyhow::Result<Child> {
         Ok(self.run(move || command.spawn())??)
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
+use brama_harness::processes::Host as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -148,7 +149,7 @@ mod tests {
     #[tokio::test]
     async fn cuts_affect_their_directions_until_they_end() {
         if let Some(why) = are_impossible() {
-            println!("SKIPPED: {why}");
+            brama_harness::skip(&why);
             return;
         }
         let hosts = Arc::new(Hosts::make(3).unwrap());

@@ -102,6 +102,7 @@ struct Open {
 #[derive(Debug, Default)]
 struct Faults {
     failing: Option<(u32, Failing)>,
+    failing_prefix: &'static str,
     slow_sync: Option<Duration>,
     slow_write: Option<Duration>,
     is_full: bool,
@@ -183,12 +184,14 @@ impl LossyDisk {
 
     /// Makes the next sync with data to write fail, once.
     pub fn fail_next_fsync(&self) {
-        self.fail_fsync(1, Failing::Unwritten);
+        self.fail_fsync("", 1, Failing::Unwritten);
     }
 
-    /// Makes the n-th sync with data to write fail, once.
-    pub fn fail_fsync(&self, nth: u32, failing: Failing) {
-        self.lock().faults.failing = Some((nth, failing));
+    /// Makes the n-th sync with data to write fail, once. Only names with this prefix count.
+    pub fn fail_fsync(&self, prefix: &'static str, nth: u32, failing: Failing) {
+        let faults = &mut self.lock().faults;
+        faults.failing = Some((nth, failing));
+        faults.failing_prefix = prefix;
     }
 
     /// Delays each sync with data to write by this time.
@@ -305,8 +308,10 @@ impl LossyDisk {
             return reply.ok();
         }
         state.counts.syncs += 1;
-        if let Some(failing) = state.failing() {
-            let name = state.store.name(number);
+        let name = state.store.name(number);
+        if name.starts_with(state.faults.failing_prefix)
+            && let Some(failing) = state.failing()
+        {
             state.counts.failed.push(name);
             let outcome = match failing {
                 Failing::Unwritten => state.store.fail_sync(number),

@@ -35,3 +35,6 @@ mod store;
 pub use disk::{Counts, Failing, LossyDisk, Moment, Trigger};
 pub use loss::{Lost, Mode};
 pub use mount::LossyMount;
+
+/// The prefix of the files of a node's log. A node survives failed syncs of other files.
+pub(crate) const JOURNAL: &str = "journal-";

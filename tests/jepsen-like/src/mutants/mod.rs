@@ -14,16 +14,12 @@ mod trial;
 
 use std::time::Duration;
 
-use anyhow::ensure;
-use brama_harness::processes::find_binary;
-
 pub use self::plan::{MUTANTS, Mutant};
 pub use self::table::Row;
 pub use self::trial::{Trial, TrialResult};
 use crate::findings::{Findings, Verdict};
+use crate::scenario::Requirement;
 
-/// Part of the version text of a build that supports mutants.
-const VERSION_MARK: &str = "A BUILD FOR FAULT RUNS";
 /// The maximum duration of a trial.
 const TIMEOUT: Duration = Duration::from_secs(240);
 /// On a busy machine a trial can be inconclusive. Then it runs again, at most this many times in
@@ -36,7 +32,7 @@ const MAX_ATTEMPTS: u32 = 3;
 /// # Errors
 /// If a mutant does not exist, or the binary does not support mutants.
 pub async fn mutants(names: &[String]) -> anyhow::Result<Findings> {
-    is_fault_build().await?;
+    Requirement::Failpoints.check()?;
     let chosen = plan::chosen(names)?;
     let mut findings = Findings::default();
     let mut rows = Vec::new();
@@ -94,21 +90,6 @@ async fn play(mutant: Option<&Mutant>, trial: Trial) -> anyhow::Result<Row> {
             took,
         });
     }
-}
-
-async fn is_fault_build() -> anyhow::Result<()> {
-    let binary = find_binary()?;
-    let output = tokio::process::Command::new(&binary)
-        .arg("--version")
-        .output()
-        .await?;
-    let version = String::from_utf8_lossy(&output.stdout);
-    ensure!(
-        version.contains(VERSION_MARK),
-        "{} does not support mutants; run scripts/faults --mutants",
-        binary.display()
-    );
-    Ok(())
 }
 
 /// The verdict for the exit code of a scenario.

@@ -43,6 +43,8 @@ impl Trial {
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(self.scenario)
+            // A slow node must not count as a noticed mutant.
+            .env(crate::speed::VARIABLE, "no")
             .env_remove("MUTANT")
             .env_remove("FAILPOINTS")
             .stdin(Stdio::null())

@@ -24,7 +24,7 @@ const LOOK: [&str; 3] = [
 
 /// How long a node needs to notice that its clock is correct again, and to store that. If all nodes
 /// stop sooner, one more clock counts as wrong.
-pub const UNTIL_NOTED: Duration = Duration::from_secs(1);
+pub const UNTIL_NOTED: Duration = Duration::from_secs(crate::speed::SLOWDOWN);
 
 /// The path of libfaketime on Debian and its derivatives; `None` if it is not installed.
 pub fn libfaketime() -> Option<PathBuf> {
@@ -129,6 +129,19 @@ impl FakeClock {
     /// # Errors
     /// If the fault has no effect.
     pub async fn prove(&self, process: u32, clock_fault: ClockFault) -> anyhow::Result<String> {
+        // A new process loads the library a moment later, and a busy machine distorts a reading.
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
+        loop {
+            match self.read_effect(process, clock_fault).await {
+                Err(error) if !error.is::<std::io::Error>() && tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(STROBE_EVERY).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn read_effect(&self, process: u32, clock_fault: ClockFault) -> anyhow::Result<String> {
         let maps = std::fs::read_to_string(format!("/proc/{process}/maps"))?;
         ensure!(
             maps.contains("libfaketimeMT"),
@@ -192,7 +205,7 @@ mod tests {
     #[tokio::test]
     async fn each_clock_fault_has_its_effect_until_it_ends() {
         if libfaketime().is_none() {
-            println!("SKIPPED: libfaketime is not installed (Debian: apt-get install faketime)");
+            brama_harness::skip("libfaketime is not installed (Debian: apt-get install faketime)");
             return;
         }
         let folder = tempfile::tempdir().unwrap();

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use brama_harness::process_stats;
 use brama_harness::processes::Node;
 use brama_proto::v1;
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ use super::clock::ClockFault;
 use super::cluster_state::{Availability, Resource};
 use crate::hosts::End;
 use crate::links::{Cut, CutKind, Link, Shape};
-use crate::lossy::{Lost, Mode};
+use crate::lossy::{Failing, JOURNAL, Lost, Mode};
 use crate::rpc::{answer, timed};
 
 /// The time limit for a started node to serve clients.
@@ -320,13 +321,7 @@ async fn prove_clock_fault(
         return Ok(None);
     };
     let clock = context.fake_clock(id)?;
-    let mut proven = clock.prove(process, clock_fault).await;
-    if proven.is_err() {
-        // A node that was just started may not have loaded the library yet.
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        proven = clock.prove(process, clock_fault).await;
-    }
-    match proven {
+    match clock.prove(process, clock_fault).await {
         Err(_) if node.pid() != Some(process) => Ok(None),
         proven => proven.map(Some),
     }
@@ -335,20 +330,9 @@ async fn prove_clock_fault(
 async fn prove_stopped(node: &Node) -> anyhow::Result<()> {
     let process = node.pid().context("a paused node has a process")?;
     // The signal reaches the threads of the process one after the other.
-    let deadline = Instant::now() + Duration::from_secs(2);
-    loop {
-        let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-        let state = status.lines().find(|line| line.starts_with("State:"));
-        if state.is_some_and(|state| state.contains("T (stopped)")) {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "node {} was paused, but its state is {state:?}",
-            node.spec.id
-        );
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+    let is_paused = until_so(STOP, || process_stats::is_paused(process)).await;
+    ensure!(is_paused, "node {} runs after SIGSTOP", node.spec.id);
+    Ok(())
 }
 
 /// Waits until a node has recovered and answers. The request comes from the node's own host, so
@@ -397,7 +381,7 @@ async fn sync_fails(context: &FaultContext, id: u64) -> anyhow::Result<Option<St
     let (disk, node) = (context.disk(id)?, context.node(id)?);
     let before = disk.counts().failed.len();
     node.expect_end()?;
-    disk.fail_next_fsync();
+    disk.fail_fsync(JOURNAL, 1, Failing::Unwritten);
     if !until_so(SYNCS, || disk.counts().failed.len() > before).await {
         disk.heal();
         if disk.counts().failed.len() == before {

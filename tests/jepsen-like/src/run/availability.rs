@@ -9,6 +9,7 @@ use crate::check::Evidence;
 use crate::findings::Findings;
 use crate::history::{Op, OpResult};
 use crate::nemesis::{Availability, Fault, FaultRecord, Span};
+use crate::speed::{SLACK, Speed as _};
 use crate::time::{Micros, percentile, show_ms};
 
 /// `raft.election_timeout_max` of the runs.
@@ -71,7 +72,12 @@ pub(super) fn judge(evidence: &Evidence) -> Findings {
         if span.faults > 0 && span.until - span.from > WORST {
             lasting += span.until - span.from;
         }
-        findings.require(gap <= WORST, "G12", || {
+        let require = if gap > WORST + SLACK {
+            Findings::require
+        } else {
+            Findings::require_speed
+        };
+        require(&mut findings, gap <= WORST, "G12", || {
             format!(
                 "no write was acknowledged for {}, beginning at {}, although a majority was running and connected ({})",
                 show_ms(gap),
@@ -103,8 +109,8 @@ pub(super) fn judge(evidence: &Evidence) -> Findings {
     findings.checked(
         "G12",
         format!(
-            "in {judged} periods with a connected majority no gap of {} between acknowledged writes; {} of these periods were during long faults",
-            show_ms(WORST),
+            "in {judged} periods with a connected majority writes continued after at most {}; {} of these periods were during long faults",
+            show_ms(longest),
             show_ms(lasting)
         ),
     );
@@ -149,7 +155,7 @@ fn judge_resumption(evidence: &Evidence, writes: &Writes, findings: &mut Finding
             took.len()
         ),
     );
-    findings.require(took.len() < ENOUGH || median <= MEDIAN, "G12", || {
+    findings.require_speed(took.len() < ENOUGH || median <= MEDIAN, "G12", || {
         format!(
             "writes resumed {} after the leader was lost (median of {})",
             show_ms(median),

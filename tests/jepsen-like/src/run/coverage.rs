@@ -9,6 +9,7 @@ use brama_proto::v1::{EventType, RuleKind};
 use crate::check::Evidence;
 use crate::findings::Findings;
 use crate::nemesis::{Availability, Family, Fault, FaultRecord};
+use crate::speed::Speed as _;
 use crate::time::Micros;
 
 /// All rules that open a circuit.
@@ -43,6 +44,9 @@ pub(super) fn check(evidence: &Evidence, chosen: &ChosenFaults<'_>) -> Findings 
         check_family(*family, evidence, &mut findings);
     }
     let seen: BTreeSet<Fault> = proven(&evidence.faults).map(|fault| fault.fault).collect();
+    if seen.is_empty() {
+        findings.inconclusive("no fault had a visible effect");
+    }
     let missing: Vec<Fault> = chosen
         .families
         .iter()
@@ -62,9 +66,8 @@ pub(super) fn check(evidence: &Evidence, chosen: &ChosenFaults<'_>) -> Findings 
             span.faults > 0 && span.availability == Availability::Majority && span.until - span.from >= LASTS
         });
         if !lasting && chosen.families.iter().any(|family| lasts(*family)) {
-            findings.inconclusive(
-                "no fault that leaves a majority lasted long enough to check that writes continue",
-            );
+            findings
+                .missed("no fault that leaves a majority lasted long enough to check that writes continue");
         }
     }
     findings
@@ -102,7 +105,7 @@ fn check_family(family: Family, evidence: &Evidence, findings: &mut Findings) {
         .filter(|fault| fault.family == family)
         .collect();
     if all.is_empty() {
-        findings.inconclusive(format!("no {name} fault had a visible effect"));
+        findings.missed(format!("no {name} fault had a visible effect"));
         return;
     }
     let succeeded = evidence
@@ -116,7 +119,7 @@ fn check_family(family: Family, evidence: &Evidence, findings: &mut Findings) {
         .count();
     let could = all.iter().any(|fault| fault.fault.leaves_majority());
     if succeeded == 0 && could {
-        findings.inconclusive(format!("no write was acknowledged during a {name} fault"));
+        findings.missed(format!("no write was acknowledged during a {name} fault"));
     }
     findings.figure(
         format!("during {name} faults"),

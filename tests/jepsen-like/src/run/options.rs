@@ -24,21 +24,10 @@ pub struct RunOptions {
     pub small_log: bool,
     /// Whether connections are encrypted, and callers need a certificate.
     pub secure: bool,
-    /// When the folder with history, events and logs is kept.
-    pub keep: Keep,
+    /// Whether the folder with history, events and logs is kept even if all guarantees held.
+    pub keep: bool,
     /// The folder of the report; `None`: no report.
     pub report: Option<Folder>,
-}
-
-/// When the folder of a run is kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keep {
-    /// If a guarantee is broken, or the run failed.
-    IfBroken,
-    /// Also if the result is inconclusive.
-    UnlessItHolds,
-    /// Always.
-    Always,
 }
 
 impl RunOptions {

@@ -1,18 +1,14 @@
 //! Tests G3 and measures the cost: one client reports a million outcomes per second while leaders
 //! die. Each outcome counts once, and the cluster gets few batches.
 
-use clap::Args;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use brama_client::{Circuit, Client, Decision, Policy};
+use brama_client::{Circuit, Client, Decision};
 
-use crate::cluster::{Cluster, ClusterOptions, status};
-use crate::findings::Findings;
+use crate::cluster::status;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 const CIRCUITS: usize = 8;
 /// One of this number of outcomes is a failure: a hundred per second.
 const FAILURE_INTERVAL: u64 = 10_000;
@@ -31,33 +27,18 @@ pub struct Arguments {
 }
 
 /// Reports from one thread, and kills the leader twice.
-pub(super) async fn run(Arguments { rate, seconds }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { rate, seconds }: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
-    let cluster = Cluster::start(ClusterOptions::default()).await?;
+    let cluster = Setup::default().start_nodes().await?;
     let nodes = cluster.connect()?;
-    let endpoints = cluster.addresses();
     let client = Client::builder()
-        .endpoints(endpoints.iter().map(ToString::to_string))
+        .endpoints(cluster.endpoints())
         .timeout(TIMEOUT)
         .connect()
         .await?;
-    let circuits: Vec<_> = (0..CIRCUITS)
-        .map(|n| client.circuit(format!("busy-{n}")))
-        .collect();
-    let policy = Policy {
-        max_attempts: Some(u32::MAX),
-        ..Policy::default()
-    };
-    for circuit in &circuits {
-        circuit.register_with(policy.clone()).await?;
-        // The client now knows the circuit, so no decision has to wait.
-        drop(circuit.try_acquire().await?);
-    }
-    let log_index = async || -> anyhow::Result<u64> {
-        let leader = cluster.wait_for_leader(&nodes, TIMEOUT).await?;
-        let status = status(&nodes, leader).await;
-        Ok(status.context("the leader does not respond")?.applied_index)
-    };
+    let circuits = closed_circuits(&client, CIRCUITS).await?;
+    let applied = async || Some(status(&nodes, cluster.leader(&nodes).await?).await?.applied_index);
+    let log_index = || wait_for("the leader responds", applied);
     let before = log_index().await?;
     let end = Arc::new(AtomicBool::new(false));
     let reporting = {
@@ -66,14 +47,14 @@ pub(super) async fn run(Arguments { rate, seconds }: Arguments) -> anyhow::Resul
     };
     let began = Instant::now();
     for _ in 0..2 {
-        tokio::time::sleep(Duration::from_secs(seconds).mul_f64(0.3)).await;
+        sleep(Duration::from_secs(seconds).mul_f64(0.3)).await;
         let leader = cluster.wait_for_leader(&nodes, TIMEOUT).await?;
         cluster.nodes()[leader].kill().await?;
-        tokio::time::sleep(Duration::from_secs(seconds).mul_f64(0.1)).await;
+        sleep(Duration::from_secs(seconds).mul_f64(0.1)).await;
         cluster.nodes()[leader].start()?;
         cluster.wait_until_ready(TIMEOUT).await?;
     }
-    tokio::time::sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed())).await;
+    sleep(Duration::from_secs(seconds).saturating_sub(began.elapsed())).await;
     end.store(true, Ordering::Relaxed);
     let Reported {
         outcomes,
@@ -99,7 +80,7 @@ pub(super) async fn run(Arguments { rate, seconds }: Arguments) -> anyhow::Resul
         ),
     );
     if per_second < rate as f64 * MIN_RATE_SHARE {
-        findings.inconclusive(format!(
+        findings.missed(format!(
             "only {per_second:.0} outcomes a second were reported, not {rate}"
         ));
     }

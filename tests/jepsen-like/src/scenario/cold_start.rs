@@ -6,26 +6,11 @@
 //! the runs, only the node with the wrong clock and one other node start at first, so the right
 //! clocks have no majority.
 
-use clap::Args;
-use std::time::Duration;
-
-use anyhow::Context;
-
-use super::clocks::make_clocks;
-use super::manual_calls::ManualCalls;
-use super::open_periods::{MaxDelay, OpenPeriod, check_periods};
-use super::state_monitor::StateMonitor;
-use super::test_cluster::TestCluster;
 use crate::check::Evidence;
-use crate::circuits::{Circuits, Opening, Spec, name, policy_of};
-use crate::cluster::ClusterOptions;
-use crate::findings::Findings;
-use crate::nemesis::libfaketime;
-use crate::nemesis::{ClockFault, FakeClock, UNTIL_NOTED};
-use crate::time::{Micros, of_timestamp, show_ms};
+use crate::nemesis::{ClockFault, UNTIL_NOTED};
+use crate::time::of_timestamp;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const CALLER: u32 = 2000;
 const DAY: i64 = 86_400;
 /// The log message of a leader that has to use wall clocks.
 const USES_WALL_CLOCKS: &str = "no node has a running clock";
@@ -45,18 +30,18 @@ const PERIODS_PER_RUN: usize = LONG_PERIODS + 2 * SHORT_PERIODS;
 
 /// The order in which the nodes start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum Start {
     AllAtOnce,
     /// First the node with the wrong clock and one other node. The third node starts when they have
     /// a leader.
     WrongClockFirst,
 }
 
-const STARTS: [(i64, Order); 4] = [
-    (DAY, Order::WrongClockFirst),
-    (-DAY, Order::WrongClockFirst),
-    (DAY, Order::AllAtOnce),
-    (-DAY, Order::AllAtOnce),
+const STARTS: [(i64, Start); 4] = [
+    (DAY, Start::WrongClockFirst),
+    (-DAY, Start::WrongClockFirst),
+    (DAY, Start::AllAtOnce),
+    (-DAY, Start::AllAtOnce),
 ];
 
 /// Restart all nodes, one of them with a wall clock that is a day wrong
@@ -68,135 +53,73 @@ pub struct Arguments {
 }
 
 /// Each run changes the clock of another node.
-pub(super) async fn run(Arguments { times }: Arguments) -> anyhow::Result<Findings> {
-    let times = usize::from(times);
-    libfaketime().context("SKIPPED: libfaketime is not installed (Debian: apt-get install faketime)")?;
+pub(super) async fn run(Arguments { times }: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
-    let folder = tempfile::Builder::new().prefix("brama-clocks-").tempdir()?;
-    let clocks = make_clocks(&folder)?;
-    let options = ClusterOptions {
-        env: (1..).zip(&clocks).map(|(id, clock)| (id, clock.env())).collect(),
-        ..Default::default()
-    };
-    let all = times * STARTS.len();
-    let cluster = TestCluster::start(options, circuits(all * PERIODS_PER_RUN)).await?;
-    let monitor = StateMonitor::start(&cluster);
-    let calls = ManualCalls::new(&cluster, CALLER);
+    let all = usize::from(times) * STARTS.len();
+    let cluster = Setup::plain(all * PERIODS_PER_RUN).fake_clocks().start().await?;
     for number in 0..all {
         let (seconds, order) = STARTS[number % STARTS.len()];
-        let wrong = number % cluster.connections.len();
         let fault = ClockFault::Jump { seconds };
-        findings.merge(one(&cluster, &clocks, &calls, number, wrong, fault, order).await?);
+        findings.merge(one(&cluster, number, fault, order).await?);
     }
-    monitor.end(&mut findings).await?;
     findings.merge(check_cluster_time(&cluster.evidence()));
     cluster.finish(findings).await
 }
 
-async fn one(
-    cluster: &TestCluster,
-    clocks: &[FakeClock],
-    calls: &ManualCalls,
-    number: usize,
-    wrong: usize,
-    fault: ClockFault,
-    order: Order,
-) -> anyhow::Result<Findings> {
+async fn one(cluster: &TestCluster, number: usize, fault: ClockFault, order: Start) -> Result<Findings> {
     let mut findings = Findings::default();
+    let (clocks, wrong) = (&cluster.wall_clocks, number % 3);
     let what = format!("{fault:?} on node {}, {order:?}", wrong + 1);
-    let nodes = cluster.processes.nodes();
-    let mut circuits = number * PERIODS_PER_RUN..(number + 1) * PERIODS_PER_RUN;
-    let mut open = async |count: usize, lasts| -> anyhow::Result<Vec<OpenPeriod>> {
-        let mut opened = Vec::new();
-        for circuit in circuits.by_ref().take(count) {
-            opened.push(calls.open(circuit % 3, circuit, lasts).await?);
-        }
-        Ok(opened)
+    let mut end = number * PERIODS_PER_RUN;
+    let mut open = |count: usize, lasts| {
+        end += count;
+        cluster.open_all(end - count..end, lasts, Duration::ZERO)
     };
     let long = open(LONG_PERIODS, LONG_TIME).await?;
     let soon = open(SHORT_PERIODS, SOON_OPEN_TIME).await?;
     let down = open(SHORT_PERIODS, DOWN_OPEN_TIME).await?;
 
-    let clock_uses = count_clock_uses(cluster);
-    let killed = cluster.clock.now();
-    for node in nodes {
-        node.send_kill()?;
-    }
-    for node in nodes {
-        node.kill().await?;
-    }
+    let clock_uses = || ALL.map(|node| logged(cluster.node(node), USES_WALL_CLOCKS));
+    let (uses_before, killed) = (clock_uses(), cluster.clock.now());
+    cluster.kill(&ALL).await?;
     clocks[wrong].set_fault(fault)?;
-    tokio::time::sleep(DOWNTIME).await;
-    let third = (wrong + 2) % 3;
-    for position in (0..3).filter(|position| order == Order::AllAtOnce || *position != third) {
-        nodes[position].start()?;
+    sleep(DOWNTIME).await;
+    match order {
+        Start::AllAtOnce => cluster.processes.revive(&ALL)?,
+        Start::WrongClockFirst => cluster.processes.revive(&[wrong, others(wrong)[0]])?,
     }
-    cluster.wait_for_leader(TIMEOUT).await?;
+    cluster.leader().await?;
     let leader_found = cluster.clock.now();
-    let process = nodes[wrong].pid().context("the node is not running")?;
-    clocks[wrong].prove(process, fault).await?;
-    // `start` does nothing if the node is running.
-    nodes[third].start()?;
-    cluster.wait_until_ready(TIMEOUT).await?;
-    let used_clocks = count_clock_uses(cluster) > clock_uses;
+    clocks[wrong].prove(pid(cluster.node(wrong))?, fault).await?;
+    cluster.revive(&ALL).await?;
 
-    // `check_periods` reports the periods that do not end.
-    let _ = cluster
-        .wait(
-            SOON_OPEN_TIME + TIMEOUT,
-            "the expired openings end",
-            async |cluster: &TestCluster| {
-                Ok(soon.iter().chain(&down).all(|one| one.ended(cluster).is_some()))
-            },
-        )
-        .await;
-    clocks[wrong].clear_fault()?;
-    tokio::time::sleep(UNTIL_NOTED).await;
-
-    if !used_clocks {
-        findings.inconclusive(format!("{what}: no leader used wall clocks"));
-    }
-    let early = long.iter().filter(|one| one.ended(cluster).is_some()).count();
-    findings.require(early == 0, "G4", || {
-        format!("{what}: {early} of {LONG_PERIODS} openings of an hour have ended")
-    });
     // The leader uses the earlier of two clocks, because late is better than early. If the wrong
     // clock is the earlier one, time continues from where it stopped.
     let without_time = leader_found - killed;
     let behind = matches!(fault, ClockFault::Jump { seconds } if seconds < 0);
     let extra = if behind { without_time } else { 0 } + MACHINE_DELAY;
-    findings.figure(
-        what.clone(),
-        format!(
-            "{} without a leader; {early} of {LONG_PERIODS} openings of an hour ended (allowed 0)",
-            show_ms(without_time)
-        ),
-    );
+    findings.figure(format!("{what}: no leader for"), show_ms(without_time));
     let kinds = [
         ("due later", &soon, extra),
         ("due while all nodes were down", &down, extra + without_time),
     ];
-    for (kind, opened, max_delay) in kinds {
-        let measured: Vec<_> = opened.iter().map(|one| one.measure(cluster)).collect();
-        let max_delay = MaxDelay {
-            each: max_delay,
-            first: max_delay,
-        };
-        findings.merge(check_periods(&format!("{what}, {kind}"), &measured, max_delay));
+    for (kind, opened, limit) in kinds {
+        let what = format!("{what}, {kind}");
+        findings.merge(cluster.check_periods(&what, opened, MaxDelay::all(limit)).await);
+    }
+    clocks[wrong].clear_fault()?;
+    sleep(UNTIL_NOTED).await;
+    let early = long.iter().filter_map(|one| one.ended(&cluster.ledger)).count();
+    findings.require(early == 0, "G4", || {
+        format!("{what}: {early} of {LONG_PERIODS} openings of an hour have ended")
+    });
+    if clock_uses() == uses_before {
+        findings.inconclusive(format!("{what}: no leader used wall clocks"));
     }
     if soon.iter().any(|one| one.due() < leader_found) {
-        findings.inconclusive(format!("{what}: the nodes took too long to start"));
+        findings.missed(format!("{what}: the nodes took too long to start"));
     }
     Ok(findings)
-}
-
-/// Counts how often a node had to use wall clocks.
-fn count_clock_uses(cluster: &TestCluster) -> usize {
-    let logs = cluster.processes.nodes().iter().map(|node| {
-        let log = std::fs::read(node.log_path()).unwrap_or_default();
-        String::from_utf8_lossy(&log).matches(USES_WALL_CLOCKS).count()
-    });
-    logs.sum()
 }
 
 /// Checks that cluster time never goes back.
@@ -218,26 +141,11 @@ fn check_cluster_time(evidence: &Evidence) -> Findings {
     findings
 }
 
-/// Circuits that only this scenario opens.
-fn circuits(count: usize) -> Circuits {
-    let opening = Opening::Fixed(60_000);
-    let spec = |index| Spec {
-        name: name(index),
-        policy: policy_of(opening),
-        opening,
-        max_probes: 1,
-    };
-    Circuits::new((0..count).map(spec).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
-    use brama_proto::v1;
-
     use super::*;
-    use crate::findings::Verdict;
     use crate::ledger::SeenEvent;
 
     #[test]
@@ -252,7 +160,7 @@ mod tests {
             };
             let seen = seconds.iter().map(|seconds| SeenEvent::new(event(seconds), 0));
             check_cluster_time(&Evidence {
-                circuits: circuits(1).into(),
+                circuits: Default::default(),
                 ops: Default::default(),
                 events: BTreeMap::from_iter((1..).zip(seen)),
                 faults: Vec::new(),

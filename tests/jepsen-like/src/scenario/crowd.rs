@@ -3,13 +3,9 @@
 //! watched circuit still arrive at once, every subscriber gets its events, and slow readers do not
 //! fill the memory of the node.
 
-use clap::Args;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, bail};
-use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::subscribe_request::From as Start;
@@ -19,19 +15,15 @@ use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::MissedTickBehavior;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::process_stats;
-use crate::cluster::{Cluster, ClusterOptions};
-use crate::findings::Findings;
-use crate::progress;
-use crate::rpc::endpoint;
-use crate::time::{Clock, Micros, percentile, show_ms};
+use crate::rpc::{endpoint, timed};
+use crate::time::Clock;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
-const MEASURED_TIME: Duration = Duration::from_secs(8);
+const MEASURED_TIME: Duration = Duration::from_secs(8 / SLOWDOWN);
 /// Streams per connection.
 const STREAMS_PER_CONNECTION: usize = 500;
 const CONCURRENT_REGISTRATIONS: usize = 128;
@@ -49,6 +41,10 @@ const MAX_DELAY: Micros = 150_000;
 /// The allowed growth of the node's memory because of slow readers. It is far less than the unread
 /// events, and includes the event log.
 const MAX_GROWTH_MIB: f64 = 64.0;
+/// With this number of large reports, twice as much is unread as the node may grow.
+const MIN_LOAD: usize = 270;
+/// A p99 needs this number of events.
+const MIN_EVENTS: usize = 100;
 const WATCHED: &str = "crowd-mark";
 const LOAD: &str = "crowd-load";
 
@@ -66,30 +62,24 @@ pub(super) async fn run(
         subscribers,
         circuits,
     }: Arguments,
-) -> anyhow::Result<Findings> {
+) -> Result<Findings> {
     let (subscribers, circuits) = (usize::from(subscribers), usize::try_from(circuits)?);
     let mut findings = Findings::default();
     let room = i64::try_from(subscribers + SLOW_READERS + 10)?;
-    let cluster = Cluster::start(ClusterOptions {
-        settings: vec![
-            ("limits", "max_subscribers", room.into()),
-            // The interval of a production system. Other scenarios use a shorter one with far fewer
-            // subscribers.
-            ("events", "progress_interval", "3s".into()),
-        ],
-        ..Default::default()
-    })
-    .await?;
+    let setup = Setup::default()
+        .set("limits", "max_subscribers", room)
+        // As in production. Other scenarios use a shorter one with far fewer subscribers.
+        .set("events", "progress_interval", "3s");
+    let cluster = setup.elections_after(10).start_nodes().await?;
     let nodes = cluster.connect()?;
     let leader = cluster.wait_for_leader(&nodes, TIMEOUT).await?;
     let position = (leader + 1) % 3;
     let node = &cluster.nodes()[position];
     let address = node.spec.client;
-    let endpoint_of_node = || anyhow::Ok(endpoint(address)?.keep_alive_timeout(TIMEOUT));
-    let connect = || anyhow::Ok(endpoint_of_node()?.connect_lazy());
+    let connect = || anyhow::Ok(endpoint(address)?.connect_lazy());
     // The small window keeps unread events on the node.
     let connect_slow = || {
-        let endpoint = endpoint_of_node()?.initial_stream_window_size(SLOW_WINDOW);
+        let endpoint = endpoint(address)?.initial_stream_window_size(SLOW_WINDOW);
         anyhow::Ok(
             endpoint
                 .initial_connection_window_size(SLOW_WINDOW)
@@ -105,7 +95,7 @@ pub(super) async fn run(
     let clock = Clock::start();
     let mut watcher = Watcher::start(shared_channel.clone(), clock).await?;
     progress::step("watching without other subscribers");
-    let alone = watcher.measure(&writer, clock, &mut findings).await?;
+    let mut alone = watcher.measure(&writer, clock, &mut findings).await?;
 
     progress::step(format!("{subscribers} subscribe"));
     let mut idle = Idle::subscribe(&connect, subscribers).await?;
@@ -113,28 +103,18 @@ pub(super) async fn run(
     for _ in 0..SLOW_READERS {
         slow.push(subscribe_to_all(connect_slow()?).await?);
     }
-    let before = process_stats::memory_mib(node)?;
+    let before = memory_mib(pid(node)?);
     let load = tokio::spawn(load(writer.clone(), MEASURED_TIME));
     let listing = Listing::start(shared_channel);
     progress::step("watching beside other subscribers");
     let beside = watcher.measure(&writer, clock, &mut findings).await?;
-    let reported = load.await??;
-    let after = process_stats::memory_mib(node)?;
     let listed = listing.end().await?;
+    let reported = load.await??;
+    let after = memory_mib(pid(node)?);
 
-    findings.figure("report to watcher, alone", show(&alone));
-    findings.figure(
-        format!(
-            "... beside {subscribers} idle subscribers, {SLOW_READERS} that do not read, and a client that lists"
-        ),
-        format!("{} (p99 {} allowed)", show(&beside), show_ms(MAX_DELAY)),
-    );
-    if alone.len() < 100 || beside.len() < 100 {
-        findings.inconclusive("the watcher got too few events for a p99");
-    }
-    findings.require(percentile(&beside, 99) <= MAX_DELAY, "bound", || {
-        format!("p99 at the watcher is {}", show_ms(percentile(&beside, 99)))
-    });
+    findings.figure("report to watcher, alone", distribution(&mut alone));
+    let what = format!("... beside {subscribers} idle subscribers, slow readers and lists");
+    findings.limit_p99("bound", &what, beside, MAX_DELAY);
     let (pages, longest, failed) = listed;
     findings.figure(
         "lists on the watcher's connection",
@@ -146,24 +126,12 @@ pub(super) async fn run(
     if pages == 0 {
         findings.inconclusive("no page was listed beside the watcher");
     }
-    findings.require(failed == 0, "bound", || {
+    findings.require_speed(failed == 0, "bound", || {
         format!("{failed} pages could not be read")
     });
-    let unread = (reported * SLOW_READERS * LOAD_VALUES * LOAD_VALUE_BYTES) as f64 / 1024.0 / 1024.0;
-    findings.figure(
-        "memory of the node",
-        format!(
-            "{before:.0} MiB, then {after:.0} with {unread:.0} MiB of unread events ({MAX_GROWTH_MIB} more allowed)"
-        ),
-    );
-    if unread < 2.0 * MAX_GROWTH_MIB {
-        findings.inconclusive(format!(
-            "only {unread:.0} MiB of events were unread, too few to show a growing queue"
-        ));
-    }
-    findings.require(after - before <= MAX_GROWTH_MIB, "G10", || {
-        format!("the node grew by {:.0} MiB", after - before)
-    });
+    let unread = (reported * SLOW_READERS * LOAD_VALUES * LOAD_VALUE_BYTES) >> 20;
+    findings.figure("unread events", format!("{unread} MiB"));
+    findings.merge(check_growth("G10", "the node", [before, after], MAX_GROWTH_MIB));
 
     progress::step("the slow readers read their events");
     let events = read_all(slow, reported, &mut findings).await?;
@@ -175,26 +143,7 @@ pub(super) async fn run(
             "{SLOW_READERS} slow readers got {events} events without a gap, {subscribers} idle subscribers each got their event within {elapsed:.1?}"
         ),
     );
-    findings.checked(
-        "bound",
-        "events of a watched circuit arrive in time beside other subscribers",
-    );
     Ok(findings)
-}
-
-fn sorted(mut values: Vec<Micros>) -> Vec<Micros> {
-    values.sort_unstable();
-    values
-}
-
-fn show(sorted: &[Micros]) -> String {
-    format!(
-        "p50 {}, p99 {}, worst {} of {}",
-        show_ms(percentile(sorted, 50)),
-        show_ms(percentile(sorted, 99)),
-        show_ms(percentile(sorted, 100)),
-        sorted.len()
-    )
 }
 
 fn name(identifier: &str) -> v1::CircuitName {
@@ -208,7 +157,7 @@ fn numbered(number: usize) -> v1::CircuitName {
     name(&format!("crowd-{number}"))
 }
 
-async fn register(writer: &CircuitsClient<Channel>, circuits: usize) -> anyhow::Result<()> {
+async fn register(writer: &CircuitsClient<Channel>, circuits: usize) -> Result<()> {
     let names = (0..circuits).map(numbered).chain([name(WATCHED), name(LOAD)]);
     futures::stream::iter(names)
         .map(|name| {
@@ -218,7 +167,7 @@ async fn register(writer: &CircuitsClient<Channel>, circuits: usize) -> anyhow::
                     name: Some(name),
                     ..Default::default()
                 };
-                writer.register(request).await.map(drop)
+                writer.register(timed(request, TIMEOUT)).await.map(drop)
             }
         })
         .buffer_unordered(CONCURRENT_REGISTRATIONS)
@@ -237,19 +186,19 @@ fn success(circuit: v1::CircuitName, metadata: impl IntoIterator<Item = (String,
 }
 
 /// Sends large reports for this time. Returns their number.
-async fn load(mut writer: CircuitsClient<Channel>, duration: Duration) -> anyhow::Result<usize> {
+async fn load(mut writer: CircuitsClient<Channel>, duration: Duration) -> Result<usize> {
     let mut ticks = tokio::time::interval(LOAD_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let until = Instant::now() + duration;
     let mut reported = 0;
-    while Instant::now() < until {
+    while Instant::now() < until || reported < MIN_LOAD {
         ticks.tick().await;
         let values = (0..LOAD_VALUES).map(|n| (n.to_string(), "x".repeat(LOAD_VALUE_BYTES)));
         let request = v1::ReportRequest {
             session: None,
             items: vec![success(name(LOAD), values)],
         };
-        writer.report(request).await?;
+        writer.report(timed(request, TIMEOUT)).await?;
         reported += 1;
     }
     Ok(reported)
@@ -264,7 +213,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    async fn start(channel: Channel, clock: Clock) -> anyhow::Result<Self> {
+    async fn start(channel: Channel, clock: Clock) -> Result<Self> {
         let request = v1::WatchRequest {
             names: vec![name(WATCHED)],
             ..Default::default()
@@ -296,18 +245,18 @@ impl Watcher {
         Ok(Self { arrived, task })
     }
 
-    /// Reports the circuit for a while. Returns the sorted delays from each report to its event.
+    /// Reports the circuit for a while. Returns the delays from each report to its event.
     async fn measure(
         &mut self,
         writer: &CircuitsClient<Channel>,
         clock: Clock,
         findings: &mut Findings,
-    ) -> anyhow::Result<Vec<Micros>> {
+    ) -> Result<Vec<Micros>> {
         let mut ticks = tokio::time::interval(WATCHED_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let until = Instant::now() + MEASURED_TIME;
         let mut sent = Vec::new();
-        while Instant::now() < until {
+        while Instant::now() < until || sent.len() < MIN_EVENTS {
             ticks.tick().await;
             let number = {
                 let mut arrived = self.arrived.lock();
@@ -319,35 +268,19 @@ impl Watcher {
                 items: vec![success(name(WATCHED), [("n".to_owned(), number.to_string())])],
             };
             sent.push((number, clock.now()));
-            writer.clone().report(request).await?;
+            writer.clone().report(timed(request, TIMEOUT)).await?;
         }
-        // Wait for the last events.
-        let deadline = Instant::now() + Duration::from_secs(10);
-        loop {
-            let arrived = self.arrived.lock().clone();
-            let delays: Vec<_> = sent
-                .iter()
-                .filter_map(|(number, sent)| Some(arrived[*number]?.saturating_sub(*sent)))
-                .collect();
-            if delays.len() == sent.len() {
-                return Ok(sorted(delays));
-            }
-            if let Some(ended) = self.task.try_join_next() {
-                bail!("the watch ended: {}", ended?);
-            }
-            if Instant::now() > deadline {
-                let missed = sent.len() - delays.len();
+        let delay = |(number, sent): &(usize, Micros)| Some(self.arrived.lock()[*number]? - sent);
+        let all = async || sent.iter().map(delay).collect::<Option<Vec<_>>>();
+        Ok(wait_for("the watcher has all events", all)
+            .await
+            .unwrap_or_else(|error| {
                 findings.broken(
-                    "bound",
-                    format!(
-                        "{missed} of {} events had not reached the watcher after 10 s",
-                        sent.len()
-                    ),
+                    "G7",
+                    format!("{error}; end of its stream: {:?}", self.task.try_join_next()),
                 );
-                return Ok(sorted(delays));
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+                Vec::new()
+            }))
     }
 }
 
@@ -375,7 +308,7 @@ impl Listing {
                 match client.list(request).await {
                     Ok(page) => {
                         pages += 1;
-                        longest = longest.max(crate::time::micros(started.elapsed()));
+                        longest = longest.max(micros(started.elapsed()));
                         page_token = page.into_inner().next_page_token;
                     }
                     Err(_) => failed += 1,
@@ -386,7 +319,7 @@ impl Listing {
         Self { stop, task }
     }
 
-    async fn end(self) -> anyhow::Result<(usize, Micros, usize)> {
+    async fn end(self) -> Result<(usize, Micros, usize)> {
         self.stop.store(true, Ordering::Relaxed);
         Ok(tokio::time::timeout(TIMEOUT, self.task)
             .await
@@ -394,7 +327,7 @@ impl Listing {
     }
 }
 
-async fn subscribe_to_all(channel: Channel) -> anyhow::Result<Streaming<v1::SubscribeResponse>> {
+async fn subscribe_to_all(channel: Channel) -> Result<Streaming<v1::SubscribeResponse>> {
     let request = v1::SubscribeRequest::default();
     let mut stream = EventsClient::new(channel).subscribe(request).await?.into_inner();
     // The subscription is active now. Further messages are not read.
@@ -410,7 +343,7 @@ async fn read_all(
     slow: Vec<Streaming<v1::SubscribeResponse>>,
     reported: usize,
     findings: &mut Findings,
-) -> anyhow::Result<usize> {
+) -> Result<usize> {
     let mut all = 0;
     for (number, mut stream) in slow.into_iter().enumerate() {
         let (mut last, mut of_load) = (None, 0);
@@ -446,24 +379,19 @@ async fn read_all(
 
 /// Subscribers, each for one circuit.
 struct Idle {
-    streams: JoinSet<anyhow::Result<()>>,
-    received: Arc<AtomicU64>,
+    streams: JoinSet<Result<()>>,
     number: usize,
 }
 
 impl Idle {
-    async fn subscribe(
-        connect: &impl Fn() -> anyhow::Result<Channel>,
-        number: usize,
-    ) -> anyhow::Result<Self> {
-        let received = Arc::new(AtomicU64::new(0));
+    async fn subscribe(connect: &impl Fn() -> Result<Channel>, number: usize) -> Result<Self> {
         let ready = Arc::new(Semaphore::new(0));
         let mut streams = JoinSet::new();
         for first in (0..number).step_by(STREAMS_PER_CONNECTION) {
             let channel = connect()?;
             let last = (first + STREAMS_PER_CONNECTION).min(number);
             for circuit in first..last {
-                let (channel, received, ready) = (channel.clone(), received.clone(), ready.clone());
+                let (channel, ready) = (channel.clone(), ready.clone());
                 streams.spawn(async move {
                     let request = v1::SubscribeRequest {
                         names: vec![numbered(circuit)],
@@ -477,7 +405,6 @@ impl Idle {
                             ready.add_permits(1);
                         }
                         if matches!(message.message, Some(Message::Event(_))) {
-                            received.fetch_add(1, Ordering::Relaxed);
                             return Ok(());
                         }
                     }
@@ -491,15 +418,11 @@ impl Idle {
                 .context("the idle subscribers cannot subscribe")??
                 .forget();
         }
-        Ok(Self {
-            streams,
-            received,
-            number,
-        })
+        Ok(Self { streams, number })
     }
 
     /// Reports each circuit once. Returns how long it took until each subscriber had its event.
-    async fn report_all(&mut self, writer: &CircuitsClient<Channel>) -> anyhow::Result<Duration> {
+    async fn report_all(&mut self, writer: &CircuitsClient<Channel>) -> Result<Duration> {
         let began = Instant::now();
         let all: Vec<_> = (0..self.number).collect();
         for some in all.chunks(500) {
@@ -508,21 +431,13 @@ impl Idle {
                 session: None,
                 items: items.collect(),
             };
-            writer.clone().report(request).await?;
+            writer.clone().report(timed(request, TIMEOUT)).await?;
         }
-        while self.received.load(Ordering::Relaxed) < self.number as u64 {
-            if let Some(ended) = self.streams.try_join_next() {
-                ended??;
-            } else {
-                if began.elapsed() > TIMEOUT {
-                    bail!(
-                        "only {} of {} idle subscribers got their event",
-                        self.received.load(Ordering::Relaxed),
-                        self.number
-                    );
-                }
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
+        while let Some(ended) = tokio::time::timeout(TIMEOUT, self.streams.join_next())
+            .await
+            .context("an idle subscriber did not get its event")?
+        {
+            ended??;
         }
         Ok(began.elapsed())
     }

@@ -6,37 +6,23 @@
 //! lost. It either exits with code 1 and a message that names the file and the solution, or it has
 //! the same log and vote as before. Then it starts in the cluster, and must reach the same state.
 
-use crate::scenario::Seed;
 use brama_harness::ports::Port;
-use brama_harness::processes::Node;
-use clap::Args;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use brama_proto::v1;
 use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use tokio::time::Instant;
 
-use super::test_cluster::TestCluster;
-use super::workers::Workers;
-use crate::circuits::Circuits;
-use crate::cluster::{Cluster, ClusterOptions, status};
-use crate::findings::Findings;
-use crate::rpc::{Nodes, answer, timed};
-use crate::workload::Mix;
+use super::Seed;
+use crate::cluster::{Cluster, status};
+use crate::rpc::Nodes;
+use crate::toolkit::*;
 
 const CIRCUITS: usize = 10;
 const CLIENTS: u32 = 4;
 /// The position of the node whose files are damaged.
 const DAMAGED_NODE: usize = 2;
-const TIMEOUT: Duration = Duration::from_secs(20);
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node that has written nothing for this time has updated its durable mark.
 const IDLE_TIME: Duration = Duration::from_millis(200);
 /// Each error message contains one of these solutions.
@@ -46,15 +32,6 @@ const SOLUTIONS: [&str; 4] = [
     "start the newer version",
     "if this machine's wall clock is right",
 ];
-
-/// The number of tested damages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Extent {
-    /// Fewer places, and only after kill -9.
-    Short,
-    /// More places, also after a clean shutdown.
-    Full,
-}
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
@@ -85,43 +62,30 @@ pub struct Arguments {
     seed: Seed,
 }
 
-pub(super) async fn run(
-    Arguments {
-        short,
-        seed: Seed { seed },
-    }: Arguments,
-) -> anyhow::Result<Findings> {
-    let extent = if short { Extent::Short } else { Extent::Full };
+pub(super) async fn run(Arguments { short, seed }: Arguments) -> Result<Findings> {
+    let seed = seed.seed;
     let mut findings = Findings::default();
     let mut rng = StdRng::seed_from_u64(seed);
-    let other_cluster = another_cluster(&mut rng).await?;
-    let cluster = start(&mut rng).await?;
-    send_reports(&cluster, seed, Duration::from_millis(1000)).await?;
-    report_until_purged(&cluster, seed).await?;
-    let request = timed(v1::TransferLeaderRequest { node_id: Some(1) }, CALL_TIMEOUT);
-    answer(
-        CALL_TIMEOUT,
-        cluster.connections.cluster(0).transfer_leader(request),
-    )
-    .await?;
-    cluster.wait_until_ready(TIMEOUT).await?;
+    // A cluster with the same name. Only its files are used.
+    let other_cluster = start(seed ^ 7).await?;
+    other_cluster.kill(&ALL).await?;
+    let cluster = start(seed).await?;
+    cluster.lead(0).await?;
+    cluster.wait_until_ready().await?;
 
     let mut table = Table::new();
     table
         .load_preset(ASCII_MARKDOWN)
         .set_header(["stopped by", "file", "damage", "outcome"]);
-    let stops: &[&str] = match extent {
-        Extent::Short => &["kill -9"],
-        Extent::Full => &["kill -9", "SIGTERM"],
-    };
+    let stops = &["kill -9", "SIGTERM"][..if short { 1 } else { 2 }];
     let (mut cases, mut refused) = (0, 0);
     for stop in stops {
-        let mut stopped = StoppedNode::prepare(&cluster, stop, &other_cluster, seed).await?;
+        let mut stopped = StoppedNode::prepare(&cluster, stop, &other_cluster).await?;
         for file in files(&stopped.pristine)? {
             let Some(now) = stopped.find_similar(&file)? else {
                 continue;
             };
-            for damage in damages(&stopped.pristine.join(now), extent, &mut rng)? {
+            for damage in damages(&stopped.pristine.join(now), short, &mut rng)? {
                 // A newer snapshot may have replaced the file, or the log may have dropped it.
                 let Some(file) = stopped.find_similar(&file)? else {
                     break;
@@ -153,59 +117,21 @@ pub(super) async fn run(
         "G8",
         "no damage lost a vote or an acknowledged entry, and no node panicked",
     );
-    cluster.finish(findings).await
+    cluster.finish(other_cluster.close(findings)?).await
 }
 
-/// A cluster with the same name. Only its files are used.
-async fn another_cluster(rng: &mut StdRng) -> anyhow::Result<TestCluster> {
-    let cluster = start(rng).await?;
-    report_until_purged(&cluster, 7).await?;
-    for node in cluster.processes.nodes() {
-        node.kill().await?;
-    }
-    Ok(cluster)
-}
-
-/// Sends reports until each node has taken a snapshot and purged its log. The necessary number
-/// depends on how many commands share an entry.
-async fn report_until_purged(cluster: &TestCluster, seed: u64) -> anyhow::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        send_reports(cluster, seed, Duration::from_millis(400)).await?;
-        let statuses = cluster.statuses().await;
-        let purged = |status: &Option<v1::ClusterStatusResponse>| {
-            status.as_ref().is_some_and(|status| status.purged_index > 0)
-        };
-        if statuses.iter().all(purged) {
-            break;
-        }
-        ensure!(Instant::now() < deadline, "a log was not purged");
-    }
+/// Starts a cluster, and sends reports until each node has taken a snapshot and purged its log.
+async fn start(seed: u64) -> Result<TestCluster> {
+    // Files of the history can be lost: `history_repair` tests that other nodes restore them.
+    let setup = Setup::random(CIRCUITS, seed).set("history", "keep", "off");
+    let cluster = setup.short_log(60, 20).without_monitor().start().await?;
+    let clients = cluster.start_clients(CLIENTS, Mix::Reports)?;
+    cluster.wait_for_purge().await?;
+    clients.stop().await;
     for node in cluster.processes.nodes() {
         one_snapshot(&node.data_dir()).await?;
     }
-    Ok(())
-}
-
-async fn start(rng: &mut StdRng) -> anyhow::Result<TestCluster> {
-    let options = ClusterOptions {
-        settings: vec![
-            ("raft", "snapshot_every", 60.into()),
-            ("raft", "keep_entries", 20.into()),
-            // Its files can be lost: `history_repair` tests that other nodes restore them.
-            ("history", "keep", "off".into()),
-        ],
-        ..Default::default()
-    };
-    TestCluster::start(options, Circuits::random(CIRCUITS, rng)).await
-}
-
-async fn send_reports(cluster: &TestCluster, seed: u64, duration: Duration) -> anyhow::Result<()> {
-    // Use other sessions than before.
-    let first = 1 + u32::try_from(cluster.history.ops().len())?;
-    let workers = Workers::start(cluster, first..first + CLIENTS, Mix::Reports, seed)?;
-    tokio::time::sleep(duration).await;
-    workers.stop().await
+    Ok(cluster)
 }
 
 /// A stopped node, and files that can replace its own.
@@ -219,17 +145,14 @@ struct StoppedNode {
 }
 
 impl StoppedNode {
-    async fn prepare(
-        cluster: &TestCluster,
-        stop: &str,
-        other_cluster: &TestCluster,
-        seed: u64,
-    ) -> anyhow::Result<Self> {
+    async fn prepare(cluster: &TestCluster, stop: &str, other_cluster: &TestCluster) -> Result<Self> {
         let node = cluster.node(DAMAGED_NODE);
         one_snapshot(&node.data_dir()).await?;
         halt(cluster, stop).await?;
         // The node will have to catch up with these entries.
-        send_reports(cluster, seed, Duration::from_millis(200)).await?;
+        for _ in 0..5 {
+            cluster.calls.write(0, &[0], "S").await?;
+        }
         let folder = cluster
             .processes
             .folder()
@@ -248,18 +171,18 @@ impl StoppedNode {
     }
 
     /// Records the state of the undamaged directory.
-    async fn record_expected(&mut self, cluster: &TestCluster) -> anyhow::Result<()> {
+    async fn record_expected(&mut self, cluster: &TestCluster) -> Result<()> {
         let node = cluster.node(DAMAGED_NODE);
         copy(&self.pristine, &node.data_dir())?;
         self.expected = match start_alone(&cluster.processes, node).await? {
             Ok(status) => status,
-            Err(message) => anyhow::bail!("the undamaged directory is refused: {message}"),
+            Err(message) => bail!("the undamaged directory is refused: {message}"),
         };
         Ok(())
     }
 
     /// The file, or its successor of the same kind.
-    fn find_similar(&self, file: &Path) -> anyhow::Result<Option<PathBuf>> {
+    fn find_similar(&self, file: &Path) -> Result<Option<PathBuf>> {
         if self.pristine.join(file).exists() {
             return Ok(Some(file.to_owned()));
         }
@@ -272,12 +195,7 @@ impl StoppedNode {
     ///
     /// # Errors
     /// If the node violates a guarantee.
-    async fn start_with(
-        &mut self,
-        cluster: &TestCluster,
-        file: &Path,
-        damage: Damage,
-    ) -> anyhow::Result<Outcome> {
+    async fn start_with(&mut self, cluster: &TestCluster, file: &Path, damage: Damage) -> Result<Outcome> {
         let node = cluster.node(DAMAGED_NODE);
         let data = node.data_dir();
         copy(&self.pristine, &data)?;
@@ -331,15 +249,15 @@ impl StoppedNode {
     }
 
     /// Restores the undamaged directory, and starts the node.
-    async fn restore(&self, cluster: &TestCluster) -> anyhow::Result<()> {
+    async fn restore(&self, cluster: &TestCluster) -> Result<()> {
         let node = cluster.node(DAMAGED_NODE);
         copy(&self.pristine, &node.data_dir())?;
         node.start()?;
-        cluster.wait_until_ready(TIMEOUT).await
+        cluster.wait_until_ready().await
     }
 }
 
-async fn halt(cluster: &TestCluster, stop: &str) -> anyhow::Result<()> {
+async fn halt(cluster: &TestCluster, stop: &str) -> Result<()> {
     let node = cluster.node(DAMAGED_NODE);
     if stop == "SIGTERM" {
         node.terminate()?;
@@ -357,17 +275,14 @@ async fn halt(cluster: &TestCluster, stop: &str) -> anyhow::Result<()> {
         if index.is_none() || index != newest.1 {
             newest = (Instant::now(), index);
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        sleep(Duration::from_millis(10)).await;
     }
     node.kill().await
 }
 
 /// Starts the node without access to other nodes, and stops it again. Returns its status, or the
 /// message with which it exited.
-async fn start_alone(
-    cluster: &Cluster,
-    node: &Node,
-) -> anyhow::Result<Result<v1::ClusterStatusResponse, String>> {
+async fn start_alone(cluster: &Cluster, node: &Node) -> Result<Result<v1::ClusterStatusResponse, String>> {
     let config = fs::read_to_string(node.config_path())?;
     let listens = |address: &dyn fmt::Display| format!("peer_listen = \"{address}\"");
     let hidden = Port::reserve()?;
@@ -384,7 +299,7 @@ async fn start_alone(
 async fn wait_for_outcome(
     cluster: &Cluster,
     node: &Node,
-) -> anyhow::Result<Result<v1::ClusterStatusResponse, String>> {
+) -> Result<Result<v1::ClusterStatusResponse, String>> {
     let nodes = cluster.connect()?;
     let deadline = Instant::now() + TIMEOUT;
     let mut polls = 0;
@@ -410,44 +325,30 @@ async fn wait_for_outcome(
             "the node neither starts nor exits:\n{}",
             node.log_tail(10)
         );
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        sleep(Duration::from_millis(20)).await;
     }
 }
 
 /// Waits until the node has applied as many entries as another node, and compares the states.
-async fn caught_up(nodes: &Nodes) -> anyhow::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let (Some(damaged), Some(other)) = (status(nodes, DAMAGED_NODE).await, status(nodes, 0).await)
-            && damaged.applied_index == other.applied_index
-            && damaged.has_quorum
-        {
-            ensure!(
-                damaged.state_hash == other.state_hash,
-                "the node has a different state"
-            );
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "the node does not catch up");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn caught_up(nodes: &Nodes) -> Result<()> {
+    let compare = async || {
+        let (damaged, other) = (status(nodes, DAMAGED_NODE).await?, status(nodes, 0).await?);
+        let has_all = damaged.applied_index == other.applied_index && damaged.has_quorum;
+        has_all.then_some(damaged.state_hash == other.state_hash)
+    };
+    let is_equal = wait_for("the node catches up", compare).await?;
+    ensure!(is_equal, "the node has a different state");
+    Ok(())
 }
 
 /// Waits until the newest snapshot has replaced the previous one, which could otherwise stand in
 /// for it.
-async fn one_snapshot(data: &Path) -> anyhow::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while files(&data.join("snapshots"))?.len() != 1 {
-        ensure!(
-            Instant::now() < deadline,
-            "the node does not have exactly one snapshot"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
+async fn one_snapshot(data: &Path) -> Result<()> {
+    let has_one = async || files(&data.join("snapshots")).is_ok_and(|all| all.len() == 1);
+    wait("the node has exactly one snapshot", has_one).await
 }
 
-fn damages(path: &Path, extent: Extent, rng: &mut StdRng) -> anyhow::Result<Vec<Damage>> {
+fn damages(path: &Path, short: bool, rng: &mut StdRng) -> Result<Vec<Damage>> {
     let content = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let length = content.len() as u64;
     let mut all = vec![Damage::Removed, Damage::OfAnotherNode, Damage::OfAnotherCluster];
@@ -466,7 +367,7 @@ fn damages(path: &Path, extent: Extent, rng: &mut StdRng) -> anyhow::Result<Vec<
     }
     all.push(Damage::CutTo(0, "nothing"));
     all.push(Damage::CutTo(used / 2, "half of what is used"));
-    if extent == Extent::Full {
+    if !short {
         all.extend((0..4).map(|_| Damage::Flipped(rng.random_range(0..used), "anywhere")));
         all.push(Damage::CutTo(length - 1, "all but one byte"));
         all.push(Damage::Zeroed);
@@ -475,7 +376,7 @@ fn damages(path: &Path, extent: Extent, rng: &mut StdRng) -> anyhow::Result<Vec<
 }
 
 impl Damage {
-    fn apply(self, path: &Path) -> anyhow::Result<()> {
+    fn apply(self, path: &Path) -> Result<()> {
         let mut content = fs::read(path)?;
         match self {
             Self::Flipped(at, _) => {
@@ -506,7 +407,7 @@ impl fmt::Display for Damage {
 }
 
 /// All files in a folder, with relative paths.
-fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn files(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(next) = folders.pop() {
@@ -524,7 +425,7 @@ fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Replaces `to` by a copy of `from`.
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
@@ -539,7 +440,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 }
 
 /// Copies the file of the same kind from another directory.
-fn copy_similar(from: &Path, file: &Path, to: &Path) -> anyhow::Result<()> {
+fn copy_similar(from: &Path, file: &Path, to: &Path) -> Result<()> {
     let same = from.join(file);
     let other = if same.exists() {
         same

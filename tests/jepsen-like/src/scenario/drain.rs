@@ -1,43 +1,26 @@
 //! Tests G7: a leader with a thousand open streams gets SIGTERM. It exits in time, each stream
 //! continues on another node, and none misses an event.
 
-use clap::Args;
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context, bail};
-use brama_proto::v1;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::v1::subscribe_request::From as Start;
 use brama_proto::v1::subscribe_response::Message;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-use super::steady_writer::SteadyWriter;
-use super::test_cluster::TestCluster;
-use super::workers::Workers;
-use crate::circuits::{Circuits, Opening, Spec, name, policy_of};
-use crate::cluster::ClusterOptions;
-use crate::findings::Findings;
-use crate::progress;
-use crate::rpc::{endpoint, reason};
-use crate::time::{Clock, Micros, micros, percentile, show_ms};
-use crate::workload::Mix;
+use crate::circuits::name;
+use crate::rpc::reason;
+use crate::time::Clock;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
 const CIRCUITS: usize = 50;
 const CLIENTS: u32 = 4;
 /// Streams per connection.
 const STREAMS_PER_CONNECTION: usize = 50;
 /// The time in which a node must exit.
 const EXIT_TIMEOUT: Micros = 10_000_000;
-/// The leader hands over leadership, so writes do not wait for an election.
-const MAX_WRITE_GAP: Micros = 1_000_000;
 /// The longest time for which a stream may have no node.
 const MAX_RESUME_TIME: Micros = 5_000_000;
 
@@ -61,88 +44,42 @@ pub struct Arguments {
     streams: u16,
 }
 
-pub(super) async fn run(Arguments { streams }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { streams }: Arguments) -> Result<Findings> {
     let streams = usize::from(streams);
     let mut findings = Findings::default();
-    let cluster = TestCluster::start(ClusterOptions::default(), circuits()).await?;
-    let leader = cluster.wait_for_leader(TIMEOUT).await?;
-    let addresses = cluster.processes.addresses();
+    let setup = Setup::default().closed_circuits(CIRCUITS).stable_leader();
+    let cluster = setup.clients(CLIENTS, Mix::Reports).writer().start().await?;
+    let leader = cluster.leader().await?;
     progress::step(format!("opening {streams} streams"));
-    let mut streams_of_leader = Streams::subscribe(&cluster, &addresses, leader, streams).await?;
-    let survivors: Vec<usize> = (0..cluster.connections.len())
-        .filter(|node| *node != leader)
-        .collect();
-    let writer = SteadyWriter::start(&cluster, survivors);
-    let workers = Workers::start(&cluster, 1..CLIENTS + 1, Mix::Reports, 1)?;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    let mut streams = Streams::subscribe(&cluster, leader, streams).await?;
+    // Each stream gets events before and after the fault.
+    let circuits: Vec<_> = (0..CIRCUITS).collect();
+    cluster.calls.write(leader, &circuits, "S").await?;
+    sleep(Duration::from_secs(2)).await;
 
     progress::step("the leader gets SIGTERM");
     let signaled = cluster.clock.now();
-    let node = cluster.node(leader);
-    node.terminate()?;
-    match node.ended(TIMEOUT).await? {
-        Some(status) => {
-            let took = cluster.clock.now() - signaled;
-            findings.figure(
-                "time from SIGTERM to exit",
-                format!("{} ({} allowed)", show_ms(took), show_ms(EXIT_TIMEOUT)),
-            );
-            findings.require(status.success(), "stop", || {
-                format!("the leader exited with {status}:\n{}", node.log_tail(10))
-            });
-            findings.require(took <= EXIT_TIMEOUT, "stop", || {
-                format!("the leader exited only after {}", show_ms(took))
-            });
-        }
-        None => findings.broken("stop", format!("the leader was still running after {TIMEOUT:?}")),
+    cluster.terminate(leader, EXIT_TIMEOUT, &mut findings).await;
+    let have_resumed = async || streams.all().iter().all(|stream| stream.resumed.is_some());
+    wait("all streams continue on other nodes", have_resumed).await?;
+    sleep(Duration::from_secs(2)).await;
+    let gap = cluster.write_gap(signaled).await?;
+    findings.limit("G12", "longest without a write", gap, HANDOVER);
+    cluster.load.stop().await;
+    cluster.revive(&ALL).await?;
+    cluster.calls.write(leader, &circuits, "S").await?;
+
+    cluster.wait_for_delivery().await?;
+    let expected = expected(&cluster);
+    let has_all = |(stream, all): (&Observed, &Vec<u64>)| stream.revisions.last() >= all.last();
+    let have_all = async || streams.all().iter().zip(expected.iter().cycle()).all(has_all);
+    // `judge` finds the streams that miss events.
+    let _ = wait("all streams have every event", have_all).await;
+    if let Some(ended) = streams.tasks.try_join_next() {
+        ended??;
     }
-    cluster
-        .wait(TIMEOUT, "all streams continue on other nodes", async |_| {
-            Ok(streams_of_leader
-                .all()
-                .iter()
-                .all(|stream| stream.resumed.is_some()))
-        })
-        .await?;
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let gap = writer.longest_gap(signaled, cluster.clock.now());
-    writer.stop().await?;
-    workers.stop().await?;
-    findings.figure(
-        "longest without a write",
-        format!("{} ({} allowed)", show_ms(gap), show_ms(MAX_WRITE_GAP)),
-    );
-    findings.require(gap <= MAX_WRITE_GAP, "G12", || {
-        format!("writes stopped for {}", show_ms(gap))
-    });
-    findings.checked("stop", "the leader exited in time, and writes continued");
-
-    // The subscriber on this node needs it to receive the remaining events. Then each stream is
-    // compared with all events.
-    node.start()?;
-    cluster.wait_until_ready(TIMEOUT).await?;
-    streams_of_leader.catch_up(&cluster).await?;
-    let observed_streams = streams_of_leader.all();
-    streams_of_leader.stop().await?;
-    judge(&observed_streams, signaled, &expected(&cluster), &mut findings);
+    judge(&streams.all(), signaled, &expected, &mut findings);
     cluster.finish(findings).await
-}
-
-fn circuits() -> Circuits {
-    let spec = |index| {
-        let opening = Opening::Fixed(60_000);
-        let policy = v1::Policy {
-            max_attempts: Some(u32::MAX),
-            ..policy_of(opening)
-        };
-        Spec {
-            name: name(index),
-            policy,
-            opening,
-            max_probes: 1,
-        }
-    };
-    Circuits::new((0..CIRCUITS).map(spec).collect())
 }
 
 /// The revisions of each circuit, as the subscribers of all events received them.
@@ -193,20 +130,8 @@ fn judge(all: &[Observed], stopped: Micros, expected: &[Vec<u64>], findings: &mu
             findings.inconclusive(format!("stream {number} got no event"));
         }
     }
-    resume_times.sort_unstable();
+    findings.figure("streams without a node", distribution(&mut resume_times));
     let worst = percentile(&resume_times, 100);
-    findings.figure(
-        "streams without a node",
-        format!(
-            "{} of {}: p50 {}, p99 {}, worst {} ({} allowed)",
-            resume_times.len(),
-            all.len(),
-            show_ms(percentile(&resume_times, 50)),
-            show_ms(percentile(&resume_times, 99)),
-            show_ms(worst),
-            show_ms(MAX_RESUME_TIME)
-        ),
-    );
     let advised = all
         .iter()
         .filter_map(|observed| observed.advised)
@@ -223,9 +148,7 @@ fn judge(all: &[Observed], stopped: Micros, expected: &[Vec<u64>], findings: &mu
             all.len()
         )
     });
-    findings.require(worst <= MAX_RESUME_TIME, "stop", || {
-        format!("a stream was without a node for {}", show_ms(worst))
-    });
+    findings.limit("stop", "longest without a node", worst, MAX_RESUME_TIME);
     findings.checked(
         "G7",
         format!(
@@ -238,28 +161,18 @@ fn judge(all: &[Observed], stopped: Micros, expected: &[Vec<u64>], findings: &mu
 /// Streams, each for one circuit.
 struct Streams {
     observed: Arc<Mutex<Vec<Observed>>>,
-    stop: CancellationToken,
-    tasks: JoinSet<anyhow::Result<()>>,
+    tasks: JoinSet<Result<()>>,
 }
 
 impl Streams {
-    async fn subscribe(
-        cluster: &TestCluster,
-        addresses: &[SocketAddr],
-        leader: usize,
-        streams: usize,
-    ) -> anyhow::Result<Self> {
+    async fn subscribe(cluster: &TestCluster, leader: usize, streams: usize) -> Result<Self> {
         let mut all_streams = Self {
             observed: Arc::new(Mutex::new(vec![Observed::default(); streams])),
-            stop: CancellationToken::new(),
             tasks: JoinSet::new(),
         };
         let ready = Arc::new(tokio::sync::Semaphore::new(0));
         for first in (0..streams).step_by(STREAMS_PER_CONNECTION) {
-            let mut channels = Vec::new();
-            for address in addresses {
-                channels.push(endpoint(*address)?.connect_lazy());
-            }
+            let mut channels = cluster.processes.connect()?.channels().to_vec();
             channels.rotate_left(leader);
             for number in first..(first + STREAMS_PER_CONNECTION).min(streams) {
                 let stream = Stream {
@@ -268,11 +181,10 @@ impl Streams {
                     clock: cluster.clock,
                     observed: all_streams.observed.clone(),
                 };
-                let (channels, stop, ready) = (channels.clone(), all_streams.stop.clone(), ready.clone());
-                all_streams.tasks.spawn(async move {
-                    let listening = stream.follow(&channels, &ready);
-                    stop.run_until_cancelled(listening).await.unwrap_or(Ok(()))
-                });
+                let (channels, ready) = (channels.clone(), ready.clone());
+                all_streams
+                    .tasks
+                    .spawn(async move { stream.follow(&channels, &ready).await });
             }
         }
         let all = ready.acquire_many(u32::try_from(streams)?);
@@ -285,38 +197,6 @@ impl Streams {
     fn all(&self) -> Vec<Observed> {
         self.observed.lock().clone()
     }
-
-    /// Waits until each stream has the newest event of its circuit.
-    async fn catch_up(&mut self, cluster: &TestCluster) -> anyhow::Result<()> {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            if let Some(ended) = self.tasks.try_join_next() {
-                ended??;
-                bail!("a stream ended");
-            }
-            let newest: BTreeMap<usize, u64> = expected(cluster)
-                .iter()
-                .enumerate()
-                .filter_map(|(circuit, revisions)| Some((circuit, *revisions.last()?)))
-                .collect();
-            let is_there = |(number, observed): (usize, &Observed)| {
-                observed.revisions.last().copied() >= newest.get(&(number % CIRCUITS)).copied()
-            };
-            if self.observed.lock().iter().enumerate().all(is_there) || Instant::now() > deadline {
-                // `judge` finds the streams that miss events.
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    }
-
-    async fn stop(mut self) -> anyhow::Result<()> {
-        self.stop.cancel();
-        while let Some(ended) = self.tasks.join_next().await {
-            ended??;
-        }
-        Ok(())
-    }
 }
 
 struct Stream {
@@ -328,7 +208,7 @@ struct Stream {
 
 impl Stream {
     /// Reads from the first node until it ends the stream, then from the other nodes.
-    async fn follow(&self, channels: &[Channel], ready: &tokio::sync::Semaphore) -> anyhow::Result<()> {
+    async fn follow(&self, channels: &[Channel], ready: &tokio::sync::Semaphore) -> Result<()> {
         let mut cursor = None;
         let mut turn = 0;
         let mut since = Instant::now();
@@ -344,7 +224,7 @@ impl Stream {
                 1 + (self.number + turn) % (channels.len() - 1)
             };
             let mut client = EventsClient::new(channels[node].clone());
-            let opened = tokio::time::timeout(Duration::from_secs(5), client.subscribe(request)).await;
+            let opened = tokio::time::timeout(TIMEOUT, client.subscribe(request)).await;
             match opened {
                 Ok(Ok(response)) => {
                     let ended = self.read(response.into_inner(), turn, ready, &mut cursor).await;
@@ -352,8 +232,8 @@ impl Stream {
                     self.record_end(turn, &ended);
                 }
                 Ok(Err(status)) if turn == 0 => bail!("cannot open a stream: {status:?}"),
-                Ok(Err(_)) | Err(_) if micros(since.elapsed()) < 3 * MAX_RESUME_TIME => {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
+                Ok(Err(_)) | Err(_) if since.elapsed() < TIMEOUT => {
+                    sleep(Duration::from_millis(20)).await;
                 }
                 other => bail!("no node accepts a stream: {other:?}"),
             }

@@ -6,39 +6,22 @@
 //! result. The node starts again without an order, and the cluster recovers. In addition, a flush
 //! of the disk fails once in each role: the node must exit, and acknowledge nothing more.
 
-use crate::scenario::Seed;
-use clap::Args;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use brama_harness::processes::find_binary;
 use nix::sys::signal::Signal;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
-use super::operations;
-use super::state_monitor::StateMonitor;
-use super::steady_writer::SteadyWriter;
-use super::test_cluster::TestCluster;
-use super::workers::Workers;
-use crate::circuits::Circuits;
-use crate::cluster::{ClusterOptions, status};
-use crate::findings::{Findings, Verdict};
-use crate::workload::Mix;
+use super::Seed;
+use crate::toolkit::*;
 
 const CLIENTS: u32 = 6;
 const CIRCUITS: usize = 20;
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// A node must reach its failpoint within this time, or the run has no result.
 const REACHED_WITHIN: Duration = Duration::from_secs(20);
 /// Writes resume without the node within this time: four times the longest election timeout, plus a
 /// reserve for a busy machine.
 const RESUMES_WITHIN: Duration = Duration::from_secs(6);
-/// The version text of a build with failpoints.
-const VERSION_TEXT: &str = "A BUILD FOR FAULT RUNS";
 
 /// The role of the node that gets the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +96,7 @@ enum Order {
     Error,
 }
 
+#[derive(Debug)]
 struct Case {
     point: &'static str,
     trigger: Trigger,
@@ -126,6 +110,9 @@ pub struct Arguments {
     /// Only this point, e.g. append.before
     #[arg(long)]
     point: Option<String>,
+    /// Only every third case, beginning with this one
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=3))]
+    third: Option<u8>,
     /// Runs in each role
     #[arg(long, default_value_t = 1)]
     times: u32,
@@ -136,10 +123,12 @@ pub struct Arguments {
 pub(super) async fn run(
     Arguments {
         point,
+        third,
         times,
-        seed: Seed { seed },
+        seed,
     }: Arguments,
-) -> anyhow::Result<Findings> {
+) -> Result<Findings> {
+    let seed = seed.seed;
     let only = point.as_deref();
     ensure!(
         only.is_none_or(|name| POINTS.iter().any(|point| point.name == name)),
@@ -149,58 +138,28 @@ pub(super) async fn run(
     let mut findings = Findings::default();
     let mut rng = StdRng::seed_from_u64(seed);
     let orders = TempDir::new()?;
-    let folder = orders.path().to_owned();
-    let path = move |id: u64| folder.join(format!("node{id}"));
-    let env = |id: u64| {
-        let order = format!("@{}", path(id).display());
-        (id, vec![("FAILPOINTS".to_owned(), order)])
-    };
-    let options = ClusterOptions {
-        settings: vec![
-            // Snapshots are frequent. The log must keep more entries than arrive while a snapshot
-            // is sent, or a lagging node never catches up.
-            ("raft", "snapshot_every", 100.into()),
-            ("raft", "keep_entries", 250.into()),
-            ("raft", "compare_interval", "1s".into()),
-        ],
-        env: [1, 2, 3].map(env).into(),
-        ..Default::default()
-    };
-    let mut run = Run {
-        cluster: TestCluster::start(options, Circuits::random(CIRCUITS, &mut rng)).await?,
-        rng,
-        path: Box::new(path),
-        died: 0,
-        failed_flushes: 0,
-    };
-    run.check_build().await?;
-    let workers = Workers::start(&run.cluster, 1..CLIENTS + 1, Mix::Everything, seed)?;
-    let monitor = StateMonitor::start(&run.cluster);
-    let writer = SteadyWriter::start(&run.cluster, vec![0, 1, 2]);
+    let files = ALL.map(|node| orders.path().join(format!("node{}", node + 1)));
+    let env = |file: &PathBuf| vec![("FAILPOINTS".to_owned(), format!("@{}", file.display()))];
+    let mut setup = Setup::random(CIRCUITS, seed).short_log(100, 250);
+    setup.nodes.env = (1..).zip(files.iter().map(env)).collect();
+    let cluster = setup.clients(CLIENTS, Mix::Everything).writer().start().await?;
 
-    for case in cases(only, times) {
-        let what = format!("{} of a {:?} ({:?})", case.point, case.role, case.order);
-        if let Err(error) = run.play(&case, &writer, &mut findings).await {
-            findings.broken("G12", format!("{what}: {error:#}"));
+    let mut reached = 0;
+    let (first, stride) = third.map_or((0, 1), |third| (usize::from(third - 1), 3));
+    for case in cases(only, times).iter().skip(first).step_by(stride) {
+        match case.play(&cluster, &files, &mut rng, &mut findings).await {
+            Ok(has_died) => reached += u32::from(has_died),
+            Err(error) => findings.broken("G12", format!("{case:?}: {error:#}")),
         }
         if findings.verdict() == Verdict::Broken {
-            run.cluster.processes.keep_folder();
-            println!("  {what}; logs: {}", run.cluster.processes.folder().display());
             break;
         }
     }
-
-    writer.stop().await?;
-    workers.stop().await?;
-    monitor.end(&mut findings).await?;
-    findings.figure(
-        "nodes that died at their failpoint",
-        format!(
-            "{}; {} nodes exited after a failed flush",
-            run.died, run.failed_flushes
-        ),
-    );
-    run.cluster.finish(findings).await
+    findings.figure("nodes that ended at their failpoint", reached.to_string());
+    if reached == 0 {
+        findings.inconclusive("no node reached its failpoint");
+    }
+    cluster.finish(findings).await
 }
 
 fn cases(only: Option<&str>, times: u32) -> Vec<Case> {
@@ -225,210 +184,100 @@ fn cases(only: Option<&str>, times: u32) -> Vec<Case> {
     cases
 }
 
-struct Run {
-    cluster: TestCluster,
-    rng: StdRng,
-    /// The file that contains the order for a node.
-    path: Box<dyn Fn(u64) -> PathBuf + Send + Sync>,
-    died: u32,
-    failed_flushes: u32,
-}
-
-impl Run {
-    /// Checks that the nodes support failpoints.
-    async fn check_build(&self) -> anyhow::Result<()> {
-        let binary = find_binary()?;
-        let version = tokio::process::Command::new(&binary)
-            .arg("--version")
-            .output()
-            .await?;
-        ensure!(
-            String::from_utf8_lossy(&version.stdout).contains(VERSION_TEXT),
-            "{} has no failpoints: use scripts/faults failpoints, which builds a node with them",
-            binary.display()
-        );
-        Ok(())
-    }
-
+impl Case {
+    /// Returns whether the node ended. Each node reads its order from one of the `files`.
     async fn play(
-        &mut self,
-        case: &Case,
-        writer: &SteadyWriter,
+        &self,
+        cluster: &TestCluster,
+        files: &[PathBuf],
+        rng: &mut StdRng,
         findings: &mut Findings,
-    ) -> anyhow::Result<()> {
-        self.cluster.wait_until_ready(TIMEOUT).await?;
-        let leader = self.cluster.wait_for_leader(TIMEOUT).await?;
-        let step = self.rng.random_range(1..self.cluster.connections.len());
-        let other = (leader + step) % self.cluster.connections.len();
-        let position = match (case.role, case.trigger) {
-            // The node is about to become the leader.
-            (Role::Leader, Trigger::Election) => other,
+    ) -> Result<bool> {
+        let leader = cluster.leader().await?;
+        let position = match (self.role, self.trigger) {
+            // In an election, the node is about to become the leader.
+            (Role::Leader, Trigger::Election) | (Role::Follower, _) => others(leader)[rng.random_range(0..2)],
             (Role::Leader, _) => leader,
-            (Role::Follower, _) => other,
         };
-        let pass = match case.trigger {
-            Trigger::Load(often) => self.rng.random_range(1..=often),
+        let pass = match self.trigger {
+            Trigger::Load(often) => rng.random_range(1..=often),
             Trigger::Election | Trigger::Lag | Trigger::Conflict => 1,
         };
-        // Forwarded requests are most frequent if the leader receives no others.
-        let receives_writes = |node: &usize| !case.point.starts_with("forwarded") || *node != leader;
-        writer.use_nodes(
-            &self.cluster,
-            (0..self.cluster.connections.len())
-                .filter(receives_writes)
-                .collect(),
-        );
-        let id = self.cluster.node(position).spec.id;
-        let log_before = self.log(position).len();
-        let order = self.order(case, pass, id);
-        match case.trigger {
-            Trigger::Load(_) => order()?,
-            Trigger::Election => {
-                order()?;
-                self.transfer_leadership(case.role, leader, position).await;
-            }
-            Trigger::Lag => self.make_lag(leader, position, order).await?,
-            Trigger::Conflict => self.make_conflict(position, order).await?,
+        let (node, point) = (cluster.node(position), self.point);
+        let action = format!("{:?}", self.order).to_lowercase();
+        let message = format!("FAILPOINT {point}: {action} at pass {pass}");
+        let before = logged(node, &message);
+
+        self.prepare(cluster, leader, position).await?;
+        // The node may read the file at any time, so write it atomically.
+        let unfinished = files[position].with_extension("unfinished");
+        std::fs::write(&unfinished, format!("{point}={pass}->{action}"))?;
+        std::fs::rename(unfinished, &files[position])?;
+        node.start()?;
+        if self.trigger == Trigger::Election {
+            let to = match self.role {
+                Role::Leader => position,
+                Role::Follower => 3 - leader - position,
+            };
+            // This fails if the candidate dies.
+            let _ = cluster.transfer(to, Some(cluster.node(to).spec.id)).await;
         }
 
-        let node = self.cluster.node(position);
-        let ended = node.ended(REACHED_WITHIN).await?;
-        let exited_at = self.cluster.clock.now();
-        std::fs::remove_file((self.path)(id)).context("cannot remove the order of a node")?;
-        let log = self.log(position).split_off(log_before);
-        let action = match case.order {
-            Order::Abort => "abort",
-            Order::Error => "error",
-        };
-        let reached = log.contains(&format!("FAILPOINT {}: {action} at pass {pass}", case.point));
-        let what = format!("{} (pass {pass}) of {:?} {id}", case.point, case.role);
-        let Some(ended) = ended else {
-            if reached && case.order == Order::Error {
-                findings.broken(
-                    "G8",
-                    format!("{what}: a flush failed, but the node is still running"),
-                );
-            } else {
-                findings.inconclusive(format!("{what}: the node did not reach the failpoint"));
-            }
-            // The node still has its order, so restart it.
-            self.cluster.node(position).kill().await?;
-            self.cluster.node(position).start()?;
-            return Ok(());
-        };
-        let as_ordered = match case.order {
+        let mut ended = node.ended(REACHED_WITHIN).await?;
+        let reached = logged(node, &message) > before;
+        if reached {
+            ended = node.ended(TIMEOUT).await?;
+        }
+        let as_ordered = ended.is_some_and(|ended| match self.order {
             Order::Abort => ended.signal() == Some(Signal::SIGABRT as i32),
             Order::Error => ended.code() == Some(1),
-        };
-        if !(reached && as_ordered) {
-            findings.broken("G10", format!("{what}: the node exited elsewhere ({ended})"));
+        });
+        let what = format!("{point} ({action} at pass {pass}) of a {:?}", self.role);
+        match ended {
+            Some(_) if reached && as_ordered => {}
+            Some(ended) => findings.broken("G10", format!("{what}: the node exited elsewhere ({ended})")),
+            None if reached => findings.broken("G8", format!("{what}: the node is still running")),
+            None => findings.missed(format!("{what}: the node did not reach the failpoint")),
         }
-        match case.order {
-            Order::Abort => self.died += 1,
-            Order::Error => {
-                self.failed_flushes += 1;
-                findings.require(!log.contains("passed although a flush had failed"), "G8", || {
-                    format!("{what}: the node relied on a flush after a failed one")
-                });
-            }
-        }
-        // The other nodes continue without it. A failure is reported below.
-        let resumes = self.cluster.wait(
-            RESUMES_WITHIN,
-            "a write without the node",
-            async |_: &TestCluster| Ok(writer.first_after(exited_at).is_some()),
-        );
-        if resumes.await.is_err() {
+        if logged(node, "passed although a flush had failed") > 0 {
             findings.broken(
-                "G12",
-                format!("{what}: no write in {RESUMES_WITHIN:?} without it"),
+                "G8",
+                format!("{what}: the node relied on a flush after a failed one"),
             );
         }
-        self.cluster.node(position).start()?;
-        self.cluster.wait_until_ready(TIMEOUT).await
+
+        // A node that still runs has its order, so it is restarted, too.
+        cluster.kill(&[position]).await?;
+        std::fs::remove_file(&files[position])?;
+        let gap = cluster.write_gap(cluster.clock.now()).await?;
+        findings.limit(
+            "G12",
+            &format!("{what}: no write for"),
+            gap,
+            micros(RESUMES_WITHIN),
+        );
+        cluster.revive(&ALL).await?;
+        Ok(ended.is_some())
     }
 
-    /// Returns a function that gives the order to the node at once.
-    fn order(&self, case: &Case, pass: u32, id: u64) -> impl FnOnce() -> anyhow::Result<()> + use<> {
-        let action = match case.order {
-            Order::Abort => "abort",
-            Order::Error => "error",
-        };
-        let (text, path) = (format!("{}={pass}->{action}", case.point), (self.path)(id));
-        move || {
-            // The node may read the file at any time, so write it atomically.
-            let unfinished = path.with_extension("unfinished");
-            std::fs::write(&unfinished, text)?;
-            Ok(std::fs::rename(unfinished, path)?)
+    /// Brings the node at `position` into the situation of the trigger. It may be down afterwards.
+    async fn prepare(&self, cluster: &TestCluster, leader: usize, position: usize) -> Result<()> {
+        match self.trigger {
+            // Forwarded requests are most frequent if the leader receives no others.
+            Trigger::Load(_) if self.point.starts_with("forwarded") => cluster.write_around(&[leader]),
+            Trigger::Load(_) | Trigger::Election => {}
+            Trigger::Lag => {
+                cluster.kill(&[position]).await?;
+                cluster.wait_for_purge().await?;
+            }
+            Trigger::Conflict => {
+                cluster.kill(&others(position)).await?;
+                sleep(Duration::from_millis(300)).await;
+                cluster.kill(&[position]).await?;
+                cluster.revive(&others(position)).await?;
+            }
         }
-    }
-
-    /// Transfers leadership, so that the node at `position` becomes a candidate, or votes.
-    async fn transfer_leadership(&self, role: Role, leader: usize, position: usize) {
-        let to = match role {
-            Role::Leader => position,
-            Role::Follower => 3 - leader - position,
-        };
-        // This fails if the candidate dies.
-        let _ = operations::lead(&self.cluster, to).await;
-    }
-
-    /// Keeps the node down until it needs a snapshot, and starts it with its order.
-    async fn make_lag(
-        &self,
-        leader: usize,
-        position: usize,
-        order: impl FnOnce() -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        let nodes = self.cluster.processes.nodes();
-        let last = status(&self.cluster.connections, position)
-            .await
-            .map_or(0, |status| status.last_log_index);
-        nodes[position].kill().await?;
-        self.cluster
-            .wait(
-                TIMEOUT,
-                "the log has dropped the missing entries",
-                async |cluster: &TestCluster| {
-                    let purged = status(&cluster.connections, leader)
-                        .await
-                        .map_or(0, |status| status.purged_index);
-                    Ok(purged > last + 50)
-                },
-            )
-            .await?;
-        order()?;
-        nodes[position].start()
-    }
-
-    /// Leaves a leader alone with uncommitted entries. Starts it with its order when the other
-    /// nodes have a new leader.
-    async fn make_conflict(
-        &self,
-        position: usize,
-        order: impl FnOnce() -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
-        let nodes = self.cluster.processes.nodes();
-        let others = || (0..nodes.len()).filter(|other| *other != position);
-        for other in others() {
-            nodes[other].send_kill()?;
-        }
-        for other in others() {
-            nodes[other].kill().await?;
-        }
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        nodes[position].kill().await?;
-        for other in others() {
-            nodes[other].start()?;
-        }
-        self.cluster.wait_until_ready(TIMEOUT).await?;
-        order()?;
-        nodes[position].start()
-    }
-
-    fn log(&self, position: usize) -> String {
-        let log = std::fs::read(self.cluster.node(position).log_path()).unwrap_or_default();
-        String::from_utf8_lossy(&log).into_owned()
+        Ok(())
     }
 }
 

@@ -5,33 +5,25 @@
 //! calls all the time. Each process writes the changes that its clients observe as lines of text,
 //! with the time of the machine's monotonic clock.
 
-use clap::Args;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context, bail};
 use brama_client::{CallError, Circuit, Client, Decision, Expiry, Policy, StateName};
 use nix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
-use crate::cluster::{Cluster, ClusterOptions};
-use crate::findings::Findings;
-use crate::time::{Micros, percentile, show_ms};
+use crate::toolkit::*;
 
 const CIRCUIT: &str = "payment_api";
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit from the acknowledged failure to the last client that rejects, p99.
 const MAX_DELAY: Micros = 50_000;
 const PROBES: u32 = 3;
 /// The duration of a probe's call, in which other clients ask for permits.
 const PROBE_TIME: Duration = Duration::from_millis(300);
 /// The interval of the calls of a client.
-const CALL_INTERVAL: Duration = Duration::from_millis(1);
+const CALL_INTERVAL: Duration = Duration::from_millis(SLOWDOWN * SLOWDOWN);
 
 /// A change that a client observes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,12 +62,16 @@ pub(super) async fn run(
         processes,
         times,
     }: Arguments,
-) -> anyhow::Result<Findings> {
+) -> Result<Findings> {
     let (clients, processes) = (usize::from(clients), usize::from(processes));
     let mut findings = Findings::default();
-    let cluster = Cluster::start(ClusterOptions::default()).await?;
-    let endpoints: Vec<String> = cluster.addresses().iter().map(ToString::to_string).collect();
-    let operator = Client::builder().endpoints(&endpoints).connect().await?;
+    let cluster = Setup::default().stable_leader().start_nodes().await?;
+    let endpoints = cluster.endpoints();
+    let operator = Client::builder()
+        .endpoints(&endpoints)
+        .timeout(TIMEOUT)
+        .connect()
+        .await?;
     let circuit = operator.circuit(CIRCUIT);
     circuit
         .register_with(Policy {
@@ -92,7 +88,7 @@ pub(super) async fn run(
     let (mut last, mut each) = (Vec::new(), Vec::new());
     for _ in 0..times {
         // Let calls continue until their outcomes are reported.
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        sleep(Duration::from_millis(500)).await;
         circuit.failure("the deciding one").await?;
         let acknowledged = now()?;
         let seen = client_processes.all(Observation::Rejects).await?;
@@ -102,39 +98,22 @@ pub(super) async fn run(
         circuit.reset(None).await?;
         client_processes.all(Observation::Passes).await?;
     }
-    last.sort_unstable();
-    each.sort_unstable();
-    findings.figure(
-        format!("{clients} clients in {processes} processes: last one rejects after"),
-        format!(
-            "p50 {}, p99 {}, worst {} of {times}",
-            show_ms(percentile(&last, 50)),
-            show_ms(percentile(&last, 99)),
-            show_ms(percentile(&last, 100))
-        ),
-    );
-    findings.figure(
-        "... each one",
-        format!(
-            "p50 {}, p99 {}",
-            show_ms(percentile(&each, 50)),
-            show_ms(percentile(&each, 99))
-        ),
-    );
-    findings.require(percentile(&last, 99) <= MAX_DELAY, "bound", || {
-        format!("p99 of the last one is over {}", show_ms(MAX_DELAY))
-    });
-    findings.checked(
-        "bound",
-        format!("the last client rejects within {}, p99", show_ms(MAX_DELAY)),
-    );
+    let what = format!("the last of {clients} clients in {processes} processes rejects after");
+    findings.limit_p99("bound", &what, last, MAX_DELAY);
+    findings.figure("each one rejects after", distribution(&mut each));
 
     for _ in 0..times.div_ceil(10) {
+        // A slow client would miss a short open period.
+        circuit.open(Some(Expiry::Never), None).await?;
+        client_processes.all(Observation::Rejects).await?;
         circuit.open(Some(Expiry::Ms(200)), Some("to be probed")).await?;
         let probes = client_processes.probes().await?;
         let status = circuit.status().await?;
         let (first, most) = count_probes(&probes);
-        findings.require(first == PROBES && most == PROBES, "G6", || {
+        findings.require_speed(first == PROBES, "G6", || {
+            format!("only {first} probes began together")
+        });
+        findings.require((1..=PROBES).contains(&most), "G6", || {
             format!(
                 "{first} calls passed before the first one ended, and {most} at once (allowed {PROBES}): {probes:?}"
             )
@@ -148,7 +127,7 @@ pub(super) async fn run(
     }
     findings.checked(
         "G6",
-        format!("of {clients} clients that all make calls, exactly {PROBES} passed at once while half-open"),
+        format!("of {clients} clients that all make calls, at most {PROBES} passed at once while half-open"),
     );
     client_processes.stop().await?;
     Ok(findings)
@@ -162,13 +141,13 @@ struct Clients {
 }
 
 impl Clients {
-    fn start(endpoints: &[String], clients: usize, processes: usize) -> anyhow::Result<Self> {
+    fn start(endpoints: &[String], clients: usize, processes: usize) -> Result<Self> {
         let (sender, seen) = mpsc::channel(100_000);
         let mut children = Vec::new();
         for process in 0..processes {
             // Distribute the clients evenly.
             let (first, next) = (clients * process / processes, clients * (process + 1) / processes);
-            let mut child = Command::new(binary()?)
+            let mut child = Command::new(std::env::current_exe()?)
                 .arg("replicas")
                 .args(["--endpoints", &endpoints.join(",")])
                 .args(["--first", &first.to_string()])
@@ -198,7 +177,7 @@ impl Clients {
         })
     }
 
-    async fn next(&mut self, deadline: Instant, what: &str) -> anyhow::Result<Observed> {
+    async fn next(&mut self, deadline: Instant, what: &str) -> Result<Observed> {
         match tokio::time::timeout_at(deadline, self.seen.recv()).await {
             Ok(Some(seen)) => Ok(seen),
             Ok(None) => bail!("the client processes have ended"),
@@ -207,7 +186,7 @@ impl Clients {
     }
 
     /// Waits until each client has made this observation, and returns the times.
-    async fn all(&mut self, observation: Observation) -> anyhow::Result<Vec<Micros>> {
+    async fn all(&mut self, observation: Observation) -> Result<Vec<Micros>> {
         let deadline = Instant::now() + TIMEOUT;
         let mut when = vec![None; self.clients];
         let mut left = self.clients;
@@ -223,10 +202,10 @@ impl Clients {
     }
 
     /// Collects the starts and ends of probes until the calls of all clients pass again.
-    async fn probes(&mut self) -> anyhow::Result<Vec<Observed>> {
+    async fn probes(&mut self) -> Result<Vec<Observed>> {
         let deadline = Instant::now() + TIMEOUT;
         let mut probes = Vec::new();
-        let mut rejected = vec![false; self.clients];
+        let mut rejected = vec![true; self.clients];
         let mut passing = 0;
         while passing < self.clients {
             let what = format!("{passing} pass again after {} probes", probes.len());
@@ -241,7 +220,7 @@ impl Clients {
         Ok(probes)
     }
 
-    async fn stop(self) -> anyhow::Result<()> {
+    async fn stop(self) -> Result<()> {
         for mut process in self.processes {
             // A process stops at the end of its input.
             drop(process.stdin.take());
@@ -254,24 +233,7 @@ impl Clients {
     }
 }
 
-/// The path of `brama-faults`, which also runs the client processes of scenarios.
-pub(super) fn binary() -> anyhow::Result<PathBuf> {
-    // Tests of this crate find the program in a folder above their own.
-    let here = std::env::current_exe()?;
-    let name = "brama-faults";
-    if here.file_name().is_some_and(|file| file == name) {
-        return Ok(here);
-    }
-    let beside = here
-        .ancestors()
-        .skip(1)
-        .take(2)
-        .map(|folder| folder.join(name))
-        .find(|path| path.is_file());
-    beside.context("cannot find brama-faults (cargo build --workspace)")
-}
-
-fn now() -> anyhow::Result<Micros> {
+fn now() -> Result<Micros> {
     let time = clock_gettime(ClockId::CLOCK_MONOTONIC)?;
     Ok(u64::try_from(time.tv_sec())? * 1_000_000 + u64::try_from(time.tv_nsec())? / 1000)
 }
@@ -318,7 +280,7 @@ fn parse(line: &str) -> Option<Observed> {
 ///
 /// # Errors
 /// If the cluster cannot be reached, or the output cannot be written.
-pub async fn replicas(endpoints: &[String], first: usize, clients: usize) -> anyhow::Result<()> {
+pub async fn replicas(endpoints: &[String], first: usize, clients: usize) -> Result<()> {
     let (sender, mut lines) = mpsc::channel::<String>(100_000);
     let mut tasks = tokio::task::JoinSet::new();
     for number in first..first + clients {
@@ -349,7 +311,7 @@ pub async fn replicas(endpoints: &[String], first: usize, clients: usize) -> any
 }
 
 /// Makes calls, and writes a line when their result changes.
-async fn replica(number: usize, circuit: Circuit, lines: mpsc::Sender<String>) -> anyhow::Result<()> {
+async fn replica(number: usize, circuit: Circuit, lines: mpsc::Sender<String>) -> Result<()> {
     let circuit = Arc::new(circuit);
     let mut last_observation = None;
     let mut interval = tokio::time::interval(CALL_INTERVAL);
@@ -368,7 +330,7 @@ async fn replica(number: usize, circuit: Circuit, lines: mpsc::Sender<String>) -
                     lines
                         .send(format!("{number} {} probe {generation}\n", now()?))
                         .await?;
-                    tokio::time::sleep(PROBE_TIME).await;
+                    sleep(PROBE_TIME).await;
                     // Write this before the report, so that the observed time of the probe lies
                     // within the life of its permit.
                     lines

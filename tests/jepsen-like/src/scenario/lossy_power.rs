@@ -4,11 +4,9 @@
 //! before and just after syncs and acknowledgements. Before these cuts, first starts of a node are
 //! cut short at their syncs.
 
-use clap::Args;
-
-use super::power::{DiskKind, first_start, lossy_disks_unavailable, rounds};
-use crate::findings::{Findings, Verdict};
-use crate::scenario::Seed;
+use super::Seed;
+use super::power::{DiskKind, first_start, rounds};
+use crate::toolkit::*;
 
 /// Like `power`, on disks that lose or tear what was not synced (needs root and /dev/fuse)
 #[derive(Args, Debug)]
@@ -26,7 +24,7 @@ pub struct Arguments {
     seed: Seed,
 }
 
-pub(super) async fn run(arguments: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(arguments: Arguments) -> Result<Findings> {
     let Arguments {
         times,
         singles,
@@ -34,10 +32,6 @@ pub(super) async fn run(arguments: Arguments) -> anyhow::Result<Findings> {
         seed: Seed { seed },
     } = arguments;
     let mut findings = Findings::default();
-    if let Some(why) = lossy_disks_unavailable() {
-        findings.inconclusive(why);
-        return Ok(findings);
-    }
     first_start::cut_short(stride, seed, &mut findings).await?;
     if findings.verdict() != Verdict::Broken {
         rounds(DiskKind::Lossy, times, singles, seed, &mut findings).await?;

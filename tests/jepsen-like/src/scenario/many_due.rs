@@ -4,28 +4,16 @@
 //! Expired timers must not delay other writes, must not be so slow that the last periods end late,
 //! and must survive a change of the leader.
 
-use clap::Args;
 use std::collections::HashMap;
-use std::time::Duration;
 
-use brama_proto::v1;
 use futures::future::try_join_all;
 
-use super::manual_calls::ManualCalls;
-use super::state_monitor::StateMonitor;
-use super::steady_writer::SteadyWriter;
-use super::test_cluster::TestCluster;
-use super::workers::Workers;
 use crate::check::Evidence;
 use crate::check::offset::Offset;
-use crate::circuits::{Circuits, Opening, Spec, name, policy_of};
-use crate::cluster::ClusterOptions;
-use crate::findings::Findings;
-use crate::time::{Micros, micros, of_timestamp, percentile, show_ms};
-use crate::workload::Mix;
+use crate::time::of_timestamp;
+use crate::toolkit::*;
 
 const EXPIRY: Duration = Duration::from_secs(8);
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of circuits in one report.
 const REPORT_SIZE: usize = 1000;
 /// Several reports open the circuits, so the periods do not end in the same microsecond.
@@ -33,15 +21,11 @@ const MAX_SPREAD: Micros = 1_000_000;
 /// The circuit of the steady writer, and those of the reporting clients.
 const BUSY_CIRCUITS: usize = 20;
 const CLIENTS: std::ops::Range<u32> = 1..9;
-/// The client id of the first caller that opens circuits.
-const FIRST_CALLER: u32 = 3000;
 /// With fewer circuits, all periods end before the leader can be killed.
 const MIN_FOR_LEADER_DEATH: usize = 2000;
 /// The maximum delay for each thousand circuits.
 const MAX_DELAY: Micros = 100_000;
 const MAX_WRITE_GAP: Micros = 500_000;
-/// Four times the longest election timeout.
-const FAILOVER: Micros = 4_000_000;
 /// Followers start no election sooner. A period that ends this long after the death of a leader was
 /// ended by the next one.
 const ELECTION_MIN: Micros = 400_000;
@@ -84,92 +68,66 @@ pub struct Arguments {
 
 /// Opens the circuits so that all periods end at the same time. If there are enough circuits, a
 /// second run kills the leader.
-pub(super) async fn run(Arguments { circuits }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { circuits }: Arguments) -> Result<Findings> {
     let circuits = usize::from(circuits);
     let mut findings = Findings::default();
-    let cluster = TestCluster::start(ClusterOptions::default(), all_circuits(circuits)).await?;
-    let monitor = StateMonitor::start(&cluster);
-    let all: Vec<usize> = (0..cluster.connections.len()).collect();
-    let writer = SteadyWriter::start(&cluster, all);
-    let workers = Workers::start_on_first(BUSY_CIRCUITS, &cluster, CLIENTS, Mix::Reports, 17)?;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let mut setup = Setup::random(0, 17)
+        .closed_circuits(BUSY_CIRCUITS)
+        .clients(CLIENTS.end - 1, Mix::Reports)
+        .circuits(circuits, 1, EXPIRY);
+    if circuits < MIN_FOR_LEADER_DEATH {
+        setup = setup.stable_leader();
+    }
+    let cluster = setup.writer().start().await?;
+    sleep(Duration::from_millis(500)).await;
 
     let reports = circuits.div_ceil(REPORT_SIZE);
-    let callers: Vec<ManualCalls> = (FIRST_CALLER..)
-        .take(reports)
-        .map(|n| ManualCalls::new(&cluster, n))
-        .collect();
-    let leader = cluster.wait_for_leader(TIMEOUT).await?;
-    let undisturbed = play(&cluster, &writer, &callers, circuits, None).await?;
+    let leader = cluster.leader().await?;
+    let undisturbed = play(&cluster, circuits, None).await?;
     let bounds = Bounds {
         late: MAX_DELAY * reports as Micros,
         write_gap: MAX_WRITE_GAP,
     };
     let mut allowed = bounds;
-    if cluster.leader().await != Some(leader) {
-        findings.inconclusive("the leader changed by itself: the machine was too busy");
+    if cluster.leader().await? != leader {
+        findings.missed("the leader changed by itself: the machine was too busy");
         allowed = bounds.with_failover();
     }
     findings.merge(measure(&cluster.evidence(), &undisturbed, circuits, allowed));
     if circuits >= MIN_FOR_LEADER_DEATH {
-        let leader = cluster.wait_for_leader(TIMEOUT).await?;
-        writer.use_nodes(&cluster, (0..3).filter(|node| *node != leader).collect());
-        let disturbed = play(&cluster, &writer, &callers, circuits, Some(leader)).await?;
-        cluster.node(leader).start()?;
-        cluster.wait_until_ready(TIMEOUT).await?;
+        let leader = cluster.leader().await?;
+        let disturbed = play(&cluster, circuits, Some(leader)).await?;
+        cluster.revive(&ALL).await?;
         let evidence = cluster.evidence();
         findings.merge(measure(&evidence, &disturbed, circuits, bounds.with_failover()));
     }
-    writer.stop().await?;
-    workers.stop().await?;
-    monitor.end(&mut findings).await?;
     cluster.finish(findings).await
 }
 
 /// Opens all circuits, and waits until all periods have ended. Kills the node at position `dies`
 /// when a tenth of them have ended.
-async fn play(
-    cluster: &TestCluster,
-    writer: &SteadyWriter,
-    callers: &[ManualCalls],
-    circuits: usize,
-    dies: Option<usize>,
-) -> anyhow::Result<Run> {
+async fn play(cluster: &TestCluster, circuits: usize, dies: Option<usize>) -> Result<Run> {
     let what = if dies.is_some() { "the leader dies" } else { "calm" };
     let before = cluster.ledger.count(v1::EventType::CircuitHalfOpened);
-    let ended = |cluster: &TestCluster| cluster.ledger.count(v1::EventType::CircuitHalfOpened) - before;
+    let ended = || cluster.ledger.count(v1::EventType::CircuitHalfOpened) - before;
     let sent = cluster.clock.now();
-    open_all(callers, circuits).await?;
+    let all: Vec<usize> = (BUSY_CIRCUITS..BUSY_CIRCUITS + circuits).collect();
+    let reports = all.chunks(REPORT_SIZE).zip(ALL.into_iter().cycle());
+    try_join_all(reports.map(|(circuits, node)| cluster.calls.write(node, circuits, "F"))).await?;
     let mut killed = None;
     if let Some(leader) = dies {
-        cluster
-            .wait(
-                EXPIRY + TIMEOUT,
-                "the first openings end",
-                async |cluster: &TestCluster| Ok(ended(cluster) >= circuits / 10),
-            )
-            .await?;
+        wait("the first openings end", async || ended() >= circuits / 10).await?;
         killed = Some(cluster.clock.now());
-        cluster.node(leader).kill().await?;
+        cluster.kill(&[leader]).await?;
     }
-    cluster
-        .wait(
-            EXPIRY + TIMEOUT,
-            "all openings end",
-            async |cluster: &TestCluster| {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                Ok(ended(cluster) >= circuits)
-            },
-        )
-        .await?;
+    wait("all openings end", async || ended() >= circuits).await?;
     let (from, until) = (sent + micros(EXPIRY), cluster.clock.now());
-    tokio::time::sleep(Duration::from_millis(300)).await;
     Ok(Run {
         what,
         sent,
         from,
         until,
-        gap: writer.longest_gap(from, until),
+        gap: cluster.write_gap(from.min(until)).await?,
         killed,
     })
 }
@@ -188,7 +146,12 @@ fn measure(evidence: &Evidence, run: &Run, circuits: usize, bounds: Bounds) -> F
     };
     // The end of the open period of each circuit.
     let due: HashMap<_, Micros> = of_kind(v1::EventType::CircuitOpened)
-        .filter_map(|seen| Some((key(&seen.event)?, of_timestamp(seen.event.expires_at.as_ref()?))))
+        .filter_map(|seen| {
+            Some((
+                seen.event.name.clone()?,
+                of_timestamp(seen.event.expires_at.as_ref()?),
+            ))
+        })
         .filter(|(name, _)| {
             evidence
                 .circuits
@@ -197,14 +160,14 @@ fn measure(evidence: &Evidence, run: &Run, circuits: usize, bounds: Bounds) -> F
         })
         .collect();
     let half: Vec<(Micros, Micros)> = of_kind(v1::EventType::CircuitHalfOpened)
-        .filter_map(|seen| Some((seen.arrived, *due.get(&key(&seen.event)?)?)))
+        .filter_map(|seen| Some((seen.arrived, *due.get(&seen.event.name.clone()?)?)))
         .collect();
     findings.require(half.len() == circuits, "G5", || {
         format!("{what}: {} of {circuits} circuits half-opened", half.len())
     });
     let spread = due.values().max().copied().unwrap_or(0) - due.values().min().copied().unwrap_or(0);
     if spread > MAX_SPREAD {
-        findings.inconclusive(format!(
+        findings.missed(format!(
             "{what}: they were due within {}, not at once",
             show_ms(spread)
         ));
@@ -230,37 +193,13 @@ fn measure(evidence: &Evidence, run: &Run, circuits: usize, bounds: Bounds) -> F
     at_most.sort_unstable();
     let worst_at_least = late.iter().map(|(least, _)| *least).max().unwrap_or(0);
     let worst_at_most = percentile(&at_most, 100);
-    findings.figure(
-        format!(
-            "{what}: {} due within {}, late by at most",
-            half.len(),
-            show_ms(spread)
-        ),
-        format!(
-            "first {}, p50 {}, worst {} (allowed {}; clocks compared to {})",
-            show_ms(percentile(&at_most, 0)),
-            show_ms(percentile(&at_most, 50)),
-            show_ms(worst_at_most),
-            show_ms(bounds.late),
-            show_ms(offset.width())
-        ),
-    );
-    findings.require(worst_at_least <= bounds.late.cast_signed(), "G5", || {
-        format!(
-            "{what}: one half-opened at least {} late (allowed {})",
-            show_ms(worst_at_least.unsigned_abs()),
-            show_ms(bounds.late)
-        )
-    });
-    if worst_at_most <= bounds.late {
-        findings.checked(
-            "G5",
-            format!("{what}: all {circuits} within {} of due", show_ms(bounds.late)),
-        );
-    } else if worst_at_least <= bounds.late.cast_signed() {
-        findings.inconclusive(format!(
-            "{what}: the clocks could not be compared precisely enough to check the delays"
-        ));
+    let due = format!("{what}: due within {}, late by at most", show_ms(spread));
+    findings.figure(due, distribution(&mut at_most));
+    let worst = worst_at_least.try_into().unwrap_or(0);
+    findings.limit("G5", &format!("{what}: worst delay"), worst, bounds.late);
+    if (worst..worst_at_most).contains(&bounds.late) {
+        let width = show_ms(offset.width());
+        findings.missed(format!("{what}: the clocks could be compared only to {width}"));
     }
     findings.checked("G4", format!("{what}: none early"));
     findings.merge(measure_reports(evidence, run, bounds));
@@ -275,7 +214,7 @@ fn measure(evidence: &Evidence, run: &Run, circuits: usize, bounds: Bounds) -> F
             format!("when {before} openings had ended, and the next one ended {after}"),
         );
         if before == 0 || after == 0 {
-            findings.inconclusive("the leader did not die while openings ended");
+            findings.missed("the leader did not die while openings ended");
         }
     }
     findings
@@ -290,64 +229,16 @@ fn measure_reports(evidence: &Evidence, run: &Run, bounds: Bounds) -> Findings {
         .iter()
         .filter(|op| CLIENTS.contains(&op.client) && op.is_ok() && (run.from..run.until).contains(&op.ended))
         .count();
-    findings.figure(
-        format!("{what}: longest without a write while they ended"),
-        format!(
-            "{} (allowed {}), {reports} reports of clients",
-            show_ms(run.gap),
-            show_ms(bounds.write_gap)
-        ),
-    );
-    findings.require(run.gap <= bounds.write_gap, "G12", || {
-        format!(
-            "{what}: writes stopped for {} while openings ended",
-            show_ms(run.gap)
-        )
-    });
+    findings.limit("G12", &format!("{what}: no write for"), run.gap, bounds.write_gap);
     if reports == 0 {
-        findings.inconclusive(format!("{what}: no report was acknowledged while openings ended"));
+        findings.missed(format!("{what}: no report was acknowledged while openings ended"));
     }
     findings
-}
-
-fn key(event: &v1::Event) -> Option<v1::CircuitName> {
-    event.name.clone()
-}
-
-/// Reports one failure of each circuit, with all reports at the same time.
-async fn open_all(callers: &[ManualCalls], circuits: usize) -> anyhow::Result<()> {
-    let all: Vec<usize> = (BUSY_CIRCUITS..BUSY_CIRCUITS + circuits).collect();
-    let reports = all.chunks(REPORT_SIZE).zip(callers).zip(0..);
-    try_join_all(reports.map(|((circuits, caller), node)| async move {
-        let mut batch = caller.batch(&mut caller.session(), circuits, "F");
-        caller.report_until_acknowledged(node, &mut batch, TIMEOUT).await
-    }))
-    .await?;
-    Ok(())
-}
-
-/// Circuits that stay closed, followed by circuits that open after one failure.
-fn all_circuits(count: usize) -> Circuits {
-    let spec = |index: usize| {
-        let opening = Opening::Fixed(micros(EXPIRY) / 1000);
-        let max_attempts = if index < BUSY_CIRCUITS { u32::MAX } else { 1 };
-        Spec {
-            name: name(index),
-            policy: v1::Policy {
-                max_attempts: Some(max_attempts),
-                ..policy_of(opening)
-            },
-            opening,
-            max_probes: 1,
-        }
-    };
-    Circuits::new((0..BUSY_CIRCUITS + count).map(spec).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::Verdict;
     use crate::history::{Action, Answer, History, Op, OpResult};
     use crate::time::Clock;
 
@@ -373,7 +264,7 @@ mod tests {
         }
         let ops = history.ops().into_iter().zip(reports);
         let evidence = Evidence {
-            circuits: all_circuits(1).into(),
+            circuits: Default::default(),
             ops: ops
                 .map(|(op, ended)| Op { ended: *ended, ..op })
                 .collect::<Vec<_>>()

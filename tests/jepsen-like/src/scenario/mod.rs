@@ -4,19 +4,15 @@
 //! `run` plays it and returns the findings. To add a scenario, write its file, declare the module,
 //! and add one line to the list of `scenarios!` below. The command line, `scripts/faults` and
 //! `scripts/faults --all` then know it.
+//! Give it a size for CI in `tests/scenarios.rs` or in `shares`.
+//!
+//! A scenario of the form "start, load, fault, check" is a `Plan`: see `kill_leader`. Others are
+//! programs that use the same toolkit.
 //!
 //! The help of `brama-faults` lists all scenarios. The documentation of each module names the
 //! guarantees that it tests (G1 to G15, see `docs/correctness.md`).
 
-// Shared by the scenarios.
-mod manual_calls;
-mod open_periods;
-mod operations;
-mod process_stats;
-mod state_monitor;
-mod steady_writer;
-mod test_cluster;
-mod workers;
+mod requirement;
 
 // The scenarios. They are declared here and not by the macro below, because rustfmt formats only
 // modules that it can see.
@@ -67,12 +63,9 @@ mod wiped_voter;
 
 use clap::{Args, Subcommand};
 
-pub use self::faketime::{Machine, faketime};
 pub use self::fleet::replicas;
-pub use self::full_disk::can_mount_disks;
 pub use self::lifecycle::service_replica;
-pub use self::pause_leader::pause_leader;
-pub use self::starved::can_starve;
+pub use self::requirement::Requirement;
 use crate::findings::Findings;
 
 /// Defines [`Scenario`] from a list of `Command(module) needs Requirement`.
@@ -95,14 +88,17 @@ macro_rules! scenarios {
             /// If it could not be played.
             pub async fn run(self) -> anyhow::Result<Findings> {
                 match self {
-                    $(Self::$command(arguments) => $module::run(arguments).await,)*
+                    $(Self::$command(arguments) => {
+                        Requirement::$requirement.check()?;
+                        $module::run(arguments).await
+                    })*
                 }
             }
         }
     };
 }
 
-// `scripts/faults --all` plays them in this order, those with the same requirement together.
+// `scripts/faults --all` plays them in this order.
 scenarios! {
     KillLeader(kill_leader) needs Nothing,
     KillAll(kill_all) needs Nothing,
@@ -137,46 +133,17 @@ scenarios! {
     SnapshotTwice(snapshot_twice) needs Nothing,
     Rolling(rolling) needs Nothing,
     Upgrade(upgrade) needs OldRelease,
-    Revocation(revocation) needs Root,
-    FullDisk(full_disk) needs Root,
-    Power(power) needs Root,
-    Starved(starved) needs Root,
-    LossyPower(lossy_power) needs Root,
-    FsyncError(fsync_error) needs Root,
-    SlowDisk(slow_disk) needs Root,
+    Revocation(revocation) needs Hosts,
+    FullDisk(full_disk) needs Disks,
+    Power(power) needs Disks,
+    Starved(starved) needs ControlGroups,
+    LossyPower(lossy_power) needs LossyDisks,
+    FsyncError(fsync_error) needs LossyDisks,
+    SlowDisk(slow_disk) needs LossyDisks,
     Faketime(faketime) needs Libfaketime,
     Clocks(clocks) needs Libfaketime,
     ColdStart(cold_start) needs Libfaketime,
     Failpoints(failpoints) needs Failpoints,
-}
-
-/// What a scenario needs beyond the `brama` binary. `scripts/faults` provides it, or skips the
-/// scenario.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requirement {
-    /// Nothing else.
-    Nothing,
-    /// Root, for mounts, network namespaces or control groups.
-    Root,
-    /// The library libfaketime.
-    Libfaketime,
-    /// A build of `brama` with failpoints.
-    Failpoints,
-    /// The `brama` binary of the previous release.
-    OldRelease,
-}
-
-impl Requirement {
-    /// The word for it in the list that `scripts/faults` reads.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Nothing => "nothing",
-            Self::Root => "root",
-            Self::Libfaketime => "libfaketime",
-            Self::Failpoints => "failpoints",
-            Self::OldRelease => "old-release",
-        }
-    }
 }
 
 impl Scenario {
@@ -212,7 +179,7 @@ mod tests {
         let all = Scenario::all();
         assert_eq!(all.len(), Scenario::REQUIREMENTS.len());
         assert!(all.contains(&("kill-leader".to_owned(), Requirement::Nothing)));
-        assert!(all.contains(&("lossy-power".to_owned(), Requirement::Root)));
+        assert!(all.contains(&("lossy-power".to_owned(), Requirement::LossyDisks)));
         assert!(all.contains(&("failpoints".to_owned(), Requirement::Failpoints)));
     }
 }

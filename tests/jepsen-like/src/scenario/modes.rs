@@ -7,46 +7,27 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
-use anyhow::{Context, bail};
 use brama_client::{Circuit, Client, StateName};
-use brama_proto::v1;
-use clap::Args;
 use futures::future::{join_all, try_join_all};
-use tokio::time::Instant;
 
-use super::process_stats::counter;
-use super::state_monitor::StateMonitor;
-use super::test_cluster::TestCluster;
-use super::workers::Workers;
-use crate::circuits::{Circuits, Opening, Spec, name, policy_of};
-use crate::cluster::{ClusterOptions, status};
+use crate::circuits::{Opening, Spec};
 use crate::controls::{BulkChange, Mode, Profile, Selection};
-use crate::findings::Findings;
 use crate::history::{Action, Answer, Op, OpResult};
-use crate::progress;
-use crate::rpc::{answer, timed};
 use crate::rules::{Lasts, Options};
-use crate::time::{Clock, Micros, micros, percentile, show_ms};
-use crate::workload::Mix;
+use crate::time::Clock;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(60);
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How often clients are asked for their states.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long the mode lasts. Longer than the change of a leader.
-const DURATION: Duration = Duration::from_secs(8);
-const ROUNDS: usize = 3;
+const DURATION: Duration = Duration::from_secs(5 + 3 * SLOWDOWN);
 /// The circuits of the clients that report beside the command.
 const BUSY_CIRCUITS: usize = 20;
 const REPORTERS: Range<u32> = 1..9;
 const OPERATOR: u32 = 3000;
 /// All clients obey within this time.
 const MAX_DELAY: Micros = 1_000_000;
-/// Another node becomes the leader within this time: four times the longest election timeout.
-const FAILOVER: Micros = 4_000_000;
 /// By this factor, reports can be slower beside a command (p99).
 const MAX_FACTOR: u64 = 2;
 /// With fewer reports, their p99 says nothing.
@@ -62,6 +43,9 @@ const PAGE: u32 = 1000;
 pub struct Arguments {
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(10..=10_000))]
     circuits: u16,
+    /// Commands before the one during which the leader dies
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    times: u8,
 }
 
 /// When clients obeyed a command, and the end of its mode.
@@ -74,21 +58,19 @@ struct Obeyed {
     closed: Micros,
 }
 
-pub(super) async fn run(Arguments { circuits }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { circuits, times }: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
-    let cluster = TestCluster::start(ClusterOptions::default(), all_circuits(circuits.into())).await?;
-    let monitor = StateMonitor::start(&cluster);
+    let cluster = setup(circuits.into()).start().await?;
     let operator = Operator { cluster: &cluster };
     progress::step("clients on each node learn the circuits");
     let clients = clients(&cluster).await?;
 
-    let workers = Workers::start_on_first(BUSY_CIRCUITS, &cluster, REPORTERS, Mix::Reports, 17)?;
     let listed = operator.preview().await?;
     let (mut alone, mut beside) = (Vec::new(), Vec::new());
     let mut rounds = Vec::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..times {
         let from = cluster.clock.now();
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
         alone.push(from..cluster.clock.now());
         progress::step("all circuits are forced open");
         let obeyed = force_open(&operator, &clients, None).await?;
@@ -97,12 +79,12 @@ pub(super) async fn run(Arguments { circuits }: Arguments) -> anyhow::Result<Fin
         rounds.push(obeyed);
     }
     check_times("calm", &rounds, MAX_DELAY, &mut findings);
-    workers.stop().await?;
+    cluster.load.stop().await;
     check_reports(&cluster.history.ops(), &alone, &beside, &mut findings);
     check_preview(&cluster, &listed, &mut findings);
 
     progress::step("the leader dies while the command is in progress");
-    let leader = cluster.wait_for_leader(TIMEOUT).await?;
+    let leader = cluster.leader().await?;
     let disturbed = force_open(&operator, &clients, Some(leader)).await?;
     check_times(
         "the leader dies",
@@ -111,27 +93,20 @@ pub(super) async fn run(Arguments { circuits }: Arguments) -> anyhow::Result<Fin
         &mut findings,
     );
     cluster.node(leader).start()?;
-    cluster.wait_until_ready(TIMEOUT).await?;
+    cluster.wait_until_ready().await?;
 
     progress::step("the profile of all circuits changes");
     check_profile(&operator, &mut findings).await?;
     join_all(clients.into_iter().map(|(client, _)| client.close())).await;
-    monitor.end(&mut findings).await?;
     cluster.finish(findings).await
 }
 
 /// Circuits for reports, followed by those for the command. They inherit their whole policy.
-fn all_circuits(many: usize) -> Circuits {
+fn setup(many: usize) -> Setup {
     let opening = Opening::Fixed(60_000);
-    let busy = (0..BUSY_CIRCUITS).map(|index| Spec {
-        name: name(index),
-        policy: v1::Policy {
-            max_attempts: Some(u32::MAX),
-            ..policy_of(opening)
-        },
-        opening,
-        max_probes: 1,
-    });
+    let mut setup = Setup::random(0, 17)
+        .closed_circuits(BUSY_CIRCUITS)
+        .clients(REPORTERS.end - 1, Mix::Reports);
     let many = (0..many).map(|number| Spec {
         name: v1::CircuitName {
             scope: None,
@@ -141,7 +116,8 @@ fn all_circuits(many: usize) -> Circuits {
         opening,
         max_probes: 1,
     });
-    Circuits::new(busy.chain(many).collect())
+    setup.circuits.extend(many);
+    setup
 }
 
 fn many() -> Selection {
@@ -152,13 +128,8 @@ fn many() -> Selection {
 }
 
 /// A client for each node, with the circuits for the command.
-async fn clients(cluster: &TestCluster) -> anyhow::Result<Vec<(Client, Vec<Circuit>)>> {
-    let mut endpoints: Vec<String> = cluster
-        .processes
-        .addresses()
-        .iter()
-        .map(ToString::to_string)
-        .collect();
+async fn clients(cluster: &TestCluster) -> Result<Vec<(Client, Vec<Circuit>)>> {
+    let mut endpoints = cluster.processes.endpoints();
     let mut clients = Vec::new();
     for _ in 0..endpoints.len() {
         let client = Client::builder()
@@ -180,11 +151,7 @@ async fn clients(cluster: &TestCluster) -> anyhow::Result<Vec<(Client, Vec<Circu
 }
 
 /// Waits until all clients know all circuits in this state. Returns when.
-async fn all_know(
-    clients: &[(Client, Vec<Circuit>)],
-    state: StateName,
-    clock: Clock,
-) -> anyhow::Result<Micros> {
+async fn all_know(clients: &[(Client, Vec<Circuit>)], state: StateName, clock: Clock) -> Result<Micros> {
     let deadline = Instant::now() + TIMEOUT;
     let know = clients.iter().map(|(_, circuits)| async move {
         // No circuit changes its state again before all have it.
@@ -197,7 +164,7 @@ async fn all_know(
                         state.name()
                     );
                 }
-                tokio::time::sleep(POLL_INTERVAL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(clock.now())
@@ -212,18 +179,13 @@ async fn force_open(
     operator: &Operator<'_>,
     clients: &[(Client, Vec<Circuit>)],
     dies: Option<usize>,
-) -> anyhow::Result<Obeyed> {
+) -> Result<Obeyed> {
     let cluster = operator.cluster;
     let before = cluster.ledger.count(v1::EventType::ModeChanged);
     let kill = async {
         let Some(leader) = dies else { return anyhow::Ok(()) };
-        cluster
-            .wait(
-                TIMEOUT,
-                "the first circuits change",
-                async |cluster: &TestCluster| Ok(cluster.ledger.count(v1::EventType::ModeChanged) > before),
-            )
-            .await?;
+        let have_changed = async || cluster.ledger.count(v1::EventType::ModeChanged) > before;
+        wait("the first circuits change", have_changed).await?;
         cluster.node(leader).kill().await
     };
     let sent = cluster.clock.now();
@@ -242,26 +204,14 @@ fn check_times(what: &str, rounds: &[Obeyed], allowed: Micros, findings: &mut Fi
     let open = worst(|obeyed| obeyed.open - obeyed.sent);
     // The time of the mode begins after the command was sent, so this includes the request.
     let closed = worst(|obeyed| obeyed.closed.saturating_sub(obeyed.sent + micros(DURATION)));
-    findings.figure(
-        format!("{what}: the last client obeys after"),
-        format!(
-            "{} (allowed {}), and the end of the mode after {} (allowed {})",
-            show_ms(open),
-            show_ms(allowed),
-            show_ms(closed),
-            show_ms(MAX_DELAY)
-        ),
+    findings.limit("G13", &format!("{what}: all obey after"), open, allowed);
+    findings.limit(
+        "G5",
+        &format!("{what}: all obey its end after"),
+        closed,
+        MAX_DELAY,
     );
-    findings.require(open <= allowed, "G13", || {
-        format!("{what}: the last client obeys after {}", show_ms(open))
-    });
-    findings.require(closed <= MAX_DELAY, "G5", || {
-        format!(
-            "{what}: the last client notices the end of the mode {} late",
-            show_ms(closed)
-        )
-    });
-    findings.checked("G13", format!("{what}: all clients obey in time"));
+    findings.checked("G13", format!("{what}: all clients obey the mode and its end"));
 }
 
 /// Checks that reports are not much slower while clients learn of a command, or of the end of its
@@ -296,13 +246,12 @@ fn check_reports(ops: &[Op], alone: &[Range<Micros>], beside: &[Range<Micros>], 
         .zip(most)
         .is_some_and(|(least, most)| *most <= MAX_FACTOR * least);
     if usual_count.min(count) < MIN_REPORTS || (!is_quiet && slower > MAX_FACTOR * usual) {
-        findings.inconclusive("the machine was too busy to compare the times of reports");
+        findings.missed("the machine was too busy to compare the times of reports");
         return;
     }
-    findings.require(slower <= MAX_FACTOR * usual, "bound", || {
+    findings.require_speed(slower <= MAX_FACTOR * usual, "bound", || {
         format!("the p99 of reports is more than {MAX_FACTOR} times as long beside a command")
     });
-    findings.checked("bound", format!("the p99 of reports stays within {MAX_FACTOR} x"));
 }
 
 /// Checks that the circuits that a preview listed are those that changed.
@@ -327,20 +276,28 @@ fn check_preview(cluster: &TestCluster, listed: &BTreeSet<String>, findings: &mu
 }
 
 /// Changes the profile of all circuits.
-async fn check_profile(operator: &Operator<'_>, findings: &mut Findings) -> anyhow::Result<()> {
+async fn check_profile(operator: &Operator<'_>, findings: &mut Findings) -> Result<()> {
     let cluster = operator.cluster;
     operator.put_profile(500).await?;
-    let leader = cluster.wait_for_leader(TIMEOUT).await?;
-    let address = cluster.processes.addresses()[leader];
+    let leader = cluster.leader().await?;
     let log = async || {
-        let status = status(&cluster.connections, leader).await;
-        let index = status.context("the leader does not respond")?.last_log_index;
-        anyhow::Ok((index, counter(address, "brama_log_flush_bytes_sum").await?))
+        let index = cluster.status(leader).await?.last_log_index;
+        anyhow::Ok((
+            index,
+            counter(cluster.node(leader), "brama_log_flush_bytes_sum").await?,
+        ))
     };
     let (entries, bytes) = log().await?;
     operator.put_profile(700).await?;
-    let (shown, differ) = operator.count_circuits(700).await?;
     let (later_entries, later_bytes) = log().await?;
+    let mut all = cluster.calls.list().await?;
+    all.retain(|circuit| {
+        circuit.name.as_ref().and_then(|name| cluster.circuits.find(name)) >= Some(BUSY_CIRCUITS)
+    });
+    let (shown, differ) = (
+        all.len(),
+        all.iter().filter(|one| !has_expiry_of_profile(one, 700)).count(),
+    );
     let (entries, bytes) = (later_entries - entries, later_bytes - bytes);
     findings.figure(
         "a changed profile",
@@ -366,7 +323,7 @@ struct Operator<'a> {
 
 impl Operator<'_> {
     /// Forces the circuits open. Sends the command again until it is answered.
-    async fn force_open(&self) -> anyhow::Result<()> {
+    async fn force_open(&self) -> Result<()> {
         let cluster = self.cluster;
         let change = BulkChange::SetMode {
             mode: Mode::ForcedOpen,
@@ -386,27 +343,22 @@ impl Operator<'_> {
             reason,
         };
         let op = cluster.history.begin(OPERATOR, action);
-        let deadline = Instant::now() + TIMEOUT;
-        for attempt in 1.. {
-            let node = attempt as usize % cluster.connections.len();
-            let mut control = cluster.connections.control(node);
-            let request = timed(request.clone(), CALL_TIMEOUT);
-            match answer(CALL_TIMEOUT, control.bulk(request)).await {
-                Ok(response) => {
-                    cluster
-                        .history
-                        .end(op, attempt, OpResult::Ok(Answer::bulk(&response)));
-                    break;
-                }
-                Err(failure) if Instant::now() > deadline => return Err(failure.into()),
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-            }
-        }
+        let mut attempts = 0;
+        let attempt = || {
+            attempts += 1;
+            call!(
+                cluster.connections.control(attempts as usize % 3),
+                bulk,
+                request.clone()
+            )
+        };
+        let outcome = OpResult::Ok(Answer::bulk(&retry(attempt).await?));
+        cluster.history.end(op, attempts, outcome);
         Ok(())
     }
 
     /// The identifiers of the circuits that the command would change.
-    async fn preview(&self) -> anyhow::Result<BTreeSet<String>> {
+    async fn preview(&self) -> Result<BTreeSet<String>> {
         let command = v1::BulkRequest {
             selector: Some(many().wire()),
             action: Some(
@@ -425,9 +377,8 @@ impl Operator<'_> {
         };
         let mut listed = BTreeSet::new();
         loop {
-            let mut control = self.cluster.connections.control(0);
-            let page = timed(request.clone(), CALL_TIMEOUT);
-            let page = answer(CALL_TIMEOUT, control.preview_bulk(page)).await?;
+            let control = || self.cluster.connections.control(0);
+            let page = retry(|| call!(control(), preview_bulk, request.clone())).await?;
             let names = page.circuits.into_iter().filter_map(|circuit| circuit.name);
             listed.extend(names.map(|name| name.identifier));
             if page.next_page_token.is_empty() {
@@ -438,7 +389,7 @@ impl Operator<'_> {
     }
 
     /// Gives all circuits a profile with this expiry.
-    async fn put_profile(&self, expiry_ms: u64) -> anyhow::Result<()> {
+    async fn put_profile(&self, expiry_ms: u64) -> Result<()> {
         let cluster = self.cluster;
         let profile = Profile {
             options: Options {
@@ -448,51 +399,24 @@ impl Operator<'_> {
             bindings: vec![many()],
             ..Profile::default()
         };
-        let actor = format!("operator-{expiry_ms}");
-        let request = v1::PutProfileRequest {
-            profile: Some(profile.wire(PROFILE)),
-            actor: Some(actor.clone()),
-            ..Default::default()
+        let put = || {
+            let actor = format!("operator-{}", cluster.clock.now());
+            let request = v1::PutProfileRequest {
+                profile: Some(profile.wire(PROFILE)),
+                actor: Some(actor.clone()),
+                ..Default::default()
+            };
+            let action = Action::PutProfile {
+                name: PROFILE.into(),
+                profile: profile.clone(),
+                if_revision: None,
+                actor,
+            };
+            let call = call!(cluster.connections.control(0), put_profile, request);
+            cluster.calls.record(action, call, Answer::profile_put)
         };
-        let action = Action::PutProfile {
-            name: PROFILE.into(),
-            profile,
-            if_revision: None,
-            actor,
-        };
-        let op = cluster.history.begin(OPERATOR, action);
-        let mut control = cluster.connections.control(0);
-        let response = answer(CALL_TIMEOUT, control.put_profile(timed(request, CALL_TIMEOUT))).await?;
-        cluster
-            .history
-            .end(op, 1, OpResult::Ok(Answer::profile_put(&response)));
+        retry(put).await?;
         Ok(())
-    }
-
-    /// Lists the circuits. Returns their number, and how many of them do not have this expiry from
-    /// the profile.
-    async fn count_circuits(&self, expiry_ms: u64) -> anyhow::Result<(usize, usize)> {
-        let mut request = v1::ListRequest {
-            selector: Some(many().wire()),
-            page_size: PAGE,
-            ..Default::default()
-        };
-        let (mut all, mut differ) = (0, 0);
-        loop {
-            let mut circuits = self.cluster.connections.circuits(0);
-            let page = timed(request.clone(), CALL_TIMEOUT);
-            let page = answer(CALL_TIMEOUT, circuits.list(page)).await?;
-            all += page.circuits.len();
-            differ += page
-                .circuits
-                .iter()
-                .filter(|circuit| !has_expiry_of_profile(circuit, expiry_ms))
-                .count();
-            if page.next_page_token.is_empty() {
-                return Ok((all, differ));
-            }
-            request.page_token = page.next_page_token;
-        }
     }
 }
 
@@ -511,7 +435,6 @@ fn has_expiry_of_profile(circuit: &v1::Circuit, expiry_ms: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::Verdict;
     use crate::history::{Answer, History};
 
     /// Reports that began at these times and took so long.

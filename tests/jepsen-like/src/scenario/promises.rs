@@ -1,26 +1,15 @@
 //! Tests G2, G3, G6, G7 and G9 on a cluster without faults, through all nodes. Each part is the
 //! shortest way to find a violation of one guarantee.
 
-use clap::Args;
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
 
-use anyhow::Context;
-use brama_proto::v1;
 use brama_proto::v1::subscribe_request::From as Start;
 
-use super::operations::{self, Batch};
-use super::test_cluster::TestCluster;
-use super::workers::Workers;
-use crate::circuits::{CircuitIndex, Circuits, Opening, Spec, name, policy_of};
-use crate::cluster::ClusterOptions;
-use crate::findings::{Findings, Verdict};
+use crate::circuits::{CircuitIndex, Circuits};
 use crate::ledger::SeenEvent;
-use crate::workload::Mix;
+use crate::toolkit::*;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const CLIENTS: u32 = 4;
-const SESSION: u8 = 1;
 /// The default value of `max_attempts`.
 const OPENING_FAILURES: &str = "FFFFF";
 
@@ -31,7 +20,7 @@ const PROBES: CircuitIndex = 2;
 const READ: CircuitIndex = 3;
 const CIRCUITS: usize = 8;
 
-const REPEATS: u64 = 20;
+const REPEATS: usize = 20;
 const READS: u64 = 40;
 const CONCURRENT_REQUESTS: u8 = 12;
 const WATCHES: usize = 6;
@@ -42,9 +31,9 @@ pub struct Arguments;
 
 /// Tests repeated batches, late reports, concurrent requests for permits, reads after writes,
 /// watches during writes, and progress messages.
-pub(super) async fn run(_: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(_: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
-    let cluster = TestCluster::start(ClusterOptions::default(), circuits()).await?;
+    let cluster = Setup::plain(CIRCUITS).stable_leader().start().await?;
 
     reads_contain_acknowledged_writes(&cluster, &mut findings).await?;
     late_reports_change_only_totals(&cluster, &mut findings).await?;
@@ -54,7 +43,7 @@ pub(super) async fn run(_: Arguments) -> anyhow::Result<Findings> {
     let watched = watch_during_writes(&cluster).await?;
 
     if findings.verdict() == Verdict::Broken {
-        return Ok(findings);
+        return cluster.close(findings);
     }
     let (ledger, circuits) = (cluster.ledger.clone(), cluster.circuits.clone());
     let mut findings = cluster.finish(findings).await?;
@@ -63,17 +52,13 @@ pub(super) async fn run(_: Arguments) -> anyhow::Result<Findings> {
 }
 
 /// G2: a read through any node contains every write that was acknowledged before the read started.
-async fn reads_contain_acknowledged_writes(
-    cluster: &TestCluster,
-    findings: &mut Findings,
-) -> anyhow::Result<()> {
+async fn reads_contain_acknowledged_writes(cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
     let nodes = cluster.connections.len();
     for number in 0..READS {
         let node = number as usize % nodes;
-        let batch = Batch::new(cluster, SESSION + 1, number + 1, READ, "S", None);
-        let acknowledged = batch.report(cluster, node).await?.revision;
+        let acknowledged = cluster.calls.write(node, &[READ], "S").await?;
         for reader in 0..nodes {
-            let shown = operations::status(cluster, reader, READ, CALL_TIMEOUT).await?;
+            let shown = cluster.calls.read(reader, READ).await?;
             findings.require(shown.at >= acknowledged, "G2", || {
                 format!(
                     "a linearizable read through node {} shows revision {}, but {acknowledged} was acknowledged before the read",
@@ -91,23 +76,21 @@ async fn reads_contain_acknowledged_writes(
 }
 
 /// G9: a report of an earlier generation changes the totals and nothing else.
-async fn late_reports_change_only_totals(
-    cluster: &TestCluster,
-    findings: &mut Findings,
-) -> anyhow::Result<()> {
-    let before = operations::status(cluster, 0, LATE_REPORTS, CALL_TIMEOUT).await?;
-    operations::open(cluster, 1, LATE_REPORTS, 600_000).await?;
-    let closed = operations::close(cluster, 2, LATE_REPORTS).await?;
-    let late = Batch::new(
-        cluster,
-        SESSION + 2,
-        1,
-        LATE_REPORTS,
-        OPENING_FAILURES,
-        Some(before.generation),
-    );
-    late.report(cluster, 0).await?;
-    let after = operations::status(cluster, 1, LATE_REPORTS, CALL_TIMEOUT).await?;
+async fn late_reports_change_only_totals(cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
+    let before = cluster.calls.read(0, LATE_REPORTS).await?;
+    cluster
+        .calls
+        .open(1, LATE_REPORTS, Duration::from_millis(600_000))
+        .await?;
+    let closed = cluster.calls.close(2, LATE_REPORTS).await?;
+    let failures = |generation| {
+        cluster
+            .calls
+            .batch(&[LATE_REPORTS], OPENING_FAILURES)
+            .of_generation(generation)
+    };
+    cluster.calls.report(0, &mut failures(before.generation)).await?;
+    let after = cluster.calls.read(1, LATE_REPORTS).await?;
     let unchanged = after.generation == closed.generation
         && after.state == i32::from(v1::State::Closed)
         && after.failure_count == closed.failure_count;
@@ -120,16 +103,8 @@ async fn late_reports_change_only_totals(
         )
     });
     // The same failures must open the circuit in the current generation, or the test shows nothing.
-    let fresh = Batch::new(
-        cluster,
-        SESSION + 2,
-        2,
-        LATE_REPORTS,
-        OPENING_FAILURES,
-        Some(after.generation),
-    );
-    fresh.report(cluster, 0).await?;
-    let opened = operations::status(cluster, 2, LATE_REPORTS, CALL_TIMEOUT).await?;
+    cluster.calls.report(0, &mut failures(after.generation)).await?;
+    let opened = cluster.calls.read(2, LATE_REPORTS).await?;
     if unchanged && opened.state != i32::from(v1::State::Open) {
         findings.inconclusive(format!("the same failures did not open the circuit: {opened:?}"));
     }
@@ -139,24 +114,18 @@ async fn late_reports_change_only_totals(
 
 /// G6: the cluster gives no more permits than `half_open_max_probes`, also for concurrent requests
 /// through several nodes.
-async fn permits_are_limited(cluster: &TestCluster, findings: &mut Findings) -> anyhow::Result<()> {
-    operations::open(cluster, 0, PROBES, 50).await?;
-    cluster
-        .wait(
-            CALL_TIMEOUT,
-            "the circuit is half-open",
-            async |cluster: &TestCluster| {
-                Ok(operations::status(cluster, 0, PROBES, CALL_TIMEOUT).await?.state
-                    == i32::from(v1::State::HalfOpen))
-            },
-        )
-        .await?;
+async fn permits_are_limited(cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
+    let period = cluster.calls.open(0, PROBES, Duration::from_millis(50)).await?;
+    wait("the opening ends", async || {
+        period.ended(&cluster.ledger).is_some()
+    })
+    .await?;
     let nodes = cluster.connections.len();
-    let asked = (1..=CONCURRENT_REQUESTS)
-        .map(|number| operations::acquire(cluster, usize::from(number) % nodes, PROBES, [number; 16]));
+    let asked =
+        (1..=CONCURRENT_REQUESTS).map(|number| cluster.calls.acquire(usize::from(number) % nodes, PROBES));
     let admitted = futures::future::join_all(asked).await.into_iter();
     let admitted = admitted.collect::<Result<Vec<_>, _>>()?;
-    let admitted = admitted.iter().filter(|answer| answer.admitted).count();
+    let admitted = admitted.iter().filter(|admitted| **admitted).count();
     let allowed = cluster.circuits.get(PROBES).max_probes as usize;
     findings.require(admitted <= allowed, "G6", || {
         format!("{admitted} of {CONCURRENT_REQUESTS} concurrent requests got a permit (allowed {allowed})")
@@ -172,23 +141,16 @@ async fn permits_are_limited(cluster: &TestCluster, findings: &mut Findings) -> 
 }
 
 /// G3: a batch that is sent again through other nodes changes nothing, and gets the first response.
-async fn batches_count_once(cluster: &TestCluster, findings: &mut Findings) -> anyhow::Result<()> {
+async fn batches_count_once(cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
     let nodes = cluster.connections.len();
-    for sequence in 1..=REPEATS {
-        let batch = Batch::new(cluster, SESSION, sequence, REPEATED_BATCHES, "SF", None);
-        let node = sequence as usize % nodes;
-        let first = batch.report(cluster, node).await?;
-        let others = (1..nodes).map(|step| batch.resend(cluster, (node + step) % nodes));
-        for again in futures::future::join_all(others).await {
-            let again = again?;
-            let same = again.revision == first.revision && again.items == first.items;
-            findings.require(same, "G3", || {
-                format!(
-                    "batch {sequence} got revision {} at first, and {} when it was sent again",
-                    first.revision, again.revision
-                )
-            });
+    let mut batch = cluster.calls.batch(&[REPEATED_BATCHES], "SF");
+    for node in ALL.into_iter().cycle().take(REPEATS) {
+        let first = cluster.calls.report(node, &mut batch).await?;
+        let again = others(node).map(|other| cluster.calls.resend(other, &batch, &first));
+        for found in futures::future::join_all(again).await {
+            findings.merge(found);
         }
+        batch = batch.next(&[REPEATED_BATCHES], "SF");
     }
     findings.checked(
         "G3",
@@ -198,7 +160,7 @@ async fn batches_count_once(cluster: &TestCluster, findings: &mut Findings) -> a
 }
 
 /// G7: a subscriber with unread events gets no progress message that is ahead of its events.
-async fn progress_is_not_ahead(cluster: &TestCluster, findings: &mut Findings) -> anyhow::Result<()> {
+async fn progress_is_not_ahead(cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
     use v1::subscribe_response::Message;
     for node in 0..cluster.connections.len() {
         let request = v1::SubscribeRequest {
@@ -225,7 +187,7 @@ async fn progress_is_not_ahead(cluster: &TestCluster, findings: &mut Findings) -
                         )
                     });
                 }
-                None => anyhow::bail!("the stream of node {} ended", node + 1),
+                None => bail!("the stream of node {} ended", node + 1),
             }
         }
     }
@@ -241,18 +203,18 @@ struct Watched {
     circuits: BTreeMap<CircuitIndex, u64>,
 }
 
-async fn watch_during_writes(cluster: &TestCluster) -> anyhow::Result<Vec<Watched>> {
-    let workers = Workers::start(cluster, 1..CLIENTS + 1, Mix::Reports, 1)?;
+async fn watch_during_writes(cluster: &TestCluster) -> Result<Vec<Watched>> {
+    let clients = cluster.start_clients(CLIENTS, Mix::Reports)?;
     let mut watched = Vec::new();
     for number in 0..WATCHES {
-        tokio::time::sleep(Duration::from_millis(150)).await;
+        sleep(Duration::from_millis(150)).await;
         watched.push(watch(cluster, number % cluster.connections.len()).await?);
     }
-    workers.stop().await?;
+    clients.stop().await;
     Ok(watched)
 }
 
-async fn watch(cluster: &TestCluster, node: usize) -> anyhow::Result<Watched> {
+async fn watch(cluster: &TestCluster, node: usize) -> Result<Watched> {
     use v1::watch_response::Message;
     let request = v1::WatchRequest {
         snapshot_only: true,
@@ -285,7 +247,7 @@ async fn watch(cluster: &TestCluster, node: usize) -> anyhow::Result<Watched> {
                 });
             }
             Some(Message::Event(_) | Message::Progress(_)) => {}
-            None => anyhow::bail!("the watch on node {} ended", node + 1),
+            None => bail!("the watch on node {} ended", node + 1),
         }
     }
 }
@@ -327,18 +289,4 @@ fn check_watches(
             watched.len()
         ),
     );
-}
-
-fn circuits() -> Circuits {
-    let opening = Opening::Fixed(60_000);
-    let spec = |index| Spec {
-        name: name(index),
-        policy: v1::Policy {
-            half_open_max_probes: Some(1),
-            ..policy_of(opening)
-        },
-        opening,
-        max_probes: 1,
-    };
-    Circuits::new((0..CIRCUITS).map(spec).collect())
 }

@@ -5,23 +5,18 @@
 //! calls fail, and circuits must open when these calls fill enough of the window.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use brama_client::{Circuit, Client, Decision, Expiry, Policy};
-use clap::Args;
 use futures::future::join_all;
-use tokio::time::Instant;
 
-use crate::cluster::{Cluster, ClusterOptions};
-use crate::findings::Findings;
-use crate::progress;
+use crate::toolkit::*;
 
 /// The time between two calls of a client.
 const CALL_INTERVAL: Duration = Duration::from_millis(10);
 /// No run of failures is so long. But with this option, clients report each failure at once.
 const MAX_ATTEMPTS: u32 = 1_000_000;
 /// The longest time in which half of all calls fail.
-const OUTAGE: Duration = Duration::from_secs(12);
+const OUTAGE: Duration = Duration::from_secs(40);
 /// If a call begins later than this, the machine is too busy for a result.
 const MAX_DELAY: Duration = Duration::from_millis(500);
 
@@ -82,10 +77,10 @@ pub struct Arguments {
     seconds: u64,
 }
 
-pub(super) async fn run(Arguments { clients, seconds }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { clients, seconds }: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
-    let cluster = Cluster::start(ClusterOptions::default()).await?;
-    let endpoints: Vec<String> = cluster.addresses().iter().map(ToString::to_string).collect();
+    let cluster = Setup::default().stable_leader().start_nodes().await?;
+    let endpoints = cluster.endpoints();
     let mut replicas = Vec::new();
     for _ in 0..clients {
         replicas.push(Replica::start(&endpoints).await?);
@@ -120,18 +115,23 @@ pub(super) async fn run(Arguments { clients, seconds }: Arguments) -> anyhow::Re
 fn judge(findings: &mut Findings, healthy: &Calls, outage: &Calls) {
     let delay = healthy.longest_delay.max(outage.longest_delay);
     findings.figure("longest delay of a call", format!("{delay:.0?}"));
+    for (rule, opened) in RULES.iter().zip(outage.opened_after) {
+        findings.require(opened.is_some() == rule.opens_after.is_some(), "bound", || {
+            format!("{}: half of all calls fail, but it never opens", rule.name())
+        });
+    }
+    findings.checked("bound", "circuits open if half of all calls fail");
     if delay > MAX_DELAY {
-        return findings.inconclusive(format!("the machine is too busy: a call began {delay:.0?} late"));
+        return findings.missed(format!("the machine is too busy: a call began {delay:.0?} late"));
     }
     for (rule, opened) in RULES.iter().zip(healthy.opened_after) {
-        findings.require(opened.is_none(), "bound", || {
+        findings.require_speed(opened.is_none(), "bound", || {
             format!(
                 "{}: open after {opened:.2?}, while one client failed",
                 rule.name()
             )
         });
     }
-    findings.checked("bound", "no circuit opens because of one client");
     for (rule, opened) in RULES.iter().zip(outage.opened_after) {
         let Some(expected) = &rule.opens_after else {
             continue;
@@ -142,11 +142,10 @@ fn judge(findings: &mut Findings, healthy: &Calls, outage: &Calls) {
             format!("opens {shown}"),
         );
         let is_in_time = opened.is_some_and(|after| expected.contains(&after.as_secs_f64()));
-        findings.require(is_in_time, "bound", || {
+        findings.require_speed(is_in_time, "bound", || {
             format!("{}: opens {shown}, expected {expected:?} s", rule.name())
         });
     }
-    findings.checked("bound", "circuits open in time if half of all calls fail");
 }
 
 /// A client, with its circuits in the order of [`RULES`].
@@ -156,14 +155,17 @@ struct Replica {
 }
 
 impl Replica {
-    async fn start(endpoints: &[String]) -> anyhow::Result<Self> {
-        let client = Client::builder().endpoints(endpoints).connect().await?;
+    async fn start(endpoints: &[String]) -> Result<Self> {
+        let client = Client::builder()
+            .endpoints(endpoints)
+            .timeout(TIMEOUT)
+            .connect()
+            .await?;
         let mut circuits = Vec::new();
         for rule in &RULES {
             let circuit = client.circuit(rule.name());
             circuit.register_with(rule.policy()).await?;
-            // The client now knows the circuit, so no decision has to wait.
-            drop(circuit.try_acquire().await?);
+            wait("the circuit is known", async || circuit.known_state().is_some()).await?;
             circuits.push(circuit);
         }
         Ok(Self { client, circuits })

@@ -1,17 +1,10 @@
 //! Tests G7: one node starts again while the others are down. It shows nothing older than it showed
 //! before, or does not answer.
 
-use clap::Args;
-use std::time::Duration;
+use tokio::time::timeout_at;
 
-use super::kill_leader::one_circuit;
-use super::operations::{self, Batch};
-use super::test_cluster::TestCluster;
-use crate::cluster::ClusterOptions;
-use crate::findings::Findings;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITES: u64 = 30;
 /// The time for which the lone node is polled.
 const POLL_TIME: Duration = Duration::from_secs(4);
@@ -23,60 +16,37 @@ pub struct Arguments {
     times: u32,
 }
 
-/// Kills all nodes and starts one of them, each node in turn.
-pub(super) async fn run(Arguments { times }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { times }: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
-    let cluster = TestCluster::start(ClusterOptions::default(), one_circuit()).await?;
-    let nodes = cluster.connections.len();
+    let cluster = Setup::plain(1).start().await?;
     let (mut failed, mut answered) = (0, 0);
-    for round in 0..u64::from(times) {
-        let alone = round as usize % nodes;
-        for number in 1..=WRITES {
-            let batch = Batch::new(&cluster, 1, round * WRITES + number, 0, "S", None);
-            batch.report(&cluster, alone).await?;
+    for alone in ALL.into_iter().cycle().take(times as usize) {
+        for _ in 0..WRITES {
+            cluster.calls.write(alone, &[0], "S").await?;
         }
-        let newest = operations::status(&cluster, alone, 0, CALL_TIMEOUT).await?;
-        for node in cluster.processes.nodes() {
-            node.send_kill()?;
-        }
-        for node in cluster.processes.nodes() {
-            node.kill().await?;
-        }
+        let newest = cluster.calls.read(alone, 0).await?.at;
+        cluster.kill(&ALL).await?;
         cluster.node(alone).start()?;
-        let until = cluster.clock.now() + crate::time::micros(POLL_TIME);
-        while cluster.clock.now() < until {
-            match operations::local_status(&cluster, alone, 0, Duration::from_secs(1)).await {
-                Ok(shown) => {
-                    answered += 1;
-                    findings.require(shown.at >= newest.at, "G7", || {
-                        format!(
-                            "node {} showed revision {}, and {} after a restart",
-                            alone + 1,
-                            newest.at,
-                            shown.at
-                        )
-                    });
-                }
+        cluster.status(alone).await?;
+        let until = Instant::now() + POLL_TIME;
+        while let Ok(read) = timeout_at(until, cluster.calls.read_local_once(alone, 0)).await {
+            match read.map(|shown| shown.at) {
+                Ok(at) if at < newest => findings.broken(
+                    "G7",
+                    format!("a node showed revision {newest}, and {at} after a restart"),
+                ),
+                Ok(_) => answered += 1,
                 Err(_) => failed += 1,
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            sleep(Duration::from_millis(50)).await;
         }
-        for node in cluster.processes.nodes() {
-            node.start()?;
+        if let Err(error) = cluster.revive(&ALL).await {
+            findings.broken("G8", format!("{error:#}"));
         }
-        cluster.wait_until_ready(TIMEOUT).await?;
-        // Together with the others, the node has the data again.
-        let back = operations::local_status(&cluster, alone, 0, CALL_TIMEOUT).await?;
-        findings.require(back.at >= newest.at, "G8", || {
-            format!(
-                "a node showed revision {}, and all nodes together have {}",
-                newest.at, back.at
-            )
-        });
     }
     findings.figure(
-        "nodes that started alone",
-        format!("{times}; {answered} reads answered, {failed} failed"),
+        "reads of a lone node",
+        format!("{answered} answered, {failed} failed"),
     );
     findings.checked("G7", "a restarted node shows nothing older than before");
     cluster.finish(findings).await

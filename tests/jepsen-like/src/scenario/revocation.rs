@@ -2,22 +2,15 @@
 //! node. In a one-way partition it gets no log, but still forwards writes to the leader.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::Context as _;
-use clap::Args;
 use tokio_util::sync::CancellationToken;
 
-use super::kill_leader::one_circuit;
-use super::test_cluster::TestCluster;
-use crate::cluster::ClusterOptions;
-use crate::findings::Findings;
 use crate::hosts::Hosts;
 use crate::links::Shape;
 use crate::tokens::TokenWorkload;
+use crate::toolkit::*;
 
 const NODES: u64 = 3;
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// A partition lasts until the node has got this many writes with revoked tokens.
 const LATE_ATTEMPTS: usize = 4;
 
@@ -36,14 +29,11 @@ enum Partition {
     Leader,
 }
 
-pub(super) async fn run(Arguments { times }: Arguments) -> anyhow::Result<Findings> {
-    let options = ClusterOptions {
-        hosts: Some(Arc::new(Hosts::make(NODES)?)),
-        proxies: true,
-        secure: true,
-        ..Default::default()
-    };
-    let cluster = TestCluster::start(options, one_circuit()).await?;
+pub(super) async fn run(Arguments { times }: Arguments) -> Result<Findings> {
+    let mut setup = Setup::plain(1);
+    setup.nodes.hosts = Some(Arc::new(Hosts::make(NODES)?));
+    (setup.nodes.proxies, setup.nodes.secure) = (true, true);
+    let cluster = setup.start().await?;
     let workload = TokenWorkload::new(cluster.processes.connect()?, cluster.clock);
     let stop = CancellationToken::new();
     let mut findings = Findings::default();
@@ -64,16 +54,14 @@ pub(super) async fn run(Arguments { times }: Arguments) -> anyhow::Result<Findin
 }
 
 /// Waits until all nodes are up to date and accept writes.
-async fn wait_for_writes(cluster: &TestCluster, workload: &TokenWorkload) -> anyhow::Result<()> {
-    cluster.wait_until_ready(TIMEOUT).await?;
+async fn wait_for_writes(cluster: &TestCluster, workload: &TokenWorkload) -> Result<()> {
+    cluster.wait_until_ready().await?;
     let since = cluster.clock.now();
-    let all_accept = async |cluster: &TestCluster| {
+    let all_accept = async || {
         let history = workload.history();
-        Ok((0..cluster.connections.len()).all(|node| history.has_accepted(node, since)))
+        (0..cluster.connections.len()).all(|node| history.has_accepted(node, since))
     };
-    cluster
-        .wait(TIMEOUT, "writes through all nodes", all_accept)
-        .await
+    wait("writes through all nodes", all_accept).await
 }
 
 async fn cut_off(
@@ -81,8 +69,8 @@ async fn cut_off(
     workload: &TokenWorkload,
     partition: Partition,
     findings: &mut Findings,
-) -> anyhow::Result<()> {
-    let leader = cluster.wait_for_leader(TIMEOUT).await?;
+) -> Result<()> {
+    let leader = cluster.leader().await?;
     let node = (leader + usize::from(partition != Partition::Leader)) % cluster.connections.len();
     let id = cluster.node(node).spec.id;
     let links = cluster.processes.links().context("the cluster has no proxies")?;
@@ -98,12 +86,8 @@ async fn cut_off(
     // What a frozen link holds back arrives later, after the revocations.
     set(Shape::Frozen)?;
     let since = cluster.clock.now();
-    let has_tried =
-        async |_: &TestCluster| Ok(workload.history().late_attempts(node, since) >= LATE_ATTEMPTS);
-    if let Err(error) = cluster
-        .wait(TIMEOUT, "writes with revoked tokens", has_tried)
-        .await
-    {
+    let has_tried = async || workload.history().late_attempts(node, since) >= LATE_ATTEMPTS;
+    if let Err(error) = wait("writes with revoked tokens", has_tried).await {
         findings.inconclusive(format!("{partition:?}: {error:#}"));
     }
     set(Shape::Clean)

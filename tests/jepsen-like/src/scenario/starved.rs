@@ -1,24 +1,11 @@
 //! Each node gets 5 % of a CPU, or less until the kernel throttles it. Few leaders are lost, light
 //! writes continue, and memory does not grow.
 
-use clap::Args;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context, bail};
+use crate::toolkit::*;
 
-use super::kill_leader::one_circuit;
-use super::process_stats;
-use super::state_monitor::StateMonitor;
-use super::steady_writer::SteadyWriter;
-use super::test_cluster::TestCluster;
-use crate::cluster::{ClusterOptions, status};
-use crate::findings::Findings;
-use crate::progress;
-use crate::time::show_ms;
-
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// Two writes per second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 /// The allowed number of elections per minute.
@@ -37,8 +24,8 @@ const MIN_QUOTA_US: u64 = 1000;
 ///
 /// # Errors
 /// If it cannot, with the reason.
-pub fn can_starve() -> anyhow::Result<()> {
-    ControlGroup::make("brama-faults-trial", 50).map(drop)
+pub(super) fn can_starve() -> Result<()> {
+    ControlGroup::make(&format!("brama-faults-{}", std::process::id()), 50).map(drop)
 }
 
 /// Give every node a small share of a CPU (needs root, for control groups)
@@ -51,21 +38,14 @@ pub struct Arguments {
     percent: u64,
 }
 
-pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> Result<Findings> {
     let mut findings = Findings::default();
     // The groups are dropped last: a group with processes cannot be removed.
     let mut groups = Vec::new();
-    let cluster = TestCluster::start(ClusterOptions::default(), one_circuit()).await?;
-    let monitor = StateMonitor::start(&cluster);
-    let writer = SteadyWriter::start_with_interval(&cluster, vec![0, 1, 2], WRITE_INTERVAL);
-    let term = async |cluster: &TestCluster| -> anyhow::Result<u64> {
-        let leader = cluster.wait_for_leader(TIMEOUT).await?;
-        let status = status(&cluster.connections, leader).await;
-        Ok(status.context("the leader does not respond")?.term)
-    };
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    let (before, sent_before, writes_before) =
-        (term(&cluster).await?, cluster.history.ops().len(), writer.count());
+    let cluster = Setup::plain(1).writer_every(WRITE_INTERVAL).start().await?;
+    let term = async || anyhow::Ok(cluster.status(cluster.leader().await?).await?.term);
+    sleep(Duration::from_secs(3)).await;
+    let (before, sent_before, from) = (term().await?, cluster.history.ops().len(), cluster.clock.now());
 
     for node in cluster.processes.nodes() {
         let pid = node.pid().context("a node is not running")?;
@@ -79,9 +59,9 @@ pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> anyhow::Re
         progress::step(format!(
             "{percent} % of a CPU for each node, {second} of {seconds} s"
         ));
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_secs(1)).await;
         for (memory, node) in memory.iter_mut().zip(cluster.processes.nodes()) {
-            memory.push(process_stats::memory_mib(node)?);
+            memory.push(memory_mib(pid(node)?));
         }
         if second % REDUCE_INTERVAL == REDUCE_INTERVAL - 1 {
             for (group, quota) in groups.iter().zip(&mut quotas) {
@@ -93,25 +73,17 @@ pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> anyhow::Re
         }
     }
     let sent = cluster.history.ops().len() - sent_before;
-    let writes = writer.count() - writes_before;
+    let writes = cluster.writer.count_since(from);
     let throttled: Vec<_> = groups
         .iter()
         .map(ControlGroup::throttled)
-        .collect::<anyhow::Result<_>>()?;
+        .collect::<Result<_>>()?;
     for group in &groups {
-        group.remove_limit()?;
+        group.limit(None)?;
     }
-    cluster.wait_until_ready(TIMEOUT).await?;
-    let elections = term(&cluster).await? - before;
-    let unlimited = cluster.clock.now();
-    cluster
-        .wait(TIMEOUT, "a write without CPU limits", async |_| {
-            Ok(writer.first_after(unlimited).is_some())
-        })
-        .await?;
-    let gap = writer.longest_gap(0, cluster.clock.now());
-    writer.stop().await?;
-    monitor.end(&mut findings).await?;
+    cluster.wait_until_ready().await?;
+    let elections = term().await? - before;
+    let gap = cluster.write_gap(from).await?;
 
     if throttled.contains(&0) {
         findings.inconclusive(format!(
@@ -124,7 +96,7 @@ pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> anyhow::Re
     );
     let allowed = (MAX_ELECTIONS_PER_MINUTE * seconds as f64 / 60.0).ceil() as u64;
     findings.figure("elections", format!("{elections} ({allowed} allowed)"));
-    findings.require(elections <= allowed, "bound", || {
+    findings.require_speed(elections <= allowed, "bound", || {
         format!("{elections} elections ({allowed} allowed)")
     });
     findings.figure(
@@ -134,35 +106,15 @@ pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> anyhow::Re
             show_ms(gap)
         ),
     );
-    findings.require(writes as f64 >= sent as f64 * MIN_ACKNOWLEDGED, "bound", || {
+    findings.require_speed(writes as f64 >= sent as f64 * MIN_ACKNOWLEDGED, "bound", || {
         format!("only {writes} of {sent} writes were acknowledged")
     });
-    check_memory(&memory, &mut findings);
-    findings.checked("bound", "few elections, writes continued, memory did not grow");
-    cluster.finish(findings).await
-}
-
-fn check_memory(memory: &[Vec<f64>], findings: &mut Findings) {
-    let highest = |values: &[f64]| values.iter().copied().fold(0.0, f64::max);
-    for (position, memory) in memory.iter().enumerate() {
-        let third = memory.len() / 3;
-        let (first, last) = (
-            highest(&memory[..third]),
-            highest(&memory[memory.len() - third..]),
-        );
-        findings.figure(
-            format!("memory of node {}", position + 1),
-            format!(
-                "{first:.1} MiB in the first third, {last:.1} in the last ({MAX_GROWTH_MIB} more allowed)"
-            ),
-        );
-        if third == 0 {
-            findings.inconclusive("the run was too short to measure the growth of memory");
-        }
-        findings.require(last - first <= MAX_GROWTH_MIB, "G10", || {
-            format!("node {} grew from {first:.1} MiB to {last:.1}", position + 1)
-        });
+    for (id, memory) in (1..).zip(&memory) {
+        let of = format!("node {id}");
+        findings.merge(check_growth("G10", &of, thirds(memory), MAX_GROWTH_MIB));
     }
+    findings.checked("bound", "the cluster recovered, and memory did not grow");
+    cluster.finish(findings).await
 }
 
 /// A control group. Its processes get a limited share of a CPU.
@@ -173,7 +125,7 @@ struct ControlGroup {
 }
 
 impl ControlGroup {
-    fn make(name: &str, percent: u64) -> anyhow::Result<Self> {
+    fn make(name: &str, percent: u64) -> Result<Self> {
         let (root, is_v2) = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
             (Path::new("/sys/fs/cgroup"), true)
         } else {
@@ -195,7 +147,7 @@ impl ControlGroup {
         Ok(group)
     }
 
-    fn limit(&self, quota_us: Option<u64>) -> anyhow::Result<()> {
+    fn limit(&self, quota_us: Option<u64>) -> Result<()> {
         let write = |file: &str, text: String| {
             fs::write(self.folder.join(file), text)
                 .with_context(|| format!("cannot write {file} of {}", self.folder.display()))
@@ -212,7 +164,7 @@ impl ControlGroup {
         }
     }
 
-    fn add(&self, pid: u32) -> anyhow::Result<()> {
+    fn add(&self, pid: u32) -> Result<()> {
         fs::write(self.folder.join("cgroup.procs"), pid.to_string())
             .context("cannot move a process into its control group")?;
         let inside = fs::read_to_string(self.folder.join("cgroup.procs"))?;
@@ -223,15 +175,10 @@ impl ControlGroup {
     }
 
     /// The number of periods in which the group was throttled.
-    fn throttled(&self) -> anyhow::Result<u64> {
+    fn throttled(&self) -> Result<u64> {
         let text = fs::read_to_string(self.folder.join("cpu.stat"))?;
         let count = text.lines().find_map(|line| line.strip_prefix("nr_throttled "));
         Ok(count.context("cpu.stat has no nr_throttled")?.trim().parse()?)
-    }
-
-    /// Removes the limit.
-    fn remove_limit(&self) -> anyhow::Result<()> {
-        self.limit(None)
     }
 }
 
@@ -247,23 +194,5 @@ impl Drop for ControlGroup {
             }
         }
         let _ = fs::remove_dir(&self.folder);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::findings::Verdict;
-
-    #[test]
-    fn a_node_that_grows_is_found_and_a_short_run_has_no_result() {
-        let verdict = |memory: &[f64]| {
-            let mut findings = Findings::default();
-            check_memory(&[memory.to_vec()], &mut findings);
-            findings.verdict()
-        };
-        assert_eq!(verdict(&[50.0, 90.0, 60.0]), Verdict::Holds);
-        assert_eq!(verdict(&[50.0, 60.0, 67.0]), Verdict::Broken);
-        assert_eq!(verdict(&[50.0]), Verdict::Unknown);
     }
 }

@@ -186,7 +186,7 @@ impl Drawing<'_> {
             show_input(&entry.input),
             entry.output.as_ref().map_or("?".to_owned(), show_output)
         );
-        for change in entry.told.iter().flat_map(|told| &told.changes) {
+        for change in entry.observed.iter().flat_map(|observed| &observed.changes) {
             let _ = write!(line, "; event {change:?}");
         }
         line

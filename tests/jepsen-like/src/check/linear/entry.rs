@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::event_hints::{EffectHint, EventHints};
-use super::told::Told;
+use super::item_effect::ItemEffect;
 use crate::check::Evidence;
 use crate::check::levels::{FeatureLevel, Levels};
 use crate::check::profiles::Profiles;
@@ -44,7 +44,7 @@ pub(super) struct Entry {
     pub(super) position: Position,
     pub(super) times: ClusterTimes,
     /// What events say about each item of a report. Empty if there are none.
-    pub(super) told: Vec<Told>,
+    pub(super) observed: Vec<ItemEffect>,
 }
 
 /// Everything that is known about the effect of an operation.
@@ -54,8 +54,8 @@ pub(super) struct Known<'a> {
     pub(super) output: Option<&'a Output>,
     pub(super) position: Position,
     pub(super) times: ClusterTimes,
-    /// See [`Entry::told`].
-    pub(super) told: &'a [Told],
+    /// See [`Entry::observed`].
+    pub(super) observed: &'a [ItemEffect],
 }
 
 /// The cluster times at which an operation can have taken effect. They decide which calls are in a
@@ -226,7 +226,7 @@ impl Entry {
             output: self.output.as_ref(),
             position: self.position,
             times: self.times,
-            told: &self.told,
+            observed: &self.observed,
         }
     }
 }
@@ -365,8 +365,8 @@ impl<'a> Entries<'a> {
         entries.extend(
             self.event_hints
                 .after_waits(circuit)
-                .map(|(revision, told)| Entry {
-                    told: vec![told.clone()],
+                .map(|(revision, observed)| Entry {
+                    observed: vec![observed.clone()],
                     ..self.at_event(revision, Input::EndWait)
                 }),
         );
@@ -386,7 +386,7 @@ impl<'a> Entries<'a> {
             output: None,
             position: Position::exactly(revision),
             times: self.event_hints.time_of(revision),
-            told: Vec::new(),
+            observed: Vec::new(),
         }
     }
 
@@ -439,7 +439,7 @@ impl<'a> Entries<'a> {
             }),
             position,
             times,
-            told: Vec::new(),
+            observed: Vec::new(),
         })
     }
 
@@ -451,18 +451,18 @@ impl<'a> Entries<'a> {
         hint_mode: HintMode,
         entries: &mut Vec<Entry>,
     ) {
-        let told = self.told(&op.action, circuit);
+        let observed = self.observed(&op.action, circuit);
         let certain = |input: Input, output: Output, position: Position| Entry {
             op: op.id,
             call: op.started,
             until: op.ended,
             certain: true,
             exclusive: false,
-            times: self.times(op, position, &output, &told),
+            times: self.times(op, position, &output, &observed),
             input,
             output: Some(output),
             position,
-            told: told.clone(),
+            observed: observed.clone(),
         };
         let is_read = matches!(input, Input::Read);
         // Each attempt at an acquire can take effect. All other operations take effect at most
@@ -471,7 +471,7 @@ impl<'a> Entries<'a> {
         match &op.outcome {
             OpResult::Ok(answer) => {
                 if is_acquire {
-                    self.add_unanswered(op, &input, hint_mode, &told, entries);
+                    self.add_unanswered(op, &input, hint_mode, &observed, entries);
                 }
                 let (output, position) = self.output(answer, &op.action, circuit);
                 entries.push(certain(input, output, position));
@@ -482,7 +482,7 @@ impl<'a> Entries<'a> {
             OpResult::Refused(_) => {}
             OpResult::Unknown(_) if is_read => {}
             OpResult::Unknown(_) => {
-                self.add_unanswered(op, &input, hint_mode, &told, entries);
+                self.add_unanswered(op, &input, hint_mode, &observed, entries);
             }
         }
     }
@@ -492,7 +492,7 @@ impl<'a> Entries<'a> {
         op: &Op,
         input: &Input,
         hint_mode: HintMode,
-        told: &[Told],
+        observed: &[ItemEffect],
         entries: &mut Vec<Entry>,
     ) {
         let effects = self.event_hints.effects(op);
@@ -505,25 +505,25 @@ impl<'a> Entries<'a> {
         let effects = hint_mode.of(effects).into_iter();
         entries.extend(effects.map(|effect| Entry {
             times,
-            told: told.to_vec(),
+            observed: observed.to_vec(),
             ..self.unanswered(op, input.clone(), effect)
         }));
     }
 
     /// What events say about the items of a report for this circuit. Empty unless each of them has
     /// events.
-    fn told(&self, action: &Action, of: CircuitIndex) -> Vec<Told> {
+    fn observed(&self, action: &Action, of: CircuitIndex) -> Vec<ItemEffect> {
         let Some((batch, items)) = action.batch() else {
             return Vec::new();
         };
         let own = items.iter().enumerate().filter(|(_, item)| item.circuit == of);
-        let told = own.map(|(position, _)| self.event_hints.told(batch, position).cloned());
-        told.collect::<Option<_>>().unwrap_or_default()
+        let observed = own.map(|(position, _)| self.event_hints.observed(batch, position).cloned());
+        observed.collect::<Option<_>>().unwrap_or_default()
     }
 
     /// When an answered operation took effect, by cluster time.
-    fn times(&self, op: &Op, position: Position, output: &Output, told: &[Told]) -> ClusterTimes {
-        match (told, output) {
+    fn times(&self, op: &Op, position: Position, output: &Output, observed: &[ItemEffect]) -> ClusterTimes {
+        match (observed, output) {
             ([first, ..], _) => ClusterTimes::exactly(first.time),
             // The last event of the circuit is that of the operation.
             (_, Output::Changed(view)) => self.event_hints.time_of(view.revision),
@@ -566,7 +566,7 @@ impl<'a> Entries<'a> {
             output: None,
             position,
             times: ClusterTimes::ANY,
-            told: Vec::new(),
+            observed: Vec::new(),
         }
     }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashMap};
 use brama_proto::v1::{Cause, EventType};
 
 use super::entry::ClusterTimes;
-use super::told::{Told, ToldItems};
+use super::item_effect::{ItemEffect, ItemEffects};
 use crate::check::bulk::BulkEvents;
 use crate::check::effects::named_item;
 use crate::check::policies;
@@ -42,7 +42,7 @@ pub(super) struct EventHints<'a> {
     bulk: BulkEvents<'a>,
     revision_times: RevisionTimes,
     events: &'a BTreeMap<u64, SeenEvent>,
-    told: ToldItems<'a>,
+    observed: ItemEffects<'a>,
 }
 
 /// Where in the event log an unanswered operation may have taken effect.
@@ -77,7 +77,7 @@ impl<'a> EventHints<'a> {
             bulk: BulkEvents::of(evidence),
             revision_times: RevisionTimes::of(&evidence.ops),
             events: &evidence.events,
-            told: ToldItems::of(evidence),
+            observed: ItemEffects::of(evidence),
         };
         for (revision, seen) in &evidence.events {
             let event = &*seen.event;
@@ -170,13 +170,13 @@ impl<'a> EventHints<'a> {
     }
 
     /// What was decided at the ends of waits for reporters, by revision.
-    pub(super) fn after_waits(&self, circuit: CircuitIndex) -> impl Iterator<Item = (u64, &Told)> {
+    pub(super) fn after_waits(&self, circuit: CircuitIndex) -> impl Iterator<Item = (u64, &ItemEffect)> {
         let own = self
-            .told
+            .observed
             .after_waits
             .iter()
             .filter(move |(of, ..)| *of == circuit);
-        own.map(|(_, revision, told)| (*revision, told))
+        own.map(|(_, revision, observed)| (*revision, observed))
     }
 
     /// The events of bulk commands.
@@ -185,8 +185,8 @@ impl<'a> EventHints<'a> {
     }
 
     /// What events say about a reported item.
-    pub(super) fn told<'b>(&'b self, batch: &'b str, position: usize) -> Option<&'b Told> {
-        self.told.get(batch, position)
+    pub(super) fn observed<'b>(&'b self, batch: &'b str, position: usize) -> Option<&'b ItemEffect> {
+        self.observed.get(batch, position)
     }
 
     /// The cluster time of this event.

@@ -12,7 +12,7 @@
 //! | `model` | the sequential circuit: the effect and the answer of each operation |
 //! | `entry` | extracts the operations that affect one circuit |
 //! | `event_hints` | finds unanswered operations that took effect, from the event log |
-//! | `told` | reads what events say about the effect of a report |
+//! | `item_effect` | reads what events say about the effect of a report |
 //! | `search`, `list` | search for an order that the model explains |
 //! | `draw` | draws the history of a circuit without such an order |
 //!
@@ -29,12 +29,12 @@ mod event_hints;
 mod invalid_decisions;
 #[cfg(test)]
 mod invalid_histories;
+mod item_effect;
 mod list;
 mod model;
 #[cfg(test)]
 mod random_histories;
 mod search;
-mod told;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;

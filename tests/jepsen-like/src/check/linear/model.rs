@@ -378,7 +378,7 @@ impl State {
                 true
             }
             (Input::EndMode, _) => self.end_mode(at),
-            (Input::EndWait, _) => self.end_wait(known.told, at),
+            (Input::EndWait, _) => self.end_wait(known.observed, at),
             (
                 Input::Bulk {
                     selection,
@@ -388,8 +388,9 @@ impl State {
                 _,
             ) => {
                 let changed = self.is_selected(selection) && self.bulk(change, *reason, at);
-                output
-                    .is_none_or(|output| matches!(output, Output::Bulk { changed: told } if *told == changed))
+                output.is_none_or(
+                    |output| matches!(output, Output::Bulk { changed: shown } if *shown == changed),
+                )
             }
             (Input::Unregister, existed) => {
                 self.unregister();

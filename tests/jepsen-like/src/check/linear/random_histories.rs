@@ -295,7 +295,7 @@ impl RandomHistory {
             output: Some(output),
             position,
             times,
-            told: Vec::new(),
+            observed: Vec::new(),
         }
     }
 
@@ -447,7 +447,7 @@ fn known(output: Option<&Output>, times: ClusterTimes) -> Known<'_> {
         output,
         position: Position::ANY,
         times,
-        told: &[],
+        observed: &[],
     }
 }
 
@@ -462,7 +462,7 @@ fn unanswered(call: Micros, until: Micros, input: Input, times: ClusterTimes) ->
         output: None,
         position: Position::ANY,
         times,
-        told: Vec::new(),
+        observed: Vec::new(),
     }
 }
 

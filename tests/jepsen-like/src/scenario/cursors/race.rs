@@ -5,32 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use brama_proto::v1::subscribe_response::Message;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use super::{MAX_SILENCE, newest_cursor, subscribe};
-use crate::circuits::Circuits;
-use crate::cluster::ClusterOptions;
-use crate::findings::Findings;
 use crate::rpc::{self, Nodes};
-use crate::scenario::state_monitor::StateMonitor;
-use crate::scenario::test_cluster::TestCluster;
-use crate::scenario::workers::Workers;
 use crate::subscriber::revision_of;
-use crate::workload::Mix;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of events that the log keeps.
 const KEPT_EVENTS: u64 = 200;
-const CLIENTS: std::ops::Range<u32> = 1..5;
 const CIRCUITS: usize = 12;
 const SUBSCRIBERS: u64 = 6;
 /// The number of cursors that are remembered.
@@ -65,29 +49,19 @@ struct Results {
 /// Cursors by revision, as subscribers received them.
 type Cursors = Arc<Mutex<BTreeMap<u64, String>>>;
 
-pub(super) async fn race(duration: Duration, seed: u64) -> anyhow::Result<Findings> {
+pub(super) async fn race(duration: Duration, seed: u64) -> Result<Findings> {
     let mut findings = Findings::default();
     let mut rng = StdRng::seed_from_u64(seed);
-    let options = ClusterOptions {
-        settings: vec![
-            ("limits", "max_events", KEPT_EVENTS.cast_signed().into()),
-            ("raft", "snapshot_every", 150.into()),
-            ("raft", "keep_entries", 20.into()),
-        ],
-        ..Default::default()
-    };
-    let cluster = TestCluster::start(options, Circuits::random(CIRCUITS, &mut rng)).await?;
-    let monitor = StateMonitor::start(&cluster);
-    let workers = Workers::start(&cluster, CLIENTS, Mix::Reports, seed)?;
-    let stop = CancellationToken::new();
+    let setup = Setup::random(CIRCUITS, seed).short_log(150, 20).set(
+        "limits",
+        "max_events",
+        KEPT_EVENTS.cast_signed(),
+    );
+    let cluster = setup.clients(4, Mix::Reports).start().await?;
     let cursors = Cursors::default();
     let results = Arc::<Mutex<Results>>::default();
-    let mut tasks = JoinSet::new();
-    tasks.spawn(collect_cursors(
-        cluster.processes.connect()?,
-        cursors.clone(),
-        stop.clone(),
-    ));
+    let tasks = Tasks::default();
+    tasks.spawn_endless(collect_cursors(cluster.processes.connect()?, cursors.clone()));
     for number in 0..SUBSCRIBERS {
         let resumer = Resumer {
             nodes: cluster.processes.connect()?,
@@ -95,17 +69,17 @@ pub(super) async fn race(duration: Duration, seed: u64) -> anyhow::Result<Findin
             results: results.clone(),
             rng: StdRng::seed_from_u64(seed.wrapping_add(number)),
         };
-        tasks.spawn(resumer.run(stop.clone()));
+        tasks.spawn_endless(resumer.run());
     }
 
     let deadline = Instant::now() + duration;
     let (mut paused, mut killed) = (0, 0);
     while Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(rng.random_range(500..1500))).await;
+        sleep(Duration::from_millis(rng.random_range(500..1500))).await;
         let node = cluster.node(rng.random_range(0..3));
         if rng.random_bool(0.7) {
             node.pause()?;
-            tokio::time::sleep(Duration::from_millis(rng.random_range(100..600))).await;
+            sleep(Duration::from_millis(rng.random_range(100..600))).await;
             node.resume()?;
             paused += 1;
         } else {
@@ -114,13 +88,11 @@ pub(super) async fn race(duration: Duration, seed: u64) -> anyhow::Result<Findin
             killed += 1;
         }
     }
-    cluster.wait_until_ready(TIMEOUT).await?;
-    stop.cancel();
-    while let Some(task) = tasks.join_next().await {
-        task?;
-    }
-    workers.stop().await?;
-    monitor.end(&mut findings).await?;
+    cluster.wait_until_ready().await?;
+    let has_result = async || judge(&results.lock()).verdict() != Verdict::Unknown;
+    wait("cursors are accepted, and others are too old", has_result).await?;
+    tasks.stop().await;
+    cluster.load.stop().await;
     let results = std::mem::take(&mut *results.lock());
     findings.figure(
         "cursors at the edge of the log",
@@ -131,33 +103,27 @@ pub(super) async fn race(duration: Duration, seed: u64) -> anyhow::Result<Findin
         ),
     );
     findings.merge(judge(&results));
-    findings.merge_failures(cluster.ledger.take().1);
-    Ok(findings)
+    cluster.close(findings)
 }
 
 /// Collects the newest cursors from all available nodes.
-async fn collect_cursors(nodes: Nodes, cursors: Cursors, stop: CancellationToken) {
-    stop.run_until_cancelled(async {
-        for node in (0..nodes.len()).cycle() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            let Ok((cursor, _)) = newest_cursor(&nodes, node).await else {
-                continue;
-            };
-            let Ok(mut stream) = subscribe(&nodes, node, &cursor).await else {
-                continue;
-            };
-            while let Ok(Ok(Some(response))) = tokio::time::timeout(MAX_SILENCE, stream.message()).await {
-                if let Some(Message::Event(event)) = response.message {
-                    let mut cursors = cursors.lock();
-                    cursors.insert(event.revision, response.cursor);
-                    while cursors.len() > MAX_CURSORS {
-                        cursors.pop_first();
-                    }
-                }
+async fn collect_cursors(nodes: Nodes, cursors: Cursors) {
+    for node in (0..nodes.len()).cycle() {
+        sleep(Duration::from_millis(20)).await;
+        let Ok((cursor, _)) = newest_cursor(&nodes, node).await else {
+            continue;
+        };
+        let Ok(mut stream) = subscribe(&nodes, node, &cursor).await else {
+            continue;
+        };
+        while let Ok((revision, cursor)) = next_event(&mut stream).await {
+            let mut cursors = cursors.lock();
+            cursors.insert(revision, cursor);
+            if cursors.len() > MAX_CURSORS {
+                cursors.pop_first();
             }
         }
-    })
-    .await;
+    }
 }
 
 struct Resumer {
@@ -168,14 +134,11 @@ struct Resumer {
 }
 
 impl Resumer {
-    async fn run(mut self, stop: CancellationToken) {
-        stop.run_until_cancelled(async {
-            loop {
-                self.resume_once().await;
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        })
-        .await;
+    async fn run(mut self) {
+        loop {
+            self.resume_once().await;
+            sleep(Duration::from_millis(5 * SLOWDOWN)).await;
+        }
     }
 
     async fn resume_once(&mut self) {
@@ -191,71 +154,40 @@ impl Resumer {
                 .map(|(at, cursor)| (*at, cursor.clone()))
         };
         let Some((at, cursor)) = chosen else {
-            return tokio::time::sleep(Duration::from_millis(20)).await;
+            return sleep(Duration::from_millis(20)).await;
         };
         let node = self.rng.random_range(0..self.nodes.len());
-        let first = match subscribe(&self.nodes, node, &cursor).await {
-            Ok(stream) => first_event(stream).await,
-            Err(status) => Err(status),
+        let first = async { next_event(&mut subscribe(&self.nodes, node, &cursor).await?).await };
+        let response = match first.await {
+            Ok((first, _)) => Response::Accepted { first },
+            Err(status) if is_unavailable(&status) => return self.results.lock().unavailable += 1,
+            Err(status) => {
+                let is_gone = status.code() == Code::OutOfRange
+                    && rpc::reason(&status).as_deref() == Some("EVENTS_COMPACTED");
+                let oldest = rpc::detail(&status, "oldest_cursor").filter(|_| is_gone);
+                let Some(upto) = oldest.as_deref().and_then(revision_of) else {
+                    return self.results.lock().errors.push(format!("{status:?}"));
+                };
+                let newest = self.newest_revision(at).await;
+                Response::Gone { upto, newest }
+            }
         };
-        match first {
-            Ok(first) => self.record(at, Response::Accepted { first }),
-            Err(status) => self.on_error(at, &status).await,
-        }
-    }
-
-    async fn on_error(&self, at: u64, status: &tonic::Status) {
-        match (status.code(), rpc::reason(status).as_deref()) {
-            (Code::OutOfRange, Some("EVENTS_COMPACTED")) => {
-                let oldest = rpc::detail(status, "oldest_cursor");
-                match oldest.as_deref().and_then(revision_of) {
-                    Some(upto) => {
-                        let newest = self.newest_revision(at).await;
-                        self.record(at, Response::Gone { upto, newest });
-                    }
-                    None => self.error(status),
-                }
-            }
-            (Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown, _) => {
-                self.results.lock().unavailable += 1;
-            }
-            _ => self.error(status),
-        }
+        self.results
+            .lock()
+            .attempts
+            .push(Attempt { cursor: at, response });
     }
 
     /// The newest known revision, shortly after the response. This waits because a subscriber may
     /// receive an event later than the node counts it.
     async fn newest_revision(&self, at: u64) -> u64 {
-        let deadline = Instant::now() + MAX_SILENCE;
+        let deadline = Instant::now() + Duration::from_secs(3 * SLOWDOWN * SLOWDOWN);
         loop {
             let newest = self.cursors.lock().keys().next_back().copied().unwrap_or(0);
             if newest > at + KEPT_EVENTS || Instant::now() > deadline {
                 return newest;
             }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    }
-
-    fn record(&self, cursor: u64, response: Response) {
-        self.results.lock().attempts.push(Attempt { cursor, response });
-    }
-
-    fn error(&self, status: &tonic::Status) {
-        self.results.lock().errors.push(format!("{status:?}"));
-    }
-}
-
-async fn first_event(
-    mut stream: tonic::Streaming<brama_proto::v1::SubscribeResponse>,
-) -> Result<u64, tonic::Status> {
-    loop {
-        match tokio::time::timeout(MAX_SILENCE, stream.message()).await {
-            Ok(message) => match message?.and_then(|response| response.message) {
-                Some(Message::Event(event)) => return Ok(event.revision),
-                Some(Message::Progress(_)) => {}
-                None => return Err(tonic::Status::unavailable("the stream ended")),
-            },
-            Err(_) => return Err(tonic::Status::unavailable("the node is paused")),
+            sleep(Duration::from_millis(10)).await;
         }
     }
 }
@@ -309,7 +241,6 @@ fn judge(results: &Results) -> Findings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::Verdict;
 
     fn verdict(attempts: &[(u64, Response)]) -> Verdict {
         let attempt = |(cursor, response): &(u64, Response)| Attempt {

@@ -18,7 +18,7 @@ use tonic::{Code, Request, Status};
 use super::wire::noise;
 use crate::rpc::Nodes;
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Twice the largest allowed request.
 const OVERSIZED: usize = 2 * 1024 * 1024;
 

@@ -8,34 +8,22 @@
 mod calls;
 mod wire;
 
-use crate::scenario::Seed;
-use clap::Args;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
-use brama_proto::v1;
+use brama_harness::process_stats;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use self::wire::BadInput;
-use super::process_stats;
+use super::Seed;
 use crate::circuits::name;
-use crate::cluster::{Cluster, ClusterOptions, status};
-use crate::findings::Findings;
-use crate::progress;
+use crate::cluster::{Cluster, status};
 use crate::rpc::{Nodes, answer, timed};
-use crate::time::{Micros, micros, percentile, show_ms};
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of clients that send bad input at the same time.
 const BAD_CLIENTS: u64 = 8;
 /// Connections on each port of each node that send one byte per second, or nothing.
@@ -56,25 +44,20 @@ pub struct Arguments {
     seed: Seed,
 }
 
-pub(super) async fn run(
-    Arguments {
-        seconds,
-        seed: Seed { seed },
-    }: Arguments,
-) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { seconds, seed }: Arguments) -> Result<Findings> {
+    let seed = seed.seed;
     let mut findings = Findings::default();
-    let cluster = Cluster::start(ClusterOptions::default()).await?;
+    let cluster = Setup::default().stable_leader().start_nodes().await?;
     let nodes = cluster.connect()?;
     // Without circuits, no timer is armed, and the log does not grow by itself.
     let before = ClusterState::settled(&cluster, &nodes).await?;
     let memory_before = (0..nodes.len())
-        .map(|position| process_stats::memory_mib(&cluster.nodes()[position]))
-        .collect::<anyhow::Result<Vec<_>>>()?;
+        .map(|position| pid(&cluster.nodes()[position]).map(memory_mib))
+        .collect::<Result<Vec<_>>>()?;
 
     progress::step(format!("bad input for {seconds} s"));
     let results = Arc::new(Mutex::new(Results::default()));
-    let stop = CancellationToken::new();
-    let mut tasks = JoinSet::new();
+    let tasks = Tasks::default();
     let ports: Vec<_> = cluster
         .nodes()
         .iter()
@@ -87,20 +70,21 @@ pub(super) async fn run(
             nodes: cluster.connect()?,
             results: results.clone(),
         };
-        tasks.spawn(client.run(stop.clone()));
+        tasks.spawn_endless(client.run());
     }
     for (number, (address, _)) in ports
         .iter()
         .flat_map(|port| std::iter::repeat_n(port, SLOW_CONNECTIONS))
         .enumerate()
     {
-        tasks.spawn(slow(*address, number, stop.clone()));
+        tasks.spawn_endless(slow(*address, number));
     }
     let mut peaks = memory_before.clone();
     let mut reads = Reads::default();
     let until = Instant::now() + Duration::from_secs(seconds);
     let own = cluster.connect()?;
-    while Instant::now() < until {
+    // A slow machine needs longer to send each kind of input.
+    while Instant::now() < until || (!results.lock().has_each_kind() && until.elapsed() < TIMEOUT) {
         for (position, node) in cluster.nodes().iter().enumerate() {
             if let Some(status) = node.exit_status()? {
                 findings.broken(
@@ -109,18 +93,15 @@ pub(super) async fn run(
                 );
                 return Ok(findings);
             }
-            peaks[position] = peaks[position].max(process_stats::memory_mib(node)?);
+            peaks[position] = peaks[position].max(memory_mib(pid(node)?));
             reads.read(&own, position).await;
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        sleep(Duration::from_millis(10)).await;
     }
-    stop.cancel();
-    while let Some(task) = tasks.join_next().await {
-        task?;
-    }
+    tasks.stop().await;
 
     progress::step("checking the nodes");
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    sleep(Duration::from_secs(5)).await;
     cluster.wait_until_ready(TIMEOUT).await?;
     let after = ClusterState::of(&cluster, &nodes).await?;
     let results = std::mem::take(&mut *results.lock());
@@ -128,30 +109,20 @@ pub(super) async fn run(
     reads.judge(&mut findings);
     before.judge(&after, &mut findings);
     for (position, node) in cluster.nodes().iter().enumerate() {
-        let (memory_before, peak, memory_after) = (
-            memory_before[position],
-            peaks[position],
-            process_stats::memory_mib(node)?,
-        );
+        let (before, pid) = (memory_before[position], pid(node)?);
+        for (when, mib, limit) in [
+            ("at most", peaks[position], MAX_GROWTH_MIB),
+            ("at the end", memory_mib(pid), MAX_LEFT_MIB),
+        ] {
+            let of = format!("node {} {when}", node.spec.id);
+            findings.merge(check_growth("G10", &of, [before, mib], limit));
+        }
+        let descriptors = process_stats::descriptors(pid).unwrap_or(0);
         findings.figure(
-            format!("memory of node {}", node.spec.id),
-            format!(
-                "{memory_before:.0} MiB before, at most {peak:.0} ({MAX_GROWTH_MIB} more allowed), {memory_after:.0} at the end ({MAX_LEFT_MIB} more allowed); {} descriptors",
-                process_stats::open_descriptors(node)?
-            ),
+            format!("descriptors of node {}", node.spec.id),
+            descriptors.to_string(),
         );
-        findings.require(
-            peak - memory_before <= MAX_GROWTH_MIB && memory_after - memory_before <= MAX_LEFT_MIB,
-            "G10",
-            || {
-                format!(
-                    "node {} grew from {memory_before:.0} MiB to {peak:.0}, and had {memory_after:.0} at the end",
-                    node.spec.id
-                )
-            },
-        );
-        let tail = std::fs::read_to_string(node.log_path())?;
-        findings.require(!tail.contains("panicked"), "G10", || {
+        findings.require(logged(node, "panicked") == 0, "G10", || {
             format!("node {} panicked:\n{}", node.spec.id, node.log_tail(20))
         });
     }
@@ -166,7 +137,7 @@ pub(super) async fn run(
     Ok(findings)
 }
 
-async fn register(nodes: &Nodes, number: usize) -> anyhow::Result<()> {
+async fn register(nodes: &Nodes, number: usize) -> Result<()> {
     let request = v1::RegisterRequest {
         name: Some(name(number)),
         ..Default::default()
@@ -192,15 +163,12 @@ struct BadClient {
 }
 
 impl BadClient {
-    async fn run(mut self, stop: CancellationToken) {
-        stop.run_until_cancelled(async {
-            loop {
-                self.send_input().await;
-                let pause = self.rng.random_range(0..20);
-                tokio::time::sleep(Duration::from_millis(pause)).await;
-            }
-        })
-        .await;
+    async fn run(mut self) {
+        loop {
+            self.send_input().await;
+            let pause = self.rng.random_range(0..20);
+            sleep(Duration::from_millis(pause)).await;
+        }
     }
 
     async fn send_input(&mut self) {
@@ -235,24 +203,21 @@ impl BadClient {
 }
 
 /// Keeps a connection open and sends one byte per second. Connects again when the node closes it.
-async fn slow(address: SocketAddr, number: usize, stop: CancellationToken) {
-    stop.run_until_cancelled(async {
-        loop {
-            if let Ok(mut stream) = TcpStream::connect(address).await {
-                for byte in wire::slow_bytes(number)
-                    .into_iter()
-                    .chain(std::iter::repeat_n(b'x', 60))
-                {
-                    if stream.write_all(&[byte]).await.is_err() {
-                        break;
-                    }
-                    tokio::time::sleep(Duration::from_secs(1)).await;
+async fn slow(address: SocketAddr, number: usize) {
+    loop {
+        if let Ok(mut stream) = TcpStream::connect(address).await {
+            for byte in wire::slow_bytes(number)
+                .into_iter()
+                .chain(std::iter::repeat_n(b'x', 60))
+            {
+                if stream.write_all(&[byte]).await.is_err() {
+                    break;
                 }
+                sleep(Duration::from_secs(1)).await;
             }
-            tokio::time::sleep(Duration::from_millis(500)).await;
         }
-    })
-    .await;
+        sleep(Duration::from_millis(500)).await;
+    }
 }
 
 /// The inputs that were sent, and the results.
@@ -268,6 +233,12 @@ struct Results {
 }
 
 impl Results {
+    fn has_each_kind(&self) -> bool {
+        let mut findings = Findings::default();
+        self.judge(&mut findings);
+        findings.all_inconclusive().is_empty()
+    }
+
     fn judge(&self, findings: &mut Findings) {
         for port in [Port::Clients, Port::Nodes] {
             let mut result = Vec::new();
@@ -312,28 +283,20 @@ impl Reads {
         }
     }
 
-    fn judge(&mut self, findings: &mut Findings) {
-        self.durations.sort_unstable();
-        let p99 = percentile(&self.durations, 99);
-        findings.figure(
-            "linearizable reads of other clients",
-            format!(
-                "{}, p50 {}, p99 {} ({} allowed), {} failed",
-                self.durations.len(),
-                show_ms(percentile(&self.durations, 50)),
-                show_ms(p99),
-                show_ms(MAX_READ_TIME),
-                self.failed.len()
-            ),
+    fn judge(&self, findings: &mut Findings) {
+        findings.limit_p99(
+            "G10",
+            "reads of other clients",
+            self.durations.clone(),
+            MAX_READ_TIME,
         );
-        if self.durations.len() < 100 {
-            findings.inconclusive("too few reads of other clients");
+        if self.durations.is_empty() {
+            findings.broken("G10", "no read of another client was answered");
+        } else if self.durations.len() < 100 {
+            findings.missed("too few reads of other clients for a p99");
         }
-        findings.require(p99 <= MAX_READ_TIME, "G10", || {
-            format!("other clients waited {} for a read, p99", show_ms(p99))
-        });
         // One percent may fail, because a busy machine can cause an election.
-        findings.require(self.failed.len() * 100 <= self.durations.len(), "G10", || {
+        findings.require_speed(self.failed.len() * 100 <= self.durations.len(), "G10", || {
             format!(
                 "{} reads of other clients failed, e.g. {:?}",
                 self.failed.len(),
@@ -355,7 +318,7 @@ struct ClusterState {
 }
 
 impl ClusterState {
-    async fn of(cluster: &Cluster, nodes: &Nodes) -> anyhow::Result<Self> {
+    async fn of(cluster: &Cluster, nodes: &Nodes) -> Result<Self> {
         loop {
             let leader = cluster.wait_for_leader(nodes, TIMEOUT).await?;
             if let Some(status) = status(nodes, leader).await {
@@ -372,17 +335,17 @@ impl ClusterState {
     }
 
     /// Waits until the state stays the same: a new leader writes some entries of its own.
-    async fn settled(cluster: &Cluster, nodes: &Nodes) -> anyhow::Result<Self> {
+    async fn settled(cluster: &Cluster, nodes: &Nodes) -> Result<Self> {
         let mut state = Self::of(cluster, nodes).await?;
         for _ in 0..TIMEOUT.as_secs() {
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            sleep(Duration::from_secs(1)).await;
             let now = Self::of(cluster, nodes).await?;
             if now == state {
                 return Ok(state);
             }
             state = now;
         }
-        anyhow::bail!("an unused cluster keeps changing: {state:?}")
+        bail!("an unused cluster keeps changing: {state:?}")
     }
 
     /// Checks that no input entered the log. A new leader writes an entry of its own.

@@ -1,15 +1,13 @@
 //! Compares what the replicas have observed with the circuits of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use brama_client::{Policy, Totals};
 
 use super::Step;
 use super::processes::{DeadStream, Exits};
 use super::replica::{CALL_TIMEOUT, Calls, Outcomes, Owner, Report};
-use crate::findings::Findings;
-use crate::time::{micros, show_ms};
+use crate::toolkit::*;
 
 /// The possible delay on a busy machine, beside the stalls that a replica has measured.
 const MACHINE_DELAY: Duration = Duration::from_millis(250);
@@ -75,7 +73,7 @@ pub(super) fn check_calls(records: &[Record], replicas: u32, findings: &mut Find
                     recent.undecided, recent.last_error
                 )
             });
-            findings.require(recent.calls.successes > 0, "G11", || {
+            findings.require_speed(recent.calls.successes > 0, "G11", || {
                 format!(
                     "{at}: no call was successful, although the dependency worked for most of the time; {:?}",
                     recent.calls
@@ -91,13 +89,13 @@ pub(super) fn check_calls(records: &[Record], replicas: u32, findings: &mut Find
                 )
             };
             if delay > MACHINE_DELAY + recent.longest_stall {
-                findings.broken("G11", took());
+                findings.limit("G11", &took(), micros(delay), micros(MACHINE_DELAY));
             } else if delay > MACHINE_DELAY {
                 let stall = show_ms(micros(recent.longest_stall));
-                findings.inconclusive(format!("{}; the machine was busy for {stall}", took()));
+                findings.missed(format!("{}; the machine was busy for {stall}", took()));
             }
             if record.step.is_without_cluster() && !recent.was_degraded {
-                findings.inconclusive(format!("{at}: the client has not noticed it"));
+                findings.missed(format!("{at}: the client has not noticed it"));
             }
         }
     }
@@ -109,10 +107,7 @@ pub(super) fn check_calls(records: &[Record], replicas: u32, findings: &mut Find
             show_ms(micros(CALL_TIMEOUT))
         ),
     );
-    findings.checked(
-        "G11",
-        "calls were made or rejected in each step, and none exceeded its timeout",
-    );
+    findings.checked("G11", "calls were made or rejected in each step");
 }
 
 /// Checks that the cluster has the circuits of the service, with the policies in its code.
@@ -232,19 +227,13 @@ pub(super) fn check_exits(exits: &Exits, findings: &mut Findings) {
             None => format!("replica {number}, {}: it did not exit", Step::Terminated),
         });
     }
-    findings.figure("time from SIGTERM to the last exit", show_ms(micros(exits.took)));
-    findings.require(exits.took <= EXIT_TIMEOUT, "G11", || {
-        format!(
-            "the replicas exited {:?} after SIGTERM, not within {EXIT_TIMEOUT:?}",
-            exits.took
-        )
-    });
+    let (took, limit) = (micros(exits.took), micros(EXIT_TIMEOUT));
+    findings.limit("G11", "time from SIGTERM to the last exit", took, limit);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::findings::Verdict;
     use crate::scenario::lifecycle::replica::Recent;
 
     const REPLICAS: u32 = 2;

@@ -13,13 +13,9 @@ mod replica;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::time::Duration;
 
-use anyhow::Context;
 use brama_client::{Client, Error, Policy};
 use brama_harness::link::Link;
-use brama_harness::processes::Node;
-use clap::Args;
 
 use self::checks::{
     Circuits, Record, Registered, check_calls, check_exits, check_outcomes, check_policies, check_streams,
@@ -27,12 +23,10 @@ use self::checks::{
 use self::processes::Replicas;
 pub use self::replica::service_replica;
 use self::replica::{MARKERS, Owner, SCOPE};
-use crate::cluster::{Cluster, ClusterOptions};
-use crate::findings::{Findings, Verdict};
-use crate::progress;
+use crate::cluster::Cluster;
 use crate::rpc::Nodes;
+use crate::toolkit::*;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long nodes are dead. The clients then decide alone.
 const OUTAGE: Duration = Duration::from_secs(4);
 /// How long the replicas make calls after a fault. The dependency fails once in this time.
@@ -90,7 +84,7 @@ impl fmt::Display for Step {
     }
 }
 
-pub(super) async fn run(Arguments { replicas, seconds }: Arguments) -> anyhow::Result<Findings> {
+pub(super) async fn run(Arguments { replicas, seconds }: Arguments) -> Result<Findings> {
     let mut script = Script::start(replicas).await?;
     script.play(Duration::from_secs(seconds)).await?;
     script.finish().await
@@ -111,10 +105,10 @@ struct Script {
 
 impl Script {
     /// Starts the replicas, without a cluster.
-    async fn start(count: u32) -> anyhow::Result<Self> {
+    async fn start(count: u32) -> Result<Self> {
         // The first start finds free ports. Without their data, the nodes create new clusters.
-        let cluster = Cluster::start(ClusterOptions::default()).await?;
-        kill_all(&cluster).await?;
+        let cluster = Setup::default().start_nodes().await?;
+        cluster.kill(&ALL).await?;
         for node in cluster.nodes() {
             std::fs::remove_dir_all(node.data_dir())?;
         }
@@ -137,8 +131,8 @@ impl Script {
     }
 
     /// Plays all steps except SIGTERM.
-    async fn play(&mut self, cut: Duration) -> anyhow::Result<()> {
-        tokio::time::sleep(OUTAGE).await;
+    async fn play(&mut self, cut: Duration) -> Result<()> {
+        sleep(OUTAGE).await;
         let reports = self.replicas.pause(Duration::ZERO).await?;
         self.records.push(Record {
             step: Step::WithoutCluster,
@@ -152,16 +146,16 @@ impl Script {
 
         let leader = self.cluster.wait_for_leader(&self.nodes, TIMEOUT).await?;
         self.cluster.nodes()[leader].kill().await?;
-        tokio::time::sleep(OUTAGE).await;
+        sleep(OUTAGE).await;
         self.start_nodes().await?;
         self.end_step(Step::LeaderKilled).await?;
 
-        kill_all(&self.cluster).await?;
-        tokio::time::sleep(OUTAGE).await;
+        self.cluster.kill(&ALL).await?;
+        sleep(OUTAGE).await;
         self.start_nodes().await?;
         self.end_step(Step::AllKilled).await?;
 
-        kill_all(&self.cluster).await?;
+        self.cluster.kill(&ALL).await?;
         for node in self.cluster.nodes() {
             std::fs::rename(node.data_dir(), first_data(node))?;
         }
@@ -170,27 +164,25 @@ impl Script {
 
         progress::step(format!("the network is cut for {cut:?}"));
         self.links.iter().for_each(Link::freeze);
-        tokio::time::sleep(cut).await;
+        sleep(cut).await;
         self.links.iter().for_each(Link::thaw);
         self.end_step(Step::NetworkCut).await
     }
 
     /// Starts the nodes that do not run.
-    async fn start_nodes(&self) -> anyhow::Result<()> {
-        for node in self.cluster.nodes() {
-            node.start()?;
-        }
+    async fn start_nodes(&self) -> Result<()> {
+        self.cluster.revive(&ALL)?;
         self.cluster.wait_until_ready(TIMEOUT).await
     }
 
     /// Lets the replicas work with the cluster, and compares the counts.
-    async fn end_step(&mut self, step: Step) -> anyhow::Result<()> {
+    async fn end_step(&mut self, step: Step) -> Result<()> {
         progress::step(format!("the replicas work {step}"));
-        tokio::time::sleep(WORK_TIME).await;
+        sleep(WORK_TIME).await;
         // Its registration is an event for all streams.
         let marker = format!("{step:?}");
         let circuit = self.operator.scoped(MARKERS, marker.as_str());
-        circuit.register(Policy::new()).await?;
+        circuit.register_with(Policy::new()).await?;
         let dead = self.replicas.wait_for_marker(&marker, STREAM_TIMEOUT).await;
         check_streams(step, &dead, STREAM_TIMEOUT, &mut self.findings);
 
@@ -206,9 +198,9 @@ impl Script {
     }
 
     /// Ends the replicas, and checks the whole run.
-    async fn finish(mut self) -> anyhow::Result<Findings> {
+    async fn finish(mut self) -> Result<Findings> {
         progress::step("the replicas get SIGTERM");
-        tokio::time::sleep(WORK_TIME).await;
+        sleep(WORK_TIME).await;
         let exits = self.replicas.terminate(TIMEOUT).await?;
         check_exits(&exits, &mut self.findings);
         self.records.push(Record {
@@ -218,7 +210,7 @@ impl Script {
         });
 
         progress::step("the first cluster starts again, for its totals");
-        kill_all(&self.cluster).await?;
+        self.cluster.kill(&ALL).await?;
         for node in self.cluster.nodes() {
             std::fs::remove_dir_all(node.data_dir())?;
             std::fs::rename(first_data(node), node.data_dir())?;
@@ -239,7 +231,7 @@ impl Script {
     }
 
     /// The circuits of the service in the cluster.
-    async fn circuits(&self) -> anyhow::Result<Circuits> {
+    async fn circuits(&self) -> Result<Circuits> {
         let mut circuits = BTreeMap::new();
         let replicas = (1..=self.count).map(Owner::Replica);
         for owner in std::iter::once(Owner::AllReplicas).chain(replicas) {
@@ -256,17 +248,6 @@ impl Script {
         }
         Ok(circuits)
     }
-}
-
-/// Kills all nodes at the same time.
-async fn kill_all(cluster: &Cluster) -> anyhow::Result<()> {
-    for node in cluster.nodes() {
-        node.send_kill()?;
-    }
-    for node in cluster.nodes() {
-        node.kill().await?;
-    }
-    Ok(())
 }
 
 /// The folder for a node's data of the first cluster, after that was replaced.

@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::replica::{Command, Message, Report, StreamKind};
-use crate::scenario::fleet::binary;
 
 /// The number of waiting messages.
 const QUEUE_CAPACITY: usize = 10_000;
@@ -59,7 +58,7 @@ impl Replicas {
         let (sender, messages) = mpsc::channel(QUEUE_CAPACITY);
         let (mut processes, mut readers) = (BTreeMap::new(), JoinSet::new());
         for number in 1..=count {
-            let mut process = tokio::process::Command::new(binary()?)
+            let mut process = tokio::process::Command::new(std::env::current_exe()?)
                 .arg("service-replica")
                 .args(["--endpoints", &endpoints.join(",")])
                 .args(["--number", &number.to_string()])

@@ -1,20 +1,10 @@
 //! A single power cut.
 
-use std::time::Duration;
-
-use anyhow::Context;
-use rand::Rng;
-use rand::rngs::StdRng;
-
 use super::sum::Sum;
 use crate::cluster;
-use crate::history::{Answer, Op, OpResult};
 use crate::lossy::{LossyDisk, Mode, Moment, Trigger};
-use crate::scenario::steady_writer::SteadyWriter;
-use crate::scenario::test_cluster::TestCluster;
+use crate::toolkit::*;
 
-/// All nodes are ready again within this time.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// A sync or an acknowledgement happens within this time. Otherwise the power is cut without it.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// The cut happens at one of the next syncs, up to this number: some tenths of a second under load.
@@ -44,12 +34,12 @@ pub(super) struct Cut {
 #[derive(Clone, Copy, Debug)]
 enum When {
     Ext4(cluster::PowerCut),
-    Lossy(Instant, Torn),
+    Lossy(Timing, Torn),
 }
 
 /// The moment at which lossy disks lose power.
 #[derive(Clone, Copy, Debug)]
-enum Instant {
+enum Timing {
     Any,
     /// At the n-th sync of one disk. The first number chooses the disk among those that lose power.
     Sync(usize, Moment, u32),
@@ -78,18 +68,18 @@ impl Cut {
         let torn = |rng: &mut StdRng| rng.random_bool(0.6).then(|| u64::from(rng.random::<u32>()));
         let sync = |rng: &mut StdRng, most: u32| {
             let moments = [Moment::BeforeSync, Moment::AfterSync, Moment::AfterAnswer];
-            Instant::Sync(
+            Timing::Sync(
                 rng.random_range(0..3),
                 moments[rng.random_range(0..3)],
                 rng.random_range(1..=most),
             )
         };
-        let instant = match rng.random_range(0..6) {
-            0 => Instant::Any,
-            1 => Instant::Acknowledged,
+        let timing = match rng.random_range(0..6) {
+            0 => Timing::Any,
+            1 => Timing::Acknowledged,
             _ => sync(rng, SYNCS),
         };
-        let when = When::Lossy(instant, torn(rng));
+        let when = When::Lossy(timing, torn(rng));
         let again = rng
             .random_bool(0.3)
             .then(|| When::Lossy(sync(rng, FIRST_SYNCS), torn(rng)));
@@ -109,12 +99,7 @@ impl Cut {
     ///
     /// # Errors
     /// If not all nodes are back in time with all acknowledged writes.
-    pub(super) async fn play(
-        &self,
-        cluster: &mut TestCluster,
-        writer: &SteadyWriter,
-        sum: &mut Sum,
-    ) -> anyhow::Result<()> {
+    pub(super) async fn play(&self, cluster: &mut TestCluster, sum: &mut Sum) -> Result<()> {
         let positions = match self.nodes {
             Nodes::All => (0..cluster.connections.len()).collect(),
             Nodes::One(position) => vec![position],
@@ -122,28 +107,22 @@ impl Cut {
         if let Some((moment, sync)) = self.killed {
             kill_at(cluster, positions[0], moment, sync).await?;
         }
-        let moment = self.when.cut(cluster, writer, &positions, sum).await?;
+        let moment = self.when.cut(cluster, &positions, sum).await?;
         if let Some(again) = self.again {
-            for position in &positions {
-                cluster.node(*position).start()?;
-            }
-            again.cut(cluster, writer, &positions, sum).await?;
+            cluster.processes.revive(&positions)?;
+            again.cut(cluster, &positions, sum).await?;
         }
-        let ops = cluster.history.ops();
         let started = cluster.clock.now();
-        come_back(cluster, &positions).await?;
+        cluster.revive(&positions).await?;
         sum.back.push(cluster.clock.now() - started);
         sum.cuts += 1;
-        sum.in_flight += ops
-            .iter()
-            .filter(|op| op.started < moment && op.ended > moment)
-            .count();
+        sum.in_flight += pending_at(cluster, moment);
         Ok(())
     }
 }
 
 /// Kills a node at a sync, and starts it again. The power stays on.
-async fn kill_at(cluster: &TestCluster, position: usize, moment: Moment, sync: u32) -> anyhow::Result<()> {
+async fn kill_at(cluster: &TestCluster, position: usize, moment: Moment, sync: u32) -> Result<()> {
     let disk = &cluster.processes.lossy_disks()[position];
     disk.cut_at(Trigger {
         moment,
@@ -151,32 +130,20 @@ async fn kill_at(cluster: &TestCluster, position: usize, moment: Moment, sync: u
         mode: None,
         others: Vec::new(),
     });
-    let deadline = tokio::time::Instant::now() + MAX_WAIT;
-    while !disk.holds() && tokio::time::Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(1)).await;
+    let deadline = Instant::now() + MAX_WAIT;
+    while !disk.holds() && Instant::now() < deadline {
+        sleep(Duration::from_millis(1)).await;
     }
     disk.disarm();
     // This is no power cut, so the disk keeps unsynced data.
     cluster.processes.power_up(&[position]).await?;
-    cluster.node(position).start()?;
-    cluster.wait_until_ready(TIMEOUT).await.with_context(|| {
-        format!(
-            "the node did not come back after a kill\n{}",
-            cluster.processes.tails()
-        )
-    })
+    cluster.revive(&[position]).await.context("after a kill")
 }
 
 impl When {
     /// Cuts the power, ends the processes, and restores the power. Returns the time of the cut.
-    async fn cut(
-        self,
-        cluster: &mut TestCluster,
-        writer: &SteadyWriter,
-        positions: &[usize],
-        sum: &mut Sum,
-    ) -> anyhow::Result<u64> {
-        let (instant, torn) = match self {
+    async fn cut(self, cluster: &mut TestCluster, positions: &[usize], sum: &mut Sum) -> Result<u64> {
+        let (timing, torn) = match self {
             Self::Ext4(cut) => {
                 let name = match cut {
                     cluster::PowerCut::InTheMiddle => "in the middle of writes",
@@ -187,7 +154,7 @@ impl When {
                 cluster.processes.cut_power(positions, cut).await?;
                 return Ok(moment);
             }
-            Self::Lossy(instant, torn) => (instant, torn),
+            Self::Lossy(timing, torn) => (timing, torn),
         };
         let disks = cluster.processes.lossy_disks();
         let disks: Vec<(LossyDisk, Mode)> = (0..)
@@ -197,13 +164,13 @@ impl When {
                 (disks[*position].clone(), mode)
             })
             .collect();
-        let name = instant.arm(writer, &disks);
-        let deadline = tokio::time::Instant::now() + MAX_WAIT;
+        let name = timing.arm(&cluster.writer, &disks);
+        let deadline = Instant::now() + MAX_WAIT;
         let is_on = |disks: &[(LossyDisk, Mode)]| disks.iter().any(|(disk, _)| disk.is_on());
-        while is_on(&disks) && tokio::time::Instant::now() < deadline {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+        while is_on(&disks) && Instant::now() < deadline {
+            sleep(Duration::from_millis(1)).await;
         }
-        writer.clear_on_next_ack();
+        cluster.writer.on_next_ack.lock().take();
         let name = if is_on(&disks) { "at any time" } else { name };
         *sum.moments.entry(name).or_default() += 1;
         for (disk, mode) in &disks {
@@ -220,7 +187,7 @@ impl When {
     }
 }
 
-impl Instant {
+impl Timing {
     /// Prepares the cut, and returns a name for its moment.
     fn arm(self, writer: &SteadyWriter, disks: &[(LossyDisk, Mode)]) -> &'static str {
         match self {
@@ -232,11 +199,11 @@ impl Instant {
             }
             Self::Acknowledged => {
                 let disks = disks.to_vec();
-                writer.on_next_ack(move || {
+                *writer.on_next_ack.lock() = Some(Box::new(move || {
                     for (disk, mode) in &disks {
                         disk.cut_as(*mode);
                     }
-                });
+                }));
                 "just after an acknowledgement"
             }
             Self::Sync(which, moment, sync) => {
@@ -257,47 +224,4 @@ impl Instant {
             }
         }
     }
-}
-
-/// Starts these nodes, and waits until all nodes have every write that was acknowledged so far.
-///
-/// # Errors
-/// If this takes too long.
-pub(in crate::scenario) async fn come_back(cluster: &TestCluster, positions: &[usize]) -> anyhow::Result<()> {
-    // These writes were acknowledged before the cut, or by nodes that kept their power.
-    let floor = acknowledged_revision(&cluster.history.ops());
-    for position in positions {
-        cluster.node(*position).start()?;
-    }
-    cluster
-        .wait_until_ready(TIMEOUT)
-        .await
-        .with_context(|| format!("not all nodes came back\n{}", cluster.processes.tails()))?;
-    // A new leader commits older entries only with its first own entry, so wait for them.
-    let has_all = cluster.wait(
-        TIMEOUT,
-        "all acknowledged writes",
-        async |cluster: &TestCluster| {
-            let statuses = cluster.statuses().await;
-            let revisions = statuses.iter().map(|status| status.as_ref()?.header.as_ref());
-            Ok(revisions
-                .into_iter()
-                .all(|header| header.is_some_and(|header| header.revision >= floor)))
-        },
-    );
-    has_all
-        .await
-        .with_context(|| format!("not every node has revision {floor}"))
-}
-
-fn acknowledged_revision(ops: &[Op]) -> u64 {
-    let revisions = ops.iter().filter_map(|op| match &op.outcome {
-        OpResult::Ok(
-            Answer::Registered { revision, .. }
-            | Answer::Reported { revision, .. }
-            | Answer::Changed { revision, .. },
-        ) => Some(*revision),
-        OpResult::Ok(_) | OpResult::Refused(_) | OpResult::Unknown(_) => None,
-    });
-    revisions.max().unwrap_or(0)
 }

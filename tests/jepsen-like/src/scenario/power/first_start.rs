@@ -2,25 +2,17 @@
 //! after each of its syncs. Or the process is killed there, starts again, and then loses power.
 //! Each time, the node must be able to start.
 
-use std::time::Duration;
-
-use anyhow::{Context, bail};
 use brama_harness::ports::Port;
-use brama_harness::processes::{Node, find_binary};
+use brama_harness::processes::find_binary;
 use brama_harness::spec::{NodeSpec, Origin};
-use brama_proto::v1;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
 use tempfile::TempDir;
 
 use crate::cluster::status;
-use crate::findings::Findings;
 use crate::lossy::{LossyDisk, LossyMount, Mode, Moment, Trigger};
 use crate::rpc::Nodes;
+use crate::toolkit::*;
 
 const DISK_MIB: u64 = 64;
-/// A node that forms a cluster of its own leads within this time.
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// A first start has fewer syncs.
 const MAX_SYNCS: u32 = 60;
 
@@ -36,11 +28,7 @@ enum Interruption {
 ///
 /// # Errors
 /// If the test could not run.
-pub(in crate::scenario) async fn cut_short(
-    stride: u32,
-    seed: u64,
-    findings: &mut Findings,
-) -> anyhow::Result<()> {
+pub(in crate::scenario) async fn cut_short(stride: u32, seed: u64, findings: &mut Findings) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(seed);
     let (mut starts, mut last_sync) = (0, 0);
     for kind in 0..6 {
@@ -96,7 +84,7 @@ struct SingleNode {
 }
 
 impl SingleNode {
-    fn new() -> anyhow::Result<Self> {
+    fn new() -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("brama-faults-").tempdir()?;
         let (spec, ports) = NodeSpec::on_loopback(1, folder.path())?;
         let settings = "cluster.name = 'alone'\nlog.format = 'json'".parse()?;
@@ -112,7 +100,7 @@ impl SingleNode {
     }
 
     /// Returns false if the node led before it reached this sync.
-    async fn play(&self, interruption: Interruption, sync: u32) -> anyhow::Result<bool> {
+    async fn play(&self, interruption: Interruption, sync: u32) -> Result<bool> {
         let disk = self.mount.disk();
         let (moment, mode) = match interruption {
             Interruption::Cut(moment, torn) => (moment, Some(torn.map_or(Mode::Clear, Mode::Torn))),
@@ -140,8 +128,8 @@ impl SingleNode {
         Ok(true)
     }
 
-    async fn is_interrupted(&self, disk: &LossyDisk) -> anyhow::Result<bool> {
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
+    async fn is_interrupted(&self, disk: &LossyDisk) -> Result<bool> {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if disk.holds() || !disk.is_on() {
                 return Ok(true);
@@ -151,12 +139,12 @@ impl SingleNode {
                 return Ok(!disk.disarm());
             }
             self.check(deadline)?;
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            sleep(Duration::from_millis(5)).await;
         }
     }
 
     /// Ends the process, and restores the power.
-    async fn stop(&self) -> anyhow::Result<()> {
+    async fn stop(&self) -> Result<()> {
         self.node.send_kill()?;
         self.mount.disk().release();
         self.node.kill().await?;
@@ -164,12 +152,12 @@ impl SingleNode {
         Ok(())
     }
 
-    async fn start(&self) -> anyhow::Result<()> {
+    async fn start(&self) -> Result<()> {
         self.node.start()?;
-        let deadline = tokio::time::Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         while !self.leads().await {
             self.check(deadline)?;
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            sleep(Duration::from_millis(5)).await;
         }
         Ok(())
     }
@@ -179,11 +167,11 @@ impl SingleNode {
         status.is_some_and(|status| status.role() == v1::Role::Leader && status.has_quorum)
     }
 
-    fn check(&self, deadline: tokio::time::Instant) -> anyhow::Result<()> {
+    fn check(&self, deadline: Instant) -> Result<()> {
         if let Some(status) = self.node.exit_status()? {
             bail!("the node exited: {status}\n{}", self.node.log_tail(8));
         }
-        if tokio::time::Instant::now() > deadline {
+        if Instant::now() > deadline {
             bail!(
                 "the node does not lead after {TIMEOUT:?}\n{}",
                 self.node.log_tail(8)

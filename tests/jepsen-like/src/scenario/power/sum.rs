@@ -1,9 +1,8 @@
 //! The totals of all rounds with power cuts.
 
 use super::DiskKind;
-use crate::findings::{Findings, Verdict};
 use crate::lossy::Lost;
-use crate::time::{Micros, percentile, show_ms};
+use crate::toolkit::*;
 
 #[derive(Debug, Default)]
 pub(super) struct Sum {
@@ -15,18 +14,12 @@ pub(super) struct Sum {
     pub(super) events: usize,
     /// The times from the start of the processes until all nodes are ready.
     pub(super) back: Vec<Micros>,
-    pub(super) purged: u64,
-    pub(super) snapshot: u64,
-    pub(super) compared: usize,
-    pub(super) terms: u64,
     /// The data that lossy disks lost. Other disks do not report it.
     pub(super) lost: Lost,
 }
 
 impl Sum {
     pub(super) fn report(mut self, findings: &mut Findings, planned: u32) {
-        self.back.sort_unstable();
-        let (median, worst) = (percentile(&self.back, 50), percentile(&self.back, 100));
         let moments: Vec<_> = self
             .moments
             .iter()
@@ -40,17 +33,7 @@ impl Sum {
             "reports on their way",
             format!("{} when the power went", self.in_flight),
         );
-        findings.figure(
-            "power back to cluster back",
-            format!("median {}, worst {}", show_ms(median), show_ms(worst)),
-        );
-        findings.figure(
-            "log",
-            format!(
-                "snapshot at {}, dropped up to {}, term {}",
-                self.snapshot, self.purged, self.terms
-            ),
-        );
+        findings.figure("power back to cluster back", distribution(&mut self.back));
         findings.checked(
             "G8",
             format!(
@@ -59,9 +42,9 @@ impl Sum {
             ),
         );
         findings.checked("G7", format!("{} events, without gap or duplicate", self.events));
-        findings.checked("G1", format!("equal states at {} log positions", self.compared));
+        findings.checked("G1", "equal states at equal log positions");
         if self.in_flight == 0 && findings.verdict() == Verdict::Holds {
-            findings.inconclusive("no report was on its way when the power went");
+            findings.missed("no report was on its way when the power went");
         }
     }
 
@@ -82,7 +65,7 @@ impl Sum {
             format!("{pages} pages were lost, {torn} torn, {kept} kept; {names} changes of names were lost"),
         );
         if pages == 0 || torn + kept == 0 {
-            findings.inconclusive("no cut took pages that were not synced, and left others");
+            findings.missed("no cut took pages that were not synced, and left others");
         }
     }
 }

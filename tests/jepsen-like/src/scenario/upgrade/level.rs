@@ -3,23 +3,17 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use brama_harness::processes::{Node, command};
+use brama_harness::processes::command;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::super::test_cluster::TestCluster;
-use crate::findings::Findings;
+use crate::scenario::damage::copy;
+use crate::toolkit::*;
 
 /// The level of a cluster whose nodes do not report one.
 const FIRST_LEVEL: u32 = 1;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// All nodes apply the new level within this time.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
-/// The old release exits within this time if it rejects the data.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The advice of the old release for a log entry and for a snapshot.
 const ADVICE: [&str; 2] = ["upgrade this node", "Start a newer one"];
 /// The exit code of the command line for a command that was not applied.
@@ -47,7 +41,7 @@ impl Operator {
     }
 
     /// Whether this build can raise the feature level.
-    pub(super) async fn can_upgrade(&self) -> anyhow::Result<bool> {
+    pub(super) async fn can_upgrade(&self) -> Result<bool> {
         Ok(self.run(&["cluster", "upgrade", "--help"]).await?.code == Some(0))
     }
 
@@ -59,8 +53,8 @@ impl Operator {
         through: usize,
         old: &[usize],
         findings: &mut Findings,
-    ) -> anyhow::Result<()> {
-        let before = levels(cluster).await;
+    ) -> Result<()> {
+        let before = levels(cluster).await?;
         let result = self.upgrade(cluster, &[through]).await?;
         let ids: Vec<String> = old
             .iter()
@@ -75,7 +69,7 @@ impl Operator {
                 "nodes {ids:?} run the old release, but `cluster upgrade` did not exit with {NOT_APPLIED} and the id of one: {result:?}"
             )
         });
-        let levels = levels(cluster).await;
+        let levels = levels(cluster).await?;
         findings.require(levels == before, "upgrade", || {
             format!("the rejected `cluster upgrade` changed the levels {before:?} of the nodes to {levels:?}")
         });
@@ -83,8 +77,8 @@ impl Operator {
     }
 
     /// Raises the level, and waits until all nodes have it.
-    pub(super) async fn raise(&self, cluster: &TestCluster, findings: &mut Findings) -> anyhow::Result<u32> {
-        let before = levels(cluster).await.into_iter().max().unwrap_or(FIRST_LEVEL);
+    pub(super) async fn raise(&self, cluster: &TestCluster, findings: &mut Findings) -> Result<u32> {
+        let before = levels(cluster).await?.into_iter().max().unwrap_or(FIRST_LEVEL);
         let all: Vec<usize> = (0..cluster.connections.len()).collect();
         let result = self.upgrade(cluster, &all).await?;
         let response: Value = serde_json::from_str(&result.output).unwrap_or_default();
@@ -98,19 +92,12 @@ impl Operator {
             return Ok(before);
         }
         cluster
-            .wait(
-                APPLY_TIMEOUT,
-                "every node has the new level",
-                async |cluster: &TestCluster| {
-                    let levels = levels(cluster).await;
-                    Ok(levels.len() == all.len() && levels.iter().all(|known| *known == level))
-                },
-            )
+            .wait_for_all("has the new level", |status| status.feature_level == level)
             .await?;
         Ok(level)
     }
 
-    async fn upgrade(&self, cluster: &TestCluster, through: &[usize]) -> anyhow::Result<CommandResult> {
+    async fn upgrade(&self, cluster: &TestCluster, through: &[usize]) -> Result<CommandResult> {
         self.run(&[
             "cluster",
             "upgrade",
@@ -121,7 +108,7 @@ impl Operator {
         .await
     }
 
-    async fn run(&self, arguments: &[&str]) -> anyhow::Result<CommandResult> {
+    async fn run(&self, arguments: &[&str]) -> Result<CommandResult> {
         let running = Command::from(command(&self.binary))
             .args(arguments)
             .stdin(Stdio::null())
@@ -145,11 +132,8 @@ pub(super) async fn expect_old_release_rejects(
     old: &Path,
     node: &Node,
     findings: &mut Findings,
-) -> anyhow::Result<()> {
+) -> Result<()> {
     let folder = node.spec.folder.join("copy");
-    if folder.exists() {
-        std::fs::remove_dir_all(&folder)?;
-    }
     copy(&node.data_dir(), &folder.join("data"))?;
     let mut config: toml::Table = std::fs::read_to_string(node.config_path())?.parse()?;
     let Some(toml::Value::Table(section)) = config.get_mut("node") else {
@@ -172,7 +156,7 @@ pub(super) async fn expect_old_release_rejects(
         "the old release, with data of node {} at the new level,",
         node.spec.id
     );
-    match tokio::time::timeout(EXIT_TIMEOUT, running).await {
+    match tokio::time::timeout(TIMEOUT, running).await {
         Err(_) => findings.broken("upgrade", format!("{what} keeps running")),
         Ok(output) => {
             let output = output?;
@@ -190,31 +174,14 @@ pub(super) async fn expect_old_release_rejects(
     Ok(())
 }
 
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(to)?;
-    for entry in std::fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
-        } else {
-            std::fs::copy(entry.path(), target)?;
-        }
-    }
-    Ok(())
-}
-
 fn endpoints(cluster: &TestCluster, positions: &[usize]) -> String {
     let addresses = cluster.processes.addresses();
     let chosen = positions.iter().map(|position| addresses[*position].to_string());
     chosen.collect::<Vec<_>>().join(",")
 }
 
-/// The level of each node that responds. Nodes of the first release report none.
-async fn levels(cluster: &TestCluster) -> Vec<u32> {
-    let statuses = cluster.statuses().await;
-    let statuses = statuses.iter().flatten();
-    statuses
-        .map(|status| status.feature_level.max(FIRST_LEVEL))
-        .collect()
+/// The level of each node. Nodes of the first release report none.
+async fn levels(cluster: &TestCluster) -> Result<Vec<u32>> {
+    let level = async |node| Ok(cluster.status(node).await?.feature_level.max(FIRST_LEVEL));
+    futures::future::try_join_all(ALL.map(level)).await
 }

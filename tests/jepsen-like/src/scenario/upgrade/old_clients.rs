@@ -8,26 +8,20 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::Context as _;
 use brama_harness::processes::command;
-use brama_proto::v1;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::task::JoinSet;
 
-use super::super::test_cluster::TestCluster;
-use crate::findings::Findings;
 use crate::ledger::Ledger;
 use crate::subscriber::revision_of;
+use crate::toolkit::*;
 
 /// While a node is down, the client tries the other nodes for this time.
 const TIMEOUT: &str = "60s";
-/// The last events arrive within this time.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(20);
 /// The kinds of events that the first release knows. Nodes send newer kinds in another form to
 /// clients that do not know them: see [`older_kind`].
 const FIRST_KINDS: std::ops::RangeInclusive<i32> = 1..=12;
@@ -80,13 +74,8 @@ struct Printed {
 
 impl OldClients {
     /// Starts the clients. Each gets the nodes in a different order.
-    pub(super) fn start(binary: &Path, cluster: &TestCluster) -> anyhow::Result<Self> {
-        let mut endpoints: Vec<String> = cluster
-            .processes
-            .addresses()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+    pub(super) fn start(binary: &Path, cluster: &TestCluster) -> Result<Self> {
+        let mut endpoints = cluster.processes.endpoints();
         let mut clients = Vec::new();
         for (position, (arguments, format)) in CLIENTS.into_iter().enumerate() {
             let name = format!("brama {}", arguments.join(" "));
@@ -120,27 +109,15 @@ impl OldClients {
     }
 
     /// Waits until each client has printed the newest event, and stops the clients.
-    pub(super) async fn end(mut self, cluster: &TestCluster, findings: &mut Findings) -> anyhow::Result<()> {
-        let statuses = cluster.statuses().await;
-        let revisions = statuses
-            .iter()
-            .flatten()
-            .filter_map(|status| status.header.as_ref());
-        let newest = revisions.map(|header| header.revision).max().unwrap_or(0);
-        let all_complete = |clients: &[OldClient]| {
-            clients.iter().all(|client| {
-                let printed = client.printed.lock();
-                printed.unconfirmed.is_empty() && printed.next.is_some_and(|next| next > newest)
-            })
+    pub(super) async fn end(mut self, cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
+        let newest = revision(&cluster.status(cluster.leader().await?).await?);
+        let is_complete = |client: &OldClient| {
+            let mut printed = client.printed.lock();
+            printed.compare(&cluster.ledger);
+            printed.unconfirmed.is_empty() && printed.next > Some(newest)
         };
         // Clients that do not get there are reported below.
-        let _ = cluster
-            .wait(
-                ARRIVAL_TIMEOUT,
-                "the clients of the old release have every event",
-                async |_| Ok(all_complete(&self.clients)),
-            )
-            .await;
+        let _ = wait("all events", async || self.clients.iter().all(is_complete)).await;
         for client in &mut self.clients {
             let (name, log) = (&client.name, &client.log);
             if let Some(status) = client.process.try_wait()? {
@@ -153,9 +130,15 @@ impl OldClients {
             let mut printed = client.printed.lock();
             printed.compare(&cluster.ledger);
             let next = printed.next.unwrap_or(0);
-            findings.require(next > newest && printed.unconfirmed.is_empty(), "G7", || {
-                format!("`{name}` of the old release is at revision {next} of {newest}")
-            });
+            findings.require(
+                next > newest
+                    && printed
+                        .unconfirmed
+                        .iter()
+                        .all(|event| event["revision"].as_u64() > Some(newest)),
+                "G7",
+                || format!("`{name}` of the old release is at revision {next} of {newest}"),
+            );
             for problem in &printed.problems {
                 findings.broken("G7", format!("`{name}` of the old release: {problem}"));
             }

@@ -5,20 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use brama_proto::v1;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
-use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
-use super::super::test_cluster::TestCluster;
 use crate::circuits::expiry;
-use crate::findings::Findings;
 use crate::rpc::{Failure, Nodes, answer, timed};
+use crate::toolkit::*;
 use crate::workload::is_retryable;
 
 const INTERVAL: Duration = Duration::from_millis(25);
@@ -94,8 +88,7 @@ pub(super) struct Refusals {
     observed: Arc<Mutex<Observed>>,
     /// Locked while a command is sent.
     sets_max: Arc<tokio::sync::Mutex<bool>>,
-    stop: CancellationToken,
-    task: JoinSet<()>,
+    task: Tasks,
 }
 
 #[derive(Default)]
@@ -106,11 +99,8 @@ struct Observed {
 
 impl Refusals {
     /// Starts the client, which uses all nodes of the cluster. `level`: its feature level.
-    pub(super) fn start(cluster: &TestCluster, level: u32, seed: u64) -> anyhow::Result<Self> {
-        let (observed, stop) = (
-            Arc::new(Mutex::new(Observed::default())),
-            CancellationToken::new(),
-        );
+    pub(super) fn start(cluster: &TestCluster, level: u32, seed: u64) -> Result<Self> {
+        let observed = Arc::new(Mutex::new(Observed::default()));
         let sets_max = Arc::new(tokio::sync::Mutex::new(level >= 2));
         let sender = Sender {
             sets_max: sets_max.clone(),
@@ -119,12 +109,11 @@ impl Refusals {
             existing: cluster.circuits.get(0).name.clone(),
             rng: StdRng::seed_from_u64(seed ^ 0x0001_4e55),
         };
-        let mut task = JoinSet::new();
-        task.spawn(send_mistakes(sender, observed.clone(), stop.clone()));
+        let task = Tasks::default();
+        task.spawn(|stop| send_mistakes(sender, observed.clone(), stop));
         Ok(Self {
             observed,
             sets_max,
-            stop,
             task,
         })
     }
@@ -136,11 +125,8 @@ impl Refusals {
     }
 
     /// Stops the client. Each kind of command must have been rejected for the expected reason.
-    pub(super) async fn end(mut self, findings: &mut Findings) -> anyhow::Result<()> {
-        self.stop.cancel();
-        while let Some(task) = self.task.join_next().await {
-            task?;
-        }
+    pub(super) async fn end(self, findings: &mut Findings) -> Result<()> {
+        self.task.stop().await;
         let mut observed = self.observed.lock();
         findings.merge(std::mem::take(&mut observed.findings));
         for mistake in Mistake::ALL {

@@ -9,7 +9,7 @@
 use brama_proto::v1::RuleKind;
 
 use crate::check::linear::entry::Outcome;
-use crate::check::linear::told::{Change, Decision, billionths};
+use crate::check::linear::item_effect::{Change, Decision, billionths};
 use crate::history::{Details, Sample, ShownCounts, WindowFigures};
 use crate::rules::{AddedRules, Class, ClassRule, Length, PerClass, Rules, Window};
 use crate::time::Micros;

@@ -3,7 +3,7 @@
 use super::memory::{Counted, Memory, Ramp, Verdict};
 use super::{Circuit, FeatureLevel, Item, Known, Moment, Output, Phase, State};
 use crate::check::linear::entry::{APPLIED, LATE, Outcome};
-use crate::check::linear::told::{Change, Told};
+use crate::check::linear::item_effect::{Change, ItemEffect};
 use crate::history::{Details, ItemAnswer};
 use crate::rules::{Class, ClassRule, ClassRules, Length, Rules};
 
@@ -11,7 +11,7 @@ use crate::rules::{Class, ClassRule, ClassRules, Length, Rules};
 #[derive(Clone, Copy)]
 struct Said<'a> {
     answer: Option<&'a ItemAnswer>,
-    told: Option<&'a Told>,
+    observed: Option<&'a ItemEffect>,
 }
 
 /// What the failures of an item count for.
@@ -43,7 +43,7 @@ impl State {
         for (n, item) in items.iter().enumerate() {
             let said = Said {
                 answer: answer.and_then(|answer| answer.get(n)),
-                told: known.told.get(n),
+                observed: known.observed.get(n),
             };
             states = states
                 .into_iter()
@@ -62,7 +62,7 @@ impl State {
     fn item(mut self, item: &Item, session: u128, said: Said<'_>, at: Moment) -> Vec<Self> {
         let Some(circuit) = &mut self.circuit else {
             // The circuit is not registered, so nothing is counted.
-            let fits = said.answer.is_none_or(ItemAnswer::is_not_found) && said.told.is_none();
+            let fits = said.answer.is_none_or(ItemAnswer::is_not_found) && said.observed.is_none();
             return if fits { vec![self] } else { Vec::new() };
         };
         let mut states = Vec::new();
@@ -131,8 +131,8 @@ impl State {
                 }
             }
         }
-        if let Some(told) = said.told
-            && !self.explains(&changes, told)
+        if let Some(observed) = said.observed
+            && !self.explains(&changes, observed)
         {
             return None;
         }
@@ -161,12 +161,14 @@ impl State {
 
     /// Whether these changes are what the events say. The event of an opening determines how long
     /// it lasts.
-    fn explains(&mut self, changes: &[Change<Length>], told: &Told) -> bool {
-        let pairs = || changes.iter().zip(&told.changes);
-        if changes.len() != told.changes.len() || !pairs().all(|(change, told)| change.allows(told)) {
+    fn explains(&mut self, changes: &[Change<Length>], observed: &ItemEffect) -> bool {
+        let pairs = || changes.iter().zip(&observed.changes);
+        if changes.len() != observed.changes.len()
+            || !pairs().all(|(change, observed)| change.allows(observed))
+        {
             return false;
         }
-        match (told.changes.last(), &mut self.circuit) {
+        match (observed.changes.last(), &mut self.circuit) {
             (Some(Change::Opened { lasts, .. }), Some(circuit)) => circuit.lasts(*lasts),
             _ => true,
         }
@@ -178,8 +180,8 @@ impl State {
     }
 
     /// Whether the rules decide as the event says, when the wait for reporters ends.
-    pub(super) fn end_wait(&mut self, told: &[Told], at: Moment) -> bool {
-        let (Some(rules), [told]) = (self.rules(), told) else {
+    pub(super) fn end_wait(&mut self, observed: &[ItemEffect], at: Moment) -> bool {
+        let (Some(rules), [observed]) = (self.rules(), observed) else {
             return false;
         };
         let nothing = Counted {
@@ -191,7 +193,7 @@ impl State {
             now: at.cluster,
         };
         let change = self.decide(at, |memory, failures| memory.end_wait(&nothing, *failures));
-        self.explains(change.as_slice(), told)
+        self.explains(change.as_slice(), observed)
     }
 
     /// Opens the circuit, for the time that a failure has asked for if there is one.

@@ -20,10 +20,10 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt;
 
-use crate::hosts::Namespace;
+use crate::processes::Host;
 
-/// On loopback a connection is made immediately or not at all.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Long enough for a busy machine. On loopback, a closed port fails at once.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each request has a deadline for the node. If no answer arrives, the harness gives up this much
 /// later.
 const GRACE: Duration = Duration::from_millis(100);
@@ -67,17 +67,25 @@ impl Nodes {
     /// # Errors
     /// If an address is invalid.
     pub fn connect(
-        host: Option<&Arc<Namespace>>,
+        host: Option<Arc<dyn Host>>,
         tls: Option<&ClientTls>,
         addresses: impl IntoIterator<Item = SocketAddr>,
     ) -> anyhow::Result<Self> {
         let channel = |address| {
-            let endpoint = endpoint(address)?;
-            let dial = host.map(|host| {
+            let mut endpoint = endpoint(address)?;
+            if host.is_some() {
+                // Dropped packets close no connection. Only missing answers reveal them.
+                endpoint = endpoint
+                    .connect_timeout(Duration::from_millis(500))
+                    .http2_keep_alive_interval(Duration::from_secs(1))
+                    .keep_alive_timeout(Duration::from_secs(2))
+                    .keep_alive_while_idle(true);
+            }
+            let dial = host.as_ref().map(|host| {
                 let host = host.clone();
                 let dial = move |_: http::Uri| {
                     let host = host.clone();
-                    async move { anyhow::Ok(TokioIo::new(dial(&host, address).await?)) }
+                    async move { anyhow::Ok(TokioIo::new(dial(&*host, address).await?)) }
                 };
                 tower::service_fn(dial)
             });
@@ -138,15 +146,11 @@ impl Nodes {
 pub fn endpoint(address: SocketAddr) -> anyhow::Result<Endpoint> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT)
-        .tcp_nodelay(true)
-        // A stopped process keeps its connections open. Only missing answers reveal it.
-        .http2_keep_alive_interval(Duration::from_secs(1))
-        .keep_alive_timeout(Duration::from_secs(2))
-        .keep_alive_while_idle(true))
+        .tcp_nodelay(true))
 }
 
-async fn dial(host: &Namespace, address: SocketAddr) -> anyhow::Result<TcpStream> {
-    let stream = host.connect(address).await?;
+async fn dial(host: &dyn Host, address: SocketAddr) -> anyhow::Result<TcpStream> {
+    let stream = host.socket()?.connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -243,7 +247,7 @@ mod tests {
 
     fn status_with(code: Code, reason: &str) -> Status {
         let details = ErrorDetails::with_error_info(reason, "brama", [] as [(String, String); 0]);
-        Status::with_error_details(code, "told", details)
+        Status::with_error_details(code, "a message", details)
     }
 
     #[test]

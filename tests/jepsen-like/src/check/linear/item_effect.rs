@@ -16,7 +16,7 @@ use crate::time::{Micros, of_timestamp};
 
 /// What the events say about one item.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct ItemEffect {
     /// The cluster time at which it was applied.
     pub(super) time: Micros,
     /// The changes that it caused, in order.
@@ -64,15 +64,15 @@ pub(super) struct Decision {
 }
 
 /// All reported items with events, by batch and position.
-pub(super) struct ToldItems<'a> {
-    items: HashMap<(&'a str, usize), Told>,
+pub(super) struct ItemEffects<'a> {
+    items: HashMap<(&'a str, usize), ItemEffect>,
     /// What was decided at the end of a wait for reporters, with circuit and revision.
-    pub(super) after_waits: Vec<(CircuitIndex, u64, Told)>,
+    pub(super) after_waits: Vec<(CircuitIndex, u64, ItemEffect)>,
 }
 
-impl<'a> ToldItems<'a> {
+impl<'a> ItemEffects<'a> {
     pub(super) fn of(evidence: &'a Evidence) -> Self {
-        let mut items: HashMap<(&str, usize), Told> = HashMap::new();
+        let mut items: HashMap<(&str, usize), ItemEffect> = HashMap::new();
         let mut after_waits = Vec::new();
         let mut previous: Option<&Event> = None;
         for event in evidence.events.values().map(|seen| &*seen.event) {
@@ -87,27 +87,27 @@ impl<'a> ToldItems<'a> {
                 position(event)
             };
             if item.is_none() && (is_suspicion || is_after_wait(event)) {
-                let told = Told {
+                let observed = ItemEffect {
                     time: event.time.as_ref().map_or(0, of_timestamp),
                     changes: Change::of(event).into_iter().collect(),
                 };
                 after_waits.extend(
                     evidence
                         .circuit_of(event)
-                        .map(|circuit| (circuit, event.revision, told)),
+                        .map(|circuit| (circuit, event.revision, observed)),
                 );
             }
             let Some(item) = item else { continue };
-            let told = items.entry(item).or_insert_with(|| Told {
+            let observed = items.entry(item).or_insert_with(|| ItemEffect {
                 time: event.time.as_ref().map_or(0, of_timestamp),
                 changes: Vec::new(),
             });
-            told.changes.extend(Change::of(event));
+            observed.changes.extend(Change::of(event));
         }
         Self { items, after_waits }
     }
 
-    pub(super) fn get<'b>(&'b self, batch: &'b str, position: usize) -> Option<&'b Told> {
+    pub(super) fn get<'b>(&'b self, batch: &'b str, position: usize) -> Option<&'b ItemEffect> {
         self.items.get(&(batch, position))
     }
 }
@@ -159,20 +159,20 @@ impl Change<Micros> {
 
 impl Change<Length> {
     /// Whether an event can say this about the change.
-    pub(super) fn allows(&self, told: &Change<Micros>) -> bool {
+    pub(super) fn allows(&self, observed: &Change<Micros>) -> bool {
         let within = |length: &Option<Length>, us: &Option<Micros>| match (length, us) {
             (Some(length), Some(us)) => length.contains(*us),
             (length, us) => length.is_none() && us.is_none(),
         };
-        match (self, told) {
+        match (self, observed) {
             (
                 Self::Opened { rule, lasts },
                 Change::Opened {
-                    rule: told,
+                    rule: observed,
                     lasts: us,
                 },
-            ) => rule == told && within(lasts, us),
-            (Self::Extended { until }, Change::Extended { until: told }) => until == told,
+            ) => rule == observed && within(lasts, us),
+            (Self::Extended { until }, Change::Extended { until: observed }) => until == observed,
             (Self::Closed { ramp }, Change::Closed { ramp: us }) => within(ramp, us),
             (
                 Self::Suspected {
@@ -181,11 +181,11 @@ impl Change<Length> {
                     sessions,
                 },
                 Change::Suspected {
-                    rule: told,
+                    rule: observed,
                     lasts: us,
                     sessions: named,
                 },
-            ) => rule == told && within(lasts, us) && sessions == named,
+            ) => rule == observed && within(lasts, us) && sessions == named,
             _ => false,
         }
     }

@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// If the node does not answer, or does not serve metrics.
-pub(crate) async fn scrape(address: SocketAddr) -> anyhow::Result<String> {
+pub async fn scrape(address: SocketAddr) -> anyhow::Result<String> {
     let client: Client<_, Empty<Bytes>> = Client::builder(TokioExecutor::new()).build_http();
     let ask = async {
         let answer = client.get(format!("http://{address}/metrics").parse()?).await?;
@@ -33,7 +33,7 @@ pub(crate) async fn scrape(address: SocketAddr) -> anyhow::Result<String> {
 }
 
 /// The value of a gauge or counter without labels.
-pub(crate) fn value(page: &str, name: &str) -> Option<f64> {
+pub fn value(page: &str, name: &str) -> Option<f64> {
     let line = page
         .lines()
         .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

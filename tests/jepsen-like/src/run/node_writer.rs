@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::circuits::Circuits;
 use crate::history::{Action, Answer, History, Item, OpResult};
-use crate::rpc::{Failure, Nodes, answer, timed};
+use crate::rpc::{Nodes, answer, timed};
 use crate::workload::{BATCH_KEY, ITEM_KEY};
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -21,7 +21,7 @@ const FIRST_CLIENT: u32 = 2000;
 const FIRST_GENERATION: u64 = 1;
 
 /// Writes regularly to one node.
-pub(super) struct SteadyWriter {
+pub(super) struct NodeWriter {
     pub(super) nodes: Nodes,
     /// The position of the node.
     pub(super) node: usize,
@@ -30,7 +30,7 @@ pub(super) struct SteadyWriter {
     pub(super) seed: u64,
 }
 
-impl SteadyWriter {
+impl NodeWriter {
     /// Writes until `stop`.
     pub(super) async fn run(self, stop: CancellationToken) {
         let client = FIRST_CLIENT.saturating_add(u32::try_from(self.node).unwrap_or(u32::MAX));
@@ -95,11 +95,7 @@ impl SteadyWriter {
         let op = self.history.begin(client, action);
         let mut circuits = self.nodes.circuits(self.node);
         let answered = answer(TIMEOUT, circuits.report(timed(request, TIMEOUT))).await;
-        let outcome = match answered {
-            Ok(response) => OpResult::Ok(Answer::reported(&response)),
-            Err(Failure::Refused { reason, .. }) => OpResult::Refused(reason),
-            Err(Failure::Unknown(message)) => OpResult::Unknown(message),
-        };
+        let outcome = OpResult::of(&answered, Answer::reported);
         self.history.end(op, 1, outcome.clone());
         outcome
     }

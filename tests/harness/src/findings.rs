@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 /// How many examples are shown for each broken guarantee; the rest is only counted.
 const SHOWN: usize = 10;
+const NOT_JUDGED: &str = "not judged";
 
 /// All results of a run: broken guarantees, gaps in the evidence, successful checks and
 /// measurements.
@@ -61,6 +62,11 @@ impl Findings {
         self.figures.push((name.into(), value.into()));
     }
 
+    /// Adds something that is shown, but does not change the verdict on this machine.
+    pub fn not_judged(&mut self, what: impl Into<String>) {
+        self.figure(NOT_JUDGED, what);
+    }
+
     /// Adds a drawing of a broken guarantee.
     pub fn draw(&mut self, drawing: Drawing) {
         self.drawings.push(drawing);
@@ -89,13 +95,11 @@ impl Findings {
         self.drawings.extend(other.drawings);
     }
 
-    /// Adds only the broken guarantees and inconclusive checks of another part, with its drawings.
-    pub fn merge_failures(&mut self, other: Self) {
-        self.merge(Self {
-            held: Vec::new(),
-            figures: Vec::new(),
-            ..other
-        });
+    /// Adds the findings of another part, without its successful checks and its measurements.
+    pub fn merge_failures(&mut self, mut other: Self) {
+        other.held.clear();
+        other.figures.retain(|(name, _)| name == NOT_JUDGED);
+        self.merge(other);
     }
 
     /// The number of findings against `guarantee`.
