@@ -329,6 +329,8 @@ fn report_details() -> ReportDetails {
         retry_after_ms: Some(30_000),
         order: Default::default(),
         results: None,
+        consecutive: None,
+        shares_events: false,
     }
 }
 

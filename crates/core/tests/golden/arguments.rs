@@ -104,6 +104,8 @@ impl<'a> Arguments<'a> {
             sample: self.text("sample").map(sample).transpose()?,
             order: Default::default(),
             results: None,
+            consecutive: None,
+            shares_events: false,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }

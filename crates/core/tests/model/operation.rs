@@ -123,6 +123,8 @@ impl Item {
             retry_after_ms: self.retry_after_ms,
             order: Default::default(),
             results: None,
+            consecutive: None,
+            shares_events: false,
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }

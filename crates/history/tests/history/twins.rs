@@ -330,6 +330,8 @@ fn item(
         order,
         retry_after_ms: report.retry_after_ms.filter(|_| has_failure),
         results: (summary.slow > 0).then(|| Box::new(with_limit(None))),
+        consecutive: None,
+        shares_events: false,
     };
     ReportItem {
         name: name(circuit),

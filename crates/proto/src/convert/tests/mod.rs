@@ -97,6 +97,7 @@ fn item() -> v1::ReportItem {
         }),
         order: Default::default(),
         results: None,
+        consecutive: None,
     }
 }
 

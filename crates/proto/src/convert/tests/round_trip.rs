@@ -178,6 +178,8 @@ fn reports_are_converted_with_all_fields() {
         retry_after_ms: Some(700),
         order: Default::default(),
         results: None,
+        consecutive: None,
+        shares_events: false,
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -280,6 +282,8 @@ fn single_outcomes_are_converted_to_reports() {
         retry_after_ms: Some(5),
         order: Default::default(),
         results: None,
+        consecutive: None,
+        shares_events: false,
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }

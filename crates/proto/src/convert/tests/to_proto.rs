@@ -157,6 +157,8 @@ fn details() -> EventDetails {
             retry_after_ms: Some(13),
             order: Default::default(),
             results: None,
+            consecutive: None,
+            shares_events: false,
         })),
         late: true,
         reporters: 17,
