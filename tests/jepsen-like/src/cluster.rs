@@ -172,7 +172,23 @@ impl Cluster {
             .wait_until_ready(Duration::from_secs(60))
             .await
             .with_context(|| cluster.tails())?;
+        cluster.raise_level(Duration::from_secs(60)).await?;
         Ok(cluster)
+    }
+
+    /// A cluster starts with level 1 if one of its nodes is slow to respond.
+    async fn raise_level(&self, within: Duration) -> anyhow::Result<()> {
+        let (nodes, deadline) = (self.connect()?, Instant::now() + within);
+        let mut raised = None;
+        while Instant::now() < deadline {
+            match status(&nodes, 0).await {
+                Some(status) if status.feature_level >= status.newest_feature_level => return Ok(()),
+                Some(_) => raised = Some(nodes.cluster(0).upgrade(v1::UpgradeRequest {}).await),
+                None => {}
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        bail!("the cluster does not get the newest feature level: {raised:?}")
     }
 
     /// Adds and starts a node that joins through the running ones. Does not wait for it. Returns
