@@ -1,12 +1,12 @@
-//! Finds the commit to upgrade from, in the table of format versions in docs/operations.md. The
+//! Finds the commit to upgrade from, in the table of feature levels in docs/operations.md. The
 //! table contains the first commit of each version.
 
 use anyhow::{Context, bail};
 
 /// The required columns of the table.
-const COLUMNS: [&str; 2] = ["format version", "first commit"];
+const COLUMNS: [&str; 2] = ["feature level", "first commit"];
 
-/// The last commit of the previous format version, as a git revision. If there is only one version,
+/// The last commit of the previous feature level, as a git revision. If there is only one version,
 /// this is its first commit.
 ///
 /// # Errors
@@ -14,7 +14,7 @@ const COLUMNS: [&str; 2] = ["format version", "first commit"];
 pub fn previous_release(page: &str) -> anyhow::Result<String> {
     let mut versions = versions(page)?;
     versions.sort_unstable();
-    let (_, newest) = versions.last().context("the table of format versions is empty")?;
+    let (_, newest) = versions.last().context("the table of feature levels is empty")?;
     Ok(if versions.len() == 1 {
         newest.clone()
     } else {
@@ -22,7 +22,7 @@ pub fn previous_release(page: &str) -> anyhow::Result<String> {
     })
 }
 
-/// Each format version with its first commit.
+/// Each feature level with its first commit.
 fn versions(page: &str) -> anyhow::Result<Vec<(u32, String)>> {
     let mut lines = page.lines();
     let positions = lines
@@ -39,7 +39,7 @@ fn versions(page: &str) -> anyhow::Result<Vec<(u32, String)>> {
         let (version, commit) = (cell(positions.0), cell(positions.1));
         let number = version
             .parse()
-            .with_context(|| format!("{version:?} is not a format version"))?;
+            .with_context(|| format!("{version:?} is not a feature level"))?;
         if commit.len() < 7 || !commit.chars().all(|digit| digit.is_ascii_hexdigit()) {
             bail!("{commit:?} is not a commit");
         }

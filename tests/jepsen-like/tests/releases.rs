@@ -1,11 +1,11 @@
-//! Tests the table of format versions, which determines the release that `scripts/faults upgrade`
+//! Tests the table of feature levels, which determines the release that `scripts/faults upgrade`
 //! starts from.
 
 use brama_faults::releases::previous_release;
 
 fn page(rows: &str) -> String {
     format!(
-        "# Operating\n\n| a | b |\n| --- | --- |\n| 9 | x |\n\n| format version | release | first commit | what it adds |\n| --- | --- | --- | --- |\n{rows}\nMore text | with a line.\n"
+        "# Operating\n\n| a | b |\n| --- | --- |\n| 9 | x |\n\n| feature level | release | first commit | what it adds |\n| --- | --- | --- | --- |\n{rows}\nMore text | with a line.\n"
     )
 }
 
@@ -25,7 +25,7 @@ fn an_invalid_table_is_reported() {
     assert!(error_of("# Operating\n").contains("no table"));
     assert!(error_of(&page("")).contains("is empty"));
     assert!(error_of(&page("| 1 | 0.1.0 | main | |\n")).contains("not a commit"));
-    assert!(error_of(&page("| one | 0.1.0 | `a0856c1` | |\n")).contains("not a format version"));
+    assert!(error_of(&page("| one | 0.1.0 | `a0856c1` | |\n")).contains("not a feature level"));
 }
 
 #[test]
