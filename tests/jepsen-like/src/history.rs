@@ -221,6 +221,13 @@ pub struct Details {
     pub sample: Option<Sample>,
     /// The time after which to try again, in milliseconds.
     pub retry_after_ms: Option<u64>,
+    /// The calls that count for runs of failures: so many successes, and then so many failures.
+    /// `None`: all calls.
+    #[serde(default)]
+    pub picked: Option<(u8, u8)>,
+    /// Whether it was sent with `Fleet.Sync`. The revision in the answer is then an upper bound.
+    #[serde(default)]
+    pub by_sync: bool,
 }
 
 /// The calls of a period, for rates.

@@ -7,6 +7,7 @@ mod idle_check;
 mod node_writer;
 mod options;
 mod resources;
+mod view_watcher;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ use crate::speed::{SLOWDOWN, Speed as _, distribution};
 use crate::subscriber::{Subscriber, reread};
 use crate::time::{Clock, Micros};
 use crate::tokens::TokenWorkload;
-use crate::workload::Client;
+use crate::workload::{Client, Protocol};
 use coverage::ChosenFaults;
 use idle_check::IdleCheck;
 use node_writer::NodeWriter;
@@ -187,6 +188,11 @@ impl Run {
                 watchers.spawn(subscriber.run(watching.clone()));
             }
         }
+        let mut views = JoinSet::new();
+        for node in self.cluster.connect()?.channels() {
+            let circuits = self.circuits.clone();
+            views.spawn(view_watcher::watch(node.clone(), circuits, working.clone()));
+        }
         let mut first = self.client(0, &history)?;
         first
             .set_global_expiry()
@@ -197,7 +203,9 @@ impl Run {
             .await
             .context("cannot register the circuits")?;
         for id in 1..=options.clients {
-            clients.spawn(self.client(id, &history)?.run(working.clone()));
+            let protocol = [Protocol::Fleet, Protocol::Circuits][id as usize % 2];
+            let client = self.client(id, &history)?.with_protocol(protocol);
+            clients.spawn(client.run(working.clone()));
         }
         for node in 0..self.cluster.nodes().len() {
             clients.spawn(self.node_writer(node, &history)?.run(working.clone()));
@@ -335,6 +343,10 @@ impl Run {
         findings.merge(delivered);
         findings.merge(observed.findings);
         findings.merge(check::all(&evidence));
+        // With a short log, events can be missing. The line above reports that.
+        if evidence.events.keys().next_back() == Some(&(evidence.events.len() as u64)) {
+            findings.merge(check::views::check(&evidence, &views.join_all().await.concat()));
+        }
         Ok((findings, evidence, ledger.last_arrivals()))
     }
 

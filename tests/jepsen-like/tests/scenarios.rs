@@ -57,6 +57,7 @@ tests! {
     clients_obey_a_mode_of_many_circuits_in_time: "modes --circuits 500 --times 1",
     many_clients_agree_on_a_circuit: "fleet --clients 60 --processes 2 --times 5",
     many_outcomes_need_few_batches_and_count_once: "busy --rate 20000 --seconds 10",
+    held_reports_count_once: "held-reports --times 2",
     clients_decide_while_every_node_is_paused: "stopped --seconds 5",
     a_service_survives_every_outage_of_its_cluster: "lifecycle --seconds 5 --replicas 3",
     only_nodes_that_can_lead_take_over_leadership: "transfer --times 1",

@@ -22,6 +22,8 @@
 //!   search. The model also decides which rule opens a circuit, with which figures.
 //! - `reads` (G2): a linearizable read contains everything acknowledged before it, and shows
 //!   exactly what the events say.
+//! - `synced` finds the exact revisions of batches of `Fleet.Sync`, for the checks above.
+//! - [`views`] (G7): the views of `Fleet.Watch` show what the events say, and miss no change.
 //! - [`figures`]: how many operations ran, and whether each kind succeeded during a fault.
 
 mod bulk;
@@ -44,10 +46,12 @@ mod reads;
 mod rules;
 #[cfg(test)]
 pub(crate) mod samples;
+mod synced;
 mod timing;
 mod totals;
 mod transitions;
 mod underneath;
+pub mod views;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +97,7 @@ pub fn all(evidence: &Evidence) -> Findings {
         ));
         return findings;
     }
+    let evidence = &synced::with_exact_revisions(evidence);
     let underneath = Underneath::of(evidence);
     let circuits = &underneath.evidence;
     findings.merge(all_effects(evidence, &underneath));

@@ -1,6 +1,6 @@
 //! The circuits underneath their modes.
 //!
-//! A circuit with a mode goes on to count, and to change its state by its policy. Its events then
+//! A circuit with a mode keeps counting, and changes its state by its policy. Its events then
 //! have other types, and the states that clients obey. Most checks are about the circuit itself.
 //! For them, this module gives each event the type and the states that it would have without modes.
 

@@ -29,6 +29,7 @@ mod faketime;
 mod fleet;
 mod fsync_error;
 mod full_disk;
+mod held_reports;
 mod hostile;
 mod idle;
 mod kill_all;
@@ -111,6 +112,7 @@ scenarios! {
     Modes(modes) needs Nothing,
     Fleet(fleet) needs Nothing,
     Busy(busy) needs Nothing,
+    HeldReports(held_reports) needs Nothing,
     Stopped(stopped) needs Nothing,
     Lifecycle(lifecycle) needs Nothing,
     Rates(rates) needs Nothing,

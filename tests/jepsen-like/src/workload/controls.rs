@@ -126,7 +126,7 @@ impl Client {
             doubtful,
             answered,
         } = self
-            .call_with_retries_by(ControlClient::new, BULK_PATIENCE, |mut client, within| {
+            .call_with_retries(ControlClient::new, BULK_PATIENCE, |mut client, within| {
                 let request = timed(request.clone(), within);
                 async move { client.bulk(request).await }
             })
@@ -210,7 +210,7 @@ impl Client {
             doubtful,
             answered,
         } = self
-            .call_with_retries_by(ControlClient::new, BULK_PATIENCE, |mut client, within| {
+            .call_with_retries(ControlClient::new, BULK_PATIENCE, |mut client, within| {
                 let request = timed(request.clone(), within);
                 async move { client.put_profile(request).await }
             })

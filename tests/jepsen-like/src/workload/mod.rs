@@ -24,11 +24,13 @@ use crate::rpc::{Failure, Nodes, answer};
 mod admin;
 mod controls;
 mod mix;
+mod protocol;
 mod reads;
 mod reports;
 
 use controls::ProfileRevisions;
 pub use mix::{Kind, Mix};
+pub use protocol::Protocol;
 #[cfg(test)]
 pub(crate) use reports::{random_details, wire_item};
 
@@ -90,6 +92,7 @@ pub struct Client {
     circuit_count: usize,
     history: Arc<History>,
     mix: Mix,
+    protocol: Protocol,
     rng: StdRng,
     session: Session,
     sessions: u64,
@@ -130,6 +133,7 @@ impl Client {
             circuits,
             history,
             mix,
+            protocol: Protocol::Circuits,
             rng: StdRng::seed_from_u64(seed.wrapping_mul(0x9e37_79b9).wrapping_add(u64::from(id))),
             session: Session {
                 name: String::new(),
@@ -147,6 +151,13 @@ impl Client {
     #[must_use]
     pub fn on_first(mut self, circuits: usize) -> Self {
         self.circuit_count = circuits;
+        self
+    }
+
+    /// Makes the client report batches and acquire permits with this protocol.
+    #[must_use]
+    pub fn with_protocol(mut self, protocol: Protocol) -> Self {
+        self.protocol = protocol;
         self
     }
 
@@ -184,20 +195,7 @@ impl Client {
 
     /// Tries random nodes until one answers or refuses the request permanently, or until the time
     /// is over.
-    async fn call_with_retries<T, Fut>(
-        &mut self,
-        patience: Duration,
-        attempt: impl Fn(CircuitsClient<Channel>, Duration) -> Fut,
-    ) -> Retried<T>
-    where
-        Fut: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.call_with_retries_by(CircuitsClient::new, patience, attempt)
-            .await
-    }
-
-    /// Like `call_with_retries`, for another service.
-    async fn call_with_retries_by<C, T, Fut>(
+    async fn call_with_retries<C, T, Fut>(
         &mut self,
         connect: impl Fn(Channel) -> C,
         patience: Duration,
@@ -291,11 +289,6 @@ impl Client {
 
     fn name(&self, circuit: CircuitIndex) -> Option<v1::CircuitName> {
         Some(self.circuits.get(circuit).name.clone())
-    }
-
-    /// A connection to a random node.
-    fn random_node(&mut self) -> CircuitsClient<Channel> {
-        CircuitsClient::new(self.random_channel())
     }
 
     fn random_channel(&mut self) -> Channel {

@@ -2,6 +2,7 @@
 //! one, and probes.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::time::Duration;
 
 use brama_proto::v1;
@@ -128,7 +129,11 @@ impl Client {
     }
 
     /// Reports one batch until it is acknowledged, or until the time is over.
-    async fn report(&mut self, items: Vec<Item>, is_long: bool) {
+    async fn report(&mut self, mut items: Vec<Item>, is_long: bool) {
+        let protocol = self.protocol;
+        for item in &mut items {
+            protocol.prepare(item, &mut self.rng);
+        }
         if self.session.sequence >= BATCHES_PER_SESSION {
             self.begin_session();
         }
@@ -181,9 +186,8 @@ impl Client {
                 answered: twice.swap_remove(first),
             },
             None => {
-                self.call_with_retries(patience, |mut client, within| {
-                    let request = timed(request.clone(), within);
-                    async move { client.report(request).await }
+                self.call_with_retries(identity, patience, |node, within| {
+                    protocol.report(node, request.clone(), within)
                 })
                 .await
             }
@@ -213,8 +217,7 @@ impl Client {
             self.history.again(op, outcome);
         }
         if answered.is_ok() && !is_long && self.rng.random_bool(AGAIN) {
-            let mut client = self.random_node();
-            let again = answer(ATTEMPT, client.report(timed(request, ATTEMPT))).await;
+            let again = answer(ATTEMPT, protocol.report(self.random_channel(), request, ATTEMPT)).await;
             let outcome = again.map_or_else(failed, |response| OpResult::Ok(Answer::reported(&response)));
             self.history.again(op, outcome);
         }
@@ -225,16 +228,14 @@ impl Client {
         &mut self,
         request: &v1::ReportRequest,
     ) -> Vec<Result<v1::ReportResponse, Failure>> {
-        let (mut one, mut other) = (self.random_node(), self.random_node());
-        let (first, second) = tokio::join!(
-            answer(ATTEMPT, one.report(timed(request.clone(), ATTEMPT))),
-            answer(ATTEMPT, other.report(timed(request.clone(), ATTEMPT))),
-        );
-        vec![first, second]
+        let nodes = [self.random_channel(), self.random_channel()];
+        let send = |node| answer(ATTEMPT, self.protocol.report(node, request.clone(), ATTEMPT));
+        futures::future::join_all(nodes.map(send)).await
     }
 
     /// Acquires a permit, and mostly reports the probe if it was granted.
     pub(super) async fn probe(&mut self, circuit: CircuitIndex) {
+        let protocol = self.protocol;
         let permit: [u8; 16] = self.rng.random();
         let action = Action::Acquire {
             circuit,
@@ -250,9 +251,8 @@ impl Client {
             doubtful,
             answered,
         } = self
-            .call_with_retries(3 * ATTEMPT, |mut client, within| {
-                let request = timed(request.clone(), within);
-                async move { client.acquire(request).await }
+            .call_with_retries(identity, 3 * ATTEMPT, |node, within| {
+                protocol.acquire(node, request.clone(), within)
             })
             .await;
         let outcome = answered.clone().map(|response| Answer::Admission {
@@ -325,6 +325,7 @@ pub(crate) fn random_details(outcomes: &str, rng: &mut impl Rng) -> Details {
         classes,
         sample,
         retry_after_ms: asks_to_wait.then(|| rng.random_range(100..1500)),
+        ..Details::default()
     }
 }
 
@@ -347,6 +348,15 @@ pub(crate) fn wire_item(circuits: &Circuits, batch: &str, position: usize, item:
         ]),
         classes: Class::wire(&item.details.classes),
         retry_after_ms: item.details.retry_after_ms,
+        consecutive: item.details.picked.map(|(successes, failures)| v1::Summary {
+            successes: successes.into(),
+            failures: failures.into(),
+            leading_successes: successes.into(),
+            leading_failures: if successes == 0 { failures.into() } else { 0 },
+            longest_failures: failures.into(),
+            trailing_failures: failures.into(),
+            ..Default::default()
+        }),
         sample: item.details.sample.map(|sample| v1::Sample {
             calls: sample.calls.into(),
             failures: sample.failures.into(),

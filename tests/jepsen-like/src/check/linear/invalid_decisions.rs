@@ -48,6 +48,8 @@ const REPORT: Report<'_> = Report {
         classes: [0; 3],
         sample: None,
         retry_after_ms: None,
+        picked: None,
+        by_sync: false,
     },
     failures: 1,
     opened_by: None,

@@ -175,7 +175,17 @@ impl Memory {
     pub(super) fn count(&mut self, counted: &Counted<'_>, failures: &mut u32) -> Verdict {
         self.ramp = self.ramp.filter(|ramp| counted.now < ramp.ends_at);
         let (used, by_call) = self.add_to_window(counted);
-        let outcomes = &counted.outcomes[..used];
+        let picked = counted.details.picked.map(|(successes, failures)| {
+            let mut picked = vec![Outcome::Success; successes.into()];
+            // Ignored failures are not among the outcomes.
+            let all = counted
+                .outcomes
+                .iter()
+                .filter(|outcome| **outcome == Outcome::Failure);
+            picked.extend(all.take(failures.into()));
+            picked
+        });
+        let outcomes = picked.as_deref().unwrap_or(&counted.outcomes[..used]);
         if let Some((rule, length)) = self.count_runs(&Counted { outcomes, ..*counted }, failures) {
             return Verdict::Opens {
                 rule,

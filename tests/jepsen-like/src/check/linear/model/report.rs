@@ -127,7 +127,17 @@ impl State {
                 // If the item names a generation, the outcomes after the transition are late.
                 if item.generation.is_none() && !rest.is_empty() {
                     let outcomes = rest.as_slice();
-                    changes.extend(self.count_closed(&Counted { outcomes, ..counted }, at));
+                    // Picked calls apply only to a circuit that was closed before the item.
+                    let details = &Details {
+                        picked: None,
+                        ..item.details
+                    };
+                    let rest = Counted {
+                        outcomes,
+                        details,
+                        ..counted
+                    };
+                    changes.extend(self.count_closed(&rest, at));
                 }
             }
         }
