@@ -1,6 +1,6 @@
 //! A handle for one circuit, and requests about it.
 //!
-//! [`crate::calls::admission`] decides whether a call is allowed, and [`crate::calls::guarded`] makes guarded calls.
+//! [`crate::calls`] decides whether a call is allowed, and makes guarded calls.
 
 use std::sync::{Arc, OnceLock};
 
@@ -11,7 +11,6 @@ use brama_core::reply::ItemReply;
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, Name};
 use brama_proto::v1;
-use brama_proto::v1::circuits_client::CircuitsClient;
 use tokio::time::Instant;
 
 use crate::cache::CachedCircuit;
@@ -21,7 +20,6 @@ use crate::outcome::class;
 use crate::registration::send_register;
 use crate::reports::item::Item;
 use crate::requests::{Config, Configure, Consistency, Register, Registered};
-use crate::transport::channel::Channel;
 use crate::transport::from_proto;
 
 /// One circuit of the cluster, registered or not. Clones are cheap.
@@ -35,8 +33,6 @@ pub struct Circuit {
     /// Set at the first decision.
     cached: OnceLock<Arc<CachedCircuit>>,
 }
-
-type Circuits = CircuitsClient<Channel>;
 
 impl Circuit {
     pub(crate) fn new(client: Client, name: CircuitName) -> Self {

@@ -7,8 +7,9 @@ use brama_proto::v1;
 use clap::Args;
 
 use super::args::{ConsistencyArg, NameArg, parse_consistency};
-use super::connection::{Connection, Idempotency, client};
-use super::{format, print_json};
+use super::connection::Connection;
+use super::format;
+use super::json::print_json;
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -38,17 +39,9 @@ pub(crate) async fn available(args: Available) -> CommandResult {
         name: Some(args.name.name()),
         consistency: args.consistency.map(ConsistencyArg::to_proto),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .available(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NoSideEffects, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        print_json("AvailableResponse", &response)?;
+        print_json(&response)?;
     } else {
         let (state, reason) = (response.state(), response.reason.as_deref());
         let line = if response.available {
@@ -72,17 +65,9 @@ pub(crate) async fn acquire(args: Acquire) -> CommandResult {
         name: Some(args.name.name()),
         permit_id: permit.to_vec(),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .acquire(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::Idempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        print_json("AcquireResponse", &response)?;
+        print_json(&response)?;
     } else {
         let mut out = std::io::stdout().lock();
         let (state, reason) = (response.state(), response.reason.as_deref());

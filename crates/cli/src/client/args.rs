@@ -372,6 +372,41 @@ pub(crate) fn require_field<T>(field: Option<T>, name: &str) -> Result<T, Comman
     })
 }
 
+/// What decides about the calls through a circuit.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub(crate) enum ModeName {
+    /// The state of the circuit
+    Normal,
+    /// No call passes, e.g. during maintenance
+    #[value(alias = "forced-open")]
+    ForcedOpen,
+    /// All calls pass, e.g. because the circuit opens wrongly
+    #[value(alias = "forced-closed")]
+    ForcedClosed,
+    /// All calls pass, to try a policy before it has an effect
+    #[value(alias = "metrics-only")]
+    MetricsOnly,
+}
+
+impl ModeName {
+    pub(crate) fn to_proto(self) -> v1::Mode {
+        match self {
+            Self::Normal => v1::Mode::Normal,
+            Self::ForcedOpen => v1::Mode::ForcedOpen,
+            Self::ForcedClosed => v1::Mode::ForcedClosed,
+            Self::MetricsOnly => v1::Mode::MetricsOnly,
+        }
+    }
+}
+
+/// Parses the name of a mode.
+pub(crate) fn parse_mode(text: &str) -> Result<v1::Mode, String> {
+    let mode = ModeName::from_str(text, false);
+    mode.map(ModeName::to_proto)
+        .map_err(|_| "expected normal, forced_open, forced_closed or metrics_only".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

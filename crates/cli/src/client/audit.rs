@@ -6,10 +6,11 @@ use std::time::Instant;
 use brama_proto::v1;
 use clap::Args;
 
-use super::connection::{Connection, Idempotency, client};
+use super::connection::Connection;
+use super::event_line;
 use super::format::event_time;
+use super::json::print_json_lines;
 use super::period::PeriodArgs;
-use super::{event_line, print_json_lines};
 use crate::exit::{CommandError, CommandResult, eprint_line};
 
 const PAGE_EVENTS: u32 = 10_000;
@@ -41,7 +42,7 @@ pub(crate) async fn audit(args: Audit) -> CommandResult {
     }
     let mut events = pages.iter().rev().flat_map(|page| &page.events).peekable();
     if args.connection.json {
-        return print_json_lines("Event", events);
+        return print_json_lines(events);
     }
     if events.peek().is_none() {
         eprint_line("no changes in this period");
@@ -65,15 +66,7 @@ async fn read_pages(args: &Audit) -> Result<Vec<v1::AuditResponse>, CommandError
             before_revision,
             cluster_only: args.cluster_only,
         };
-        let send = async |channel, request| {
-            client!(history_client::HistoryClient, channel)
-                .audit(request)
-                .await
-        };
-        let page = args
-            .connection
-            .call(Idempotency::NoSideEffects, request, send)
-            .await?;
+        let page = args.connection.call(request).await?;
         before_revision = page.next_before_revision;
         pages.push(page);
         if before_revision == 0 {

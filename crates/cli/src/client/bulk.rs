@@ -8,10 +8,11 @@ use hex::FromHex as _;
 use v1::bulk_request::Action;
 
 use super::caller::{CallerArgs, origin};
-use super::connection::{Connection, Idempotency, client};
-use super::queries::CircuitTable;
+use super::connection::Connection;
+use super::json::print_json;
+use super::output::CircuitTable;
 use super::selector::{no_match, parse_selector};
-use super::{format, policy_notes, print_json};
+use super::{format, policy_notes};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// Circuits in one response of a dry run.
@@ -114,15 +115,10 @@ impl Selection {
         let result = if self.dry_run {
             preview(connection, command).await?
         } else {
-            let send = async |channel, request| {
-                client!(control_client::ControlClient, channel)
-                    .bulk(request)
-                    .await
-            };
-            let called = connection.call(Idempotency::IdempotentById, command, send).await;
+            let called = connection.call(command).await;
             let response = called.map_err(|error| with_id(error, id))?;
             if connection.json {
-                print_json("BulkResponse", &response)?;
+                print_json(&response)?;
             }
             BulkResult {
                 matched: response.matched,
@@ -189,12 +185,7 @@ async fn first_circuits(connection: &Connection, selector: v1::Selector) -> Vec<
         selector: Some(selector),
         ..Default::default()
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .list(request)
-            .await
-    };
-    let page = connection.call(Idempotency::NoSideEffects, request, send).await;
+    let page = connection.call(request).await;
     page.map(|page| page.circuits).unwrap_or_default()
 }
 
@@ -219,19 +210,12 @@ async fn preview(connection: &Connection, command: v1::BulkRequest) -> Result<Bu
     let mut result = BulkResult::default();
     let mut table = CircuitTable::default();
     loop {
-        let send = async |channel, request| {
-            client!(control_client::ControlClient, channel)
-                .preview_bulk(request)
-                .await
-        };
-        let page = connection
-            .call(Idempotency::NoSideEffects, request.clone(), send)
-            .await?;
+        let page = connection.call(request.clone()).await?;
         result.matched += page.matched;
         result.changed += page.circuits.len() as u64;
         result.refused += page.refused;
         if connection.json {
-            print_json("PreviewBulkResponse", &page)?;
+            print_json(&page)?;
         } else {
             table.add(&page.circuits, page.header.as_ref());
         }

@@ -13,10 +13,11 @@ use super::args::{
 };
 use super::bulk::{BulkArgs, Target, TargetArgs};
 use super::caller::{CallerArgs, origin};
-use super::connection::{Connection, Idempotency, client};
-use super::{format, policy_notes, print_json};
+use super::connection::Connection;
+use super::json::print_json;
+use super::output::{print_circuit, print_field, print_policy};
+use super::{format, policy_notes};
 use crate::exit::{CommandError, CommandResult, eprint_line};
-use crate::unicode;
 
 /// `brama register ..`
 #[derive(Args, Debug)]
@@ -138,10 +139,10 @@ pub(crate) struct Close {
 }
 
 pub(crate) async fn register(args: Register) -> CommandResult {
-    let (if_exists, idempotency) = match args.if_exists {
-        None => (v1::IfExists::Unspecified, Idempotency::NotIdempotent),
-        Some(IfExists::Keep) => (v1::IfExists::Keep, Idempotency::Idempotent),
-        Some(IfExists::Update) => (v1::IfExists::Update, Idempotency::Idempotent),
+    let if_exists = match args.if_exists {
+        None => v1::IfExists::Unspecified,
+        Some(IfExists::Keep) => v1::IfExists::Keep,
+        Some(IfExists::Update) => v1::IfExists::Update,
     };
     let request = v1::RegisterRequest {
         name: Some(args.name.name()),
@@ -152,12 +153,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .register(request)
-            .await
-    };
-    let response = args.connection.call(idempotency, request, send).await?;
+    let response = args.connection.call(request).await?;
     if !response.look_alikes.is_empty() {
         let others = response
             .look_alikes
@@ -180,7 +176,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         eprint_line(&policy_notes::kept(kept));
     }
     if args.connection.json {
-        return print_json("RegisterResponse", &response);
+        return print_json(&response);
     }
     let circuit = require_field(response.circuit.as_ref(), "circuit")?;
     let done = match (response.created, args.if_exists) {
@@ -199,17 +195,9 @@ pub(crate) async fn unregister(args: Unregister) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .unregister(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::Idempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("UnregisterResponse", &response);
+        return print_json(&response);
     }
     let done = if response.existed {
         "was removed"
@@ -253,15 +241,9 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
         origin: origin(),
         if_revision: args.if_revision,
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .configure(request)
-            .await
-    };
-    let idempotency = Idempotency::of_change(args.if_revision);
-    let response = args.connection.call(idempotency, request.clone(), send).await?;
+    let response = args.connection.call(request.clone()).await?;
     if args.connection.json {
-        return print_json("ConfigureResponse", &response);
+        return print_json(&response);
     }
     let policy = require_field(response.policy.as_ref(), "policy")?;
     let done = if response.changed { "changed" } else { "unchanged" };
@@ -276,17 +258,9 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
         name: name.clone(),
         consistency: args.consistency.map(ConsistencyArg::to_proto),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .get_config(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NoSideEffects, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("GetConfigResponse", &response);
+        return print_json(&response);
     }
     let policy = require_field(response.policy.as_ref(), "policy")?;
     let mut out = std::io::stdout().lock();
@@ -294,33 +268,22 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
     print_policy(&mut out, policy)?;
     if let Some(global) = &response.global {
         let ms = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), format::exact_duration);
-        print_field(
-            &mut out,
-            "inactive_threshold",
-            &ms(global.inactive_threshold_ms),
-            "",
-        )?;
-        print_field(&mut out, "cleanup_interval", &ms(global.cleanup_interval_ms), "")?;
+        print_field(&mut out, "inactive_threshold", &ms(global.inactive_threshold_ms))?;
+        print_field(&mut out, "cleanup_interval", &ms(global.cleanup_interval_ms))?;
         if let Some(ms) = global.configured_inactive_threshold_ms {
             print_field(
                 &mut out,
                 "configured_inactive_threshold",
                 &format::exact_duration(ms),
-                "",
             )?;
         }
     }
     if let Some(limits) = &response.limits {
         writeln!(out, "limits of the cluster:")?;
-        print_field(&mut out, "max_circuits", &limits.max_circuits.to_string(), "")?;
-        print_field(&mut out, "max_sessions", &limits.max_sessions.to_string(), "")?;
-        print_field(&mut out, "max_events", &limits.max_events.to_string(), "")?;
-        print_field(
-            &mut out,
-            "max_event_bytes",
-            &limits.max_event_bytes.to_string(),
-            "",
-        )?;
+        print_field(&mut out, "max_circuits", &limits.max_circuits.to_string())?;
+        print_field(&mut out, "max_sessions", &limits.max_sessions.to_string())?;
+        print_field(&mut out, "max_events", &limits.max_events.to_string())?;
+        print_field(&mut out, "max_event_bytes", &limits.max_event_bytes.to_string())?;
     }
     Ok(())
 }
@@ -342,15 +305,7 @@ pub(crate) async fn open(args: Open) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .open_circuit(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NotIdempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     print_manual_response(&args.connection, &response)
 }
 
@@ -370,15 +325,7 @@ pub(crate) async fn close(args: Close) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .close_circuit(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NotIdempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     print_manual_response(&args.connection, &response)
 }
 
@@ -398,15 +345,7 @@ pub(crate) async fn reset(args: Close) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .reset_circuit(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NotIdempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     print_manual_response(&args.connection, &response)
 }
 
@@ -422,51 +361,9 @@ fn print_manual_response(connection: &Connection, response: &v1::ManualResponse)
         ));
     }
     if connection.json {
-        return print_json("ManualResponse", response);
+        return print_json(response);
     }
     let circuit = require_field(response.circuit.as_ref(), "circuit")?;
     let prefix = format!("{}: ", format::circuit_name(circuit.name.as_ref()));
     print_circuit(&prefix, circuit, response.header.as_ref())
-}
-
-pub(super) fn print_circuit(
-    prefix: &str,
-    circuit: &v1::Circuit,
-    header: Option<&v1::ResponseHeader>,
-) -> CommandResult {
-    Ok(writeln!(
-        std::io::stdout(),
-        "{prefix}{}",
-        format::circuit_state(circuit, format::cluster_time(header))
-    )?)
-}
-
-/// The column of the values.
-const LABEL_WIDTH: usize = 21;
-
-/// Prints each option, and where its value comes from, unless it is built in.
-pub(super) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
-    let options = format::policy(policy);
-    let longest = options.iter().map(|(option, _)| option.len()).max();
-    let width = longest.unwrap_or_default().max(LABEL_WIDTH);
-    if let Some(profile) = &policy.profile {
-        print_line(out, width, "profile", &unicode::escape_name(profile), "")?;
-    }
-    for (option, value) in options {
-        print_line(out, width, option, &value, &format::origin(policy, option))?;
-    }
-    if policy.revision > 0 {
-        print_line(out, width, "policy_revision", &policy.revision.to_string(), "")?;
-    }
-    policy_notes::warn(&policy.warnings);
-    Ok(())
-}
-
-pub(super) fn print_field(out: &mut impl Write, label: &str, value: &str, note: &str) -> CommandResult {
-    print_line(out, LABEL_WIDTH, label, value, note)
-}
-
-fn print_line(out: &mut impl Write, width: usize, label: &str, value: &str, note: &str) -> CommandResult {
-    let line = format!("  {label:<width$} {value} {note}");
-    Ok(writeln!(out, "{}", line.trim_end())?)
 }

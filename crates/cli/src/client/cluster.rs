@@ -7,8 +7,9 @@ use brama_proto::v1;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 
-use super::connection::{Connection, EndpointError, Idempotency, client};
-use super::{format, print_json};
+use super::connection::{Connection, EndpointError};
+use super::format;
+use super::json::print_json;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
 
@@ -71,62 +72,30 @@ pub(crate) async fn run(command: Cluster) -> CommandResult {
                 peer_address: args.peer_address,
                 client_address: args.client_address,
             };
-            let send = async |channel, request| {
-                client!(cluster_client::ClusterClient, channel)
-                    .add_learner(request)
-                    .await
-            };
-            let response = args
-                .connection
-                .call(Idempotency::NotIdempotent, request, send)
-                .await?;
+            let response = args.connection.call(request).await?;
             print_membership(&args.connection, &response)
         }
         Cluster::Promote(args) => {
             let request = v1::PromoteRequest {
                 node_id: args.node_id,
             };
-            let send = async |channel, request| {
-                client!(cluster_client::ClusterClient, channel)
-                    .promote(request)
-                    .await
-            };
-            let response = args
-                .connection
-                .call(Idempotency::NotIdempotent, request, send)
-                .await?;
+            let response = args.connection.call(request).await?;
             print_membership(&args.connection, &response)
         }
         Cluster::Remove(args) => {
             let request = v1::RemoveRequest {
                 node_id: args.node_id,
             };
-            let send = async |channel, request| {
-                client!(cluster_client::ClusterClient, channel)
-                    .remove(request)
-                    .await
-            };
-            let response = args
-                .connection
-                .call(Idempotency::NotIdempotent, request, send)
-                .await?;
+            let response = args.connection.call(request).await?;
             print_membership(&args.connection, &response)
         }
         Cluster::TransferLeader(args) => {
             let request = v1::TransferLeaderRequest {
                 node_id: args.node_id,
             };
-            let send = async |channel, request| {
-                client!(cluster_client::ClusterClient, channel)
-                    .transfer_leader(request)
-                    .await
-            };
-            let response = args
-                .connection
-                .call(Idempotency::NotIdempotent, request, send)
-                .await?;
+            let response = args.connection.call(request).await?;
             if args.connection.json {
-                return print_json("TransferLeaderResponse", &response);
+                return print_json(&response);
             }
             Ok(writeln!(
                 std::io::stdout(),
@@ -135,15 +104,10 @@ pub(crate) async fn run(command: Cluster) -> CommandResult {
             )?)
         }
         Cluster::Upgrade(connection) => {
-            let send = async |channel, request| {
-                client!(cluster_client::ClusterClient, channel)
-                    .upgrade(request)
-                    .await
-            };
             let request = v1::UpgradeRequest {};
-            let response = connection.call(Idempotency::NotIdempotent, request, send).await?;
+            let response = connection.call(request).await?;
             if connection.json {
-                return print_json("UpgradeResponse", &response);
+                return print_json(&response);
             }
             let level = response.feature_level;
             Ok(writeln!(
@@ -156,15 +120,10 @@ pub(crate) async fn run(command: Cluster) -> CommandResult {
 
 async fn status(connection: &Connection) -> CommandResult {
     let request_status = async |endpoint: &String| {
-        let send = async |channel, request| {
-            client!(cluster_client::ClusterClient, channel)
-                .status(request)
-                .await
-        };
         (
             endpoint.clone(),
             connection
-                .call_endpoint(endpoint, v1::ClusterStatusRequest {}, send)
+                .call_endpoint(endpoint, v1::ClusterStatusRequest {})
                 .await,
         )
     };
@@ -183,7 +142,7 @@ async fn status(connection: &Connection) -> CommandResult {
     let clusters = group_by_cluster(&nodes);
     if connection.json {
         for (_, status) in &nodes {
-            print_json("ClusterStatusResponse", *status)?;
+            print_json(*status)?;
         }
     } else {
         let mut out = std::io::stdout().lock();
@@ -415,7 +374,7 @@ fn compared_at(status: &v1::ClusterStatusResponse) -> String {
 
 fn print_membership(connection: &Connection, response: &v1::MembershipResponse) -> CommandResult {
     if connection.json {
-        return print_json("MembershipResponse", response);
+        return print_json(response);
     }
     print_members(&mut std::io::stdout().lock(), &response.members)
 }

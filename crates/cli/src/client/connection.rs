@@ -11,6 +11,7 @@ use std::cell::Cell;
 use std::error::Error;
 use std::time::Duration;
 
+use brama_proto::rpc::{Channel, Idempotency, Rpc};
 use brama_proto::transport::{needs_encryption, was_cut, was_never_sent};
 use brama_proto::v1;
 use clap::Args;
@@ -23,7 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::args;
 use super::errors;
-use super::secure_connection::{Channel, SecurityArgs};
+use super::secure_connection::SecurityArgs;
 use crate::exit::CommandError;
 
 /// A node on the same continent connects in much less.
@@ -67,37 +68,6 @@ pub(crate) struct Connection {
     preferred: Cell<usize>,
 }
 
-/// Whether a request may be sent again when its outcome is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Idempotency {
-    /// A read. Several nodes may get it at the same time.
-    NoSideEffects,
-    /// A change that has the same effect if it is applied twice.
-    Idempotent,
-    /// A change with an id, which is applied once. If its outcome is unknown, the user must know:
-    /// the same command gets another id.
-    IdempotentById,
-    /// A change that counts each time. It is sent again only if it was certainly not applied.
-    NotIdempotent,
-}
-
-impl Idempotency {
-    /// For a change of a policy. It has the same effect if it is applied twice, unless it expects a
-    /// revision: the first change gives the policy a new one, so the second fails.
-    pub(crate) fn of_change(if_revision: Option<u64>) -> Self {
-        match if_revision {
-            Some(_) => Self::NotIdempotent,
-            None => Self::Idempotent,
-        }
-    }
-
-    /// Whether the user must know that the outcome is unknown, because the command itself cannot be
-    /// repeated safely.
-    pub(crate) fn must_be_known(self) -> bool {
-        matches!(self, Self::IdempotentById | Self::NotIdempotent)
-    }
-}
-
 /// An endpoint, and why it gave no response.
 pub(crate) type EndpointError = (String, String);
 
@@ -120,31 +90,21 @@ enum NodeError {
     Refused(CommandError),
 }
 
-/// A typed client on a channel, which accepts the largest responses.
-macro_rules! client {
-    ($module:ident :: $client:ident, $channel:expr) => {
-        brama_proto::v1::$module::$client::new($channel)
-            .max_decoding_message_size($crate::client::connection::MAX_MESSAGE_BYTES)
-    };
-}
-pub(crate) use client;
-
 impl Connection {
     /// Sends a request and returns the first response.
-    pub(crate) async fn call<Q, R, F, A>(
+    pub(crate) async fn call<Q: Rpc>(&self, message: Q) -> Result<Q::Response, CommandError> {
+        self.call_as(message.idempotency(), message).await
+    }
+
+    /// As [`Connection::call`], for a command that handles the errors of a repetition itself.
+    pub(crate) async fn call_as<Q: Rpc>(
         &self,
         idempotency: Idempotency,
         message: Q,
-        send: F,
-    ) -> Result<R, CommandError>
-    where
-        Q: Clone,
-        F: Fn(Channel, Request<Q>) -> A,
-        A: Future<Output = Result<Response<R>, Status>>,
-    {
+    ) -> Result<Q::Response, CommandError> {
         let deadline = Instant::now() + self.timeout;
-        if idempotency != Idempotency::NoSideEffects {
-            return self.send_change(idempotency, message, send, deadline).await;
+        if idempotency != Idempotency::ReadOnly {
+            return self.send_change(idempotency, message, deadline).await;
         }
         let attempt = async |endpoint: &str| {
             let channel = match self.connect(endpoint).await {
@@ -153,7 +113,7 @@ impl Connection {
             };
             let mut request = Request::new(message.clone());
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            match send(channel, request).await {
+            match Q::send(channel, request, MAX_MESSAGE_BYTES).await {
                 Ok(response) => Attempt::Success(response.into_inner()),
                 Err(status) => Attempt::failed(status),
             }
@@ -162,18 +122,12 @@ impl Connection {
     }
 
     /// Sends a change to a node that is in contact with a majority.
-    async fn send_change<Q, R, F, A>(
+    async fn send_change<Q: Rpc>(
         &self,
         idempotency: Idempotency,
         message: Q,
-        send: F,
         deadline: Instant,
-    ) -> Result<R, CommandError>
-    where
-        Q: Clone,
-        F: Fn(Channel, Request<Q>) -> A,
-        A: Future<Output = Result<Response<R>, Status>>,
-    {
+    ) -> Result<Q::Response, CommandError> {
         let find_quorum = async |endpoint: &str| match self.connect_and_check_quorum(endpoint, deadline).await
         {
             Ok((channel, true)) => Attempt::Success(channel),
@@ -192,13 +146,16 @@ impl Connection {
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout = match idempotency {
                 Idempotency::NotIdempotent => remaining,
-                Idempotency::NoSideEffects | Idempotency::Idempotent | Idempotency::IdempotentById => {
-                    attempt_timeout(remaining, self.endpoints.len())
-                }
+                _ => attempt_timeout(remaining, self.endpoints.len()),
             };
             let mut request = Request::new(message.clone());
             request.set_timeout(timeout);
-            let status = match timeout_at(Instant::now() + timeout, send(channel, request)).await {
+            let status = match timeout_at(
+                Instant::now() + timeout,
+                Q::send(channel, request, MAX_MESSAGE_BYTES),
+            )
+            .await
+            {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => status,
                 Err(_) => timed_out(),
@@ -258,22 +215,17 @@ impl Connection {
     }
 
     /// Sends a request to one endpoint only.
-    pub(crate) async fn call_endpoint<Q, R, F, A>(
+    pub(crate) async fn call_endpoint<Q: Rpc>(
         &self,
         endpoint: &str,
         message: Q,
-        send: F,
-    ) -> Result<R, String>
-    where
-        F: FnOnce(Channel, Request<Q>) -> A,
-        A: Future<Output = Result<Response<R>, Status>>,
-    {
+    ) -> Result<Q::Response, String> {
         let deadline = Instant::now() + self.timeout;
         let attempt = async {
             let channel = self.connect(endpoint).await?;
             let mut request = Request::new(message);
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            let response = send(channel, request).await;
+            let response = Q::send(channel, request, MAX_MESSAGE_BYTES).await;
             response.map_err(|status| match needs_encryption(&status) {
                 true => "the node accepts only encrypted connections, and --ca is missing".to_owned(),
                 false => status.message().to_owned(),
@@ -324,7 +276,7 @@ impl Connection {
                             next_at = Instant::now();
                         }
                         Attempt::Final(status) => {
-                            return Err(errors::to_command_error(&status, Idempotency::NoSideEffects));
+                            return Err(errors::to_command_error(&status, Idempotency::ReadOnly));
                         }
                     },
                     () = sleep_until(give_up_at.min(deadline)) => break,
@@ -364,7 +316,7 @@ impl Connection {
             NodeError::Unreachable(_) | NodeError::Refused(_) => None,
         });
         if let Some(status) = statuses.max_by_key(|status| errors::is_not_applied(status)) {
-            return errors::to_command_error(status, Idempotency::NoSideEffects);
+            return errors::to_command_error(status, Idempotency::ReadOnly);
         }
         let problem = |(index, endpoint): (usize, &String)| {
             let problem = match failed.iter().find(|(failed, _)| *failed == index) {
@@ -395,7 +347,7 @@ impl Connection {
     async fn diagnose<T>(&self, endpoint: &str, attempt: Attempt<T>) -> Attempt<T> {
         let refusal = match &attempt {
             Attempt::Retryable(NodeError::Status(status)) if needs_encryption(status) => {
-                Some(errors::to_command_error(status, Idempotency::NoSideEffects))
+                Some(errors::to_command_error(status, Idempotency::ReadOnly))
             }
             Attempt::Retryable(NodeError::Status(status)) if was_cut(status) || was_never_sent(status) => {
                 self.refusal(endpoint).await
@@ -422,12 +374,9 @@ impl Connection {
         let channel = self.connect(endpoint).await.map_err(NodeError::Unreachable)?;
         let mut request = Request::new(v1::ClusterStatusRequest {});
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-        match client!(cluster_client::ClusterClient, channel.clone())
-            .status(request)
-            .await
-        {
+        match Rpc::send(channel.clone(), request, MAX_MESSAGE_BYTES).await {
             Ok(status) => Ok((channel, status.get_ref().has_quorum)),
-            Err(status) if errors::is_retryable(&status, Idempotency::NoSideEffects) => {
+            Err(status) if errors::is_retryable(&status, Idempotency::ReadOnly) => {
                 Err(NodeError::Status(status))
             }
             Err(_) => Ok((channel, true)),
@@ -468,7 +417,7 @@ fn target(endpoint: &str) -> Result<(Endpoint, bool), String> {
 impl<T> Attempt<T> {
     /// The result of a read that got an error.
     fn failed(status: Status) -> Self {
-        if errors::is_retryable(&status, Idempotency::NoSideEffects) {
+        if errors::is_retryable(&status, Idempotency::ReadOnly) {
             Self::Retryable(NodeError::Status(status))
         } else {
             Self::Final(status)

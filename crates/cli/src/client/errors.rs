@@ -3,11 +3,12 @@
 use std::collections::HashMap;
 
 use brama_proto::reason::{self, ERROR_DOMAIN, Effect, ErrorReason};
+use brama_proto::rpc::Idempotency;
 use brama_proto::transport::{needs_encryption, was_cut, was_never_sent};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::connection::{EndpointError, Idempotency};
+use super::connection::EndpointError;
 use crate::exit::{CommandError, ExitCode};
 
 /// Whether the request was certainly not applied.
@@ -26,6 +27,15 @@ pub(super) fn is_connection_error(status: &Status) -> bool {
 /// Whether the request may be sent again after this error.
 pub(super) fn is_retryable(status: &Status, idempotency: Idempotency) -> bool {
     is_not_applied(status) || (is_connection_error(status) && idempotency != Idempotency::NotIdempotent)
+}
+
+/// Whether the user must know that the outcome is unknown, because the command itself cannot be
+/// repeated safely. A command with an id would get another one.
+fn must_be_known(idempotency: Idempotency) -> bool {
+    matches!(
+        idempotency,
+        Idempotency::IdempotentById | Idempotency::NotIdempotent
+    )
 }
 
 /// The error of a node that is not in contact with a majority.
@@ -71,7 +81,7 @@ pub(super) fn to_command_error(status: &Status, idempotency: Idempotency) -> Com
         }
         (reason, code) => match effect(status) {
             Effect::NotApplied => not_applied(reason, message),
-            Effect::Unknown if idempotency.must_be_known() => unknown_outcome(reason, message),
+            Effect::Unknown if must_be_known(idempotency) => unknown_outcome(reason, message),
             _ if is_connection_error(status) => no_response(idempotency, message),
             _ if matches!(code, Code::FailedPrecondition | Code::ResourceExhausted) => {
                 CommandError::new(ExitCode::General, message)
@@ -120,7 +130,7 @@ fn unknown_outcome(reason: Option<ErrorReason>, message: &str) -> CommandError {
 /// The error of a read or an idempotent change that got no response until the timeout.
 fn no_response(idempotency: Idempotency, message: &str) -> CommandError {
     let message = or_connection_lost(message);
-    if idempotency == Idempotency::NoSideEffects {
+    if idempotency == Idempotency::ReadOnly {
         CommandError::new(
             ExitCode::Unavailable,
             format!("no node responded in time: {message}"),
@@ -225,7 +235,7 @@ mod tests {
             }
             let status = status(Code::Unavailable, reason.as_str_name());
             for idempotency in [
-                Idempotency::NoSideEffects,
+                Idempotency::ReadOnly,
                 Idempotency::Idempotent,
                 Idempotency::NotIdempotent,
             ] {

@@ -7,15 +7,18 @@
 use std::io::Write;
 use std::time::{Duration, SystemTime};
 
+use brama_proto::rpc::Idempotency;
+use brama_proto::v1::events_client::EventsClient;
 use brama_proto::{VOCABULARY, v1};
 use clap::Args;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Request, Streaming};
 
-use super::connection::{Connection, Idempotency, client};
+use super::connection::{Connection, MAX_MESSAGE_BYTES};
 use super::errors;
+use super::json::print_json;
 use super::selector::{no_match, parse_selector, selects_circuit, selects_event};
-use super::{event_line, format, print_json};
+use super::{event_line, format};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 use v1::subscribe_request::From;
@@ -197,7 +200,8 @@ async fn print_events(
 ) -> CommandResult {
     loop {
         let open = async |channel| {
-            client!(events_client::EventsClient, channel)
+            EventsClient::new(channel)
+                .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .subscribe(Request::new(request.clone()))
                 .await
         };
@@ -236,7 +240,7 @@ async fn next_message<M>(stream: &mut Streaming<M>) -> Result<Option<M>, Command
     match stream.message().await {
         Ok(message) => Ok(message),
         Err(status) if errors::is_connection_error(&status) => Ok(None),
-        Err(status) => Err(errors::to_command_error(&status, Idempotency::NoSideEffects)),
+        Err(status) => Err(errors::to_command_error(&status, Idempotency::ReadOnly)),
     }
 }
 
@@ -249,7 +253,8 @@ async fn read_circuits(
 ) -> Result<(Vec<v1::Circuit>, v1::WatchResponse), CommandError> {
     for _ in 0..MAX_SNAPSHOT_ATTEMPTS {
         let open = async |channel| {
-            client!(events_client::EventsClient, channel)
+            EventsClient::new(channel)
+                .max_decoding_message_size(MAX_MESSAGE_BYTES)
                 .watch(Request::new(request.clone()))
                 .await
         };
@@ -304,7 +309,7 @@ impl Printer {
                     cursor: String::new(),
                     message: Some(Watched::Snapshot(part)),
                 };
-                print_json("WatchResponse", &message)?;
+                print_json(&message)?;
             } else {
                 let time = circuit
                     .changed_at
@@ -317,7 +322,7 @@ impl Printer {
             }
         }
         if self.json {
-            return print_json("WatchResponse", synced);
+            return print_json(synced);
         }
         if self.events_follow {
             let circuits = format::count(circuits.len() as u64, "circuit");
@@ -331,15 +336,13 @@ impl Printer {
         match &message.message {
             Some(Subscribed::Event(event)) => {
                 if self.json {
-                    print_json("SubscribeResponse", message)?;
+                    print_json(message)?;
                 } else {
                     self.event(event, &message.cursor)?;
                 }
                 Ok(self.is_last())
             }
-            Some(Subscribed::Progress(_)) if self.progress => {
-                print_json("SubscribeResponse", message).map(|()| false)
-            }
+            Some(Subscribed::Progress(_)) if self.progress => print_json(message).map(|()| false),
             _ => Ok(false),
         }
     }

@@ -8,10 +8,11 @@ use clap::Args;
 use prost_types::Timestamp;
 
 use super::args::{NameArg, PolicyArgs, parse_milliseconds};
-use super::connection::{Connection, Idempotency, client};
+use super::connection::Connection;
+use super::event_line;
 use super::format::{self, count, event_time, pad, percent, system_time};
+use super::json::print_json;
 use super::period::PeriodArgs;
-use super::{event_line, print_json};
 use crate::exit::CommandResult;
 
 const MINUTE_MS: u64 = 60_000;
@@ -60,17 +61,9 @@ pub(crate) async fn history(args: History) -> CommandResult {
         step_ms: args.step.unwrap_or(step * MINUTE_MS),
         max_events: MAX_EVENTS,
     };
-    let send = async |channel, request| {
-        client!(history_client::HistoryClient, channel)
-            .read(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NoSideEffects, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("ReadHistoryResponse", &response);
+        return print_json(&response);
     }
     let mut out = std::io::stdout().lock();
     for line in lines(&args.name.name(), &response) {
@@ -176,17 +169,9 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
         since_ms,
         length_ms,
     };
-    let send = async |channel, request| {
-        client!(history_client::HistoryClient, channel)
-            .try_policy(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NoSideEffects, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("TryPolicyResponse", &response);
+        return print_json(&response);
     }
     let mut out = std::io::stdout().lock();
     for opening in &response.openings {

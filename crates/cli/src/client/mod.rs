@@ -13,7 +13,9 @@ mod event_line;
 mod events;
 mod format;
 mod history;
+mod json;
 mod modes;
+mod output;
 mod period;
 mod policy_notes;
 mod profiles;
@@ -24,11 +26,7 @@ mod selector;
 mod tokens;
 mod top;
 
-use std::io::Write;
-
-use brama_proto::json;
 use clap::Subcommand;
-use prost::Message;
 
 use crate::exit::{CommandError, CommandResult, ExitCode};
 
@@ -123,25 +121,4 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Token(command) => tokens::run(command).await,
         }
     })
-}
-
-/// Prints a message of type `brama.v1.<name>` as one line of JSON.
-fn print_json<M: Message>(name: &str, message: &M) -> CommandResult {
-    print_json_lines(name, [message])
-}
-
-/// Prints messages of type `brama.v1.<name>`, each as one line of JSON.
-fn print_json_lines<'a, M: Message + 'a>(
-    name: &str,
-    messages: impl IntoIterator<Item = &'a M>,
-) -> CommandResult {
-    let mut lines = Vec::new();
-    for message in messages {
-        let written = json::write_message(name, message, &mut lines);
-        written.map_err(|error| CommandError::new(ExitCode::General, format!("internal error: {error}")))?;
-        lines.push(b'\n');
-    }
-    let mut out = std::io::stdout().lock();
-    out.write_all(&lines)?;
-    Ok(out.flush()?)
 }

@@ -1,15 +1,16 @@
 //! `brama mode`: decides about the calls through circuits, apart from their states.
 
 use brama_proto::v1;
-use clap::{Args, ValueEnum};
+use clap::Args;
 use v1::bulk_request::Action;
 
-use super::args::{parse_milliseconds, require_field};
+use super::args::{ModeName, parse_milliseconds, parse_mode, require_field};
 use super::bulk::BulkArgs;
 use super::caller::{CallerArgs, origin};
-use super::circuits::print_circuit;
-use super::connection::{Connection, Idempotency, client};
-use super::{format, print_json};
+use super::connection::Connection;
+use super::format;
+use super::json::print_json;
+use super::output::print_circuit;
 use crate::exit::{CommandError, CommandResult};
 
 /// `brama mode ..`
@@ -39,41 +40,6 @@ pub(crate) struct SetMode {
     bulk: BulkArgs,
     #[command(flatten)]
     connection: Connection,
-}
-
-/// What decides about the calls through a circuit.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-#[value(rename_all = "snake_case")]
-enum ModeName {
-    /// The state of the circuit
-    Normal,
-    /// No call passes, e.g. during maintenance
-    #[value(alias = "forced-open")]
-    ForcedOpen,
-    /// All calls pass, e.g. because the circuit opens wrongly
-    #[value(alias = "forced-closed")]
-    ForcedClosed,
-    /// All calls pass, to try a policy before it has an effect
-    #[value(alias = "metrics-only")]
-    MetricsOnly,
-}
-
-impl ModeName {
-    fn to_proto(self) -> v1::Mode {
-        match self {
-            Self::Normal => v1::Mode::Normal,
-            Self::ForcedOpen => v1::Mode::ForcedOpen,
-            Self::ForcedClosed => v1::Mode::ForcedClosed,
-            Self::MetricsOnly => v1::Mode::MetricsOnly,
-        }
-    }
-}
-
-/// Parses the name of a mode.
-pub(crate) fn parse_mode(text: &str) -> Result<v1::Mode, String> {
-    let mode = ModeName::from_str(text, false);
-    mode.map(ModeName::to_proto)
-        .map_err(|_| "expected normal, forced_open, forced_closed or metrics_only".to_owned())
 }
 
 pub(crate) async fn set_mode(args: SetMode) -> CommandResult {
@@ -109,17 +75,9 @@ pub(crate) async fn set_mode(args: SetMode) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(control_client::ControlClient, channel)
-            .set_mode(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::Idempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("SetModeResponse", &response);
+        return print_json(&response);
     }
     let circuit = require_field(response.circuit.as_ref(), "circuit")?;
     let prefix = format!("{}: ", format::circuit_name(circuit.name.as_ref()));

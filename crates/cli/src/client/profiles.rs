@@ -5,15 +5,17 @@ use std::time::SystemTime;
 
 use brama_core::FeatureLevel;
 use brama_core::policy::{AddedOption, Policy, PolicyOption};
+use brama_proto::rpc::Idempotency;
 use brama_proto::{convert, v1};
 use clap::{Args, Subcommand};
 
 use super::args::{ConsistencyArg, PolicyArgs, parse_consistency};
 use super::caller::{CallerArgs, origin};
-use super::circuits::print_field;
-use super::connection::{Connection, Idempotency, client};
+use super::connection::Connection;
+use super::format;
+use super::json::{print_json, print_json_lines};
+use super::output::print_field;
 use super::selector::{self, parse_selector};
-use super::{format, print_json, print_json_lines};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -114,7 +116,10 @@ pub(crate) async fn run(command: Profile) -> CommandResult {
 async fn set(args: SetProfile) -> CommandResult {
     let (actor, origin) = (args.caller.clone().actor(), origin());
     let change = ProfileChange::new(&args)?;
-    let idempotency = Idempotency::of_change(args.if_revision);
+    // Without a revision of the user, the loop handles a repetition that finds a new revision.
+    let idempotency = args
+        .if_revision
+        .map_or(Idempotency::Overwrites, |_| Idempotency::NotIdempotent);
     let mut attempts = 0;
     let (current, profile, response) = loop {
         attempts += 1;
@@ -131,12 +136,7 @@ async fn set(args: SetProfile) -> CommandResult {
             actor: actor.clone(),
             origin: origin.clone(),
         };
-        let send = async |channel, request| {
-            client!(control_client::ControlClient, channel)
-                .put_profile(request)
-                .await
-        };
-        match args.connection.call(idempotency, request, send).await {
+        match args.connection.call_as(idempotency, request).await {
             Err(error)
                 if error.code == ExitCode::PolicyChanged
                     && args.if_revision.is_none()
@@ -146,7 +146,7 @@ async fn set(args: SetProfile) -> CommandResult {
     };
     super::policy_notes::warn(&response.warnings);
     if args.connection.json {
-        return print_json("PutProfileResponse", &response);
+        return print_json(&response);
     }
     let done = match (response.changed, current) {
         (false, _) => "unchanged",
@@ -244,13 +244,8 @@ fn check_revision(expected: Option<u64>, found: u64) -> CommandResult {
 /// `set` replaces a profile by what it has read. In a cluster with newer features, it would remove
 /// options that this program does not know.
 async fn check_feature_level(connection: &Connection) -> CommandResult {
-    let send = async |channel, request| {
-        client!(cluster_client::ClusterClient, channel)
-            .status(request)
-            .await
-    };
     let request = v1::ClusterStatusRequest {};
-    let status = connection.call(Idempotency::NoSideEffects, request, send).await?;
+    let status = connection.call(request).await?;
     if status.feature_level <= FeatureLevel::NEWEST.number() {
         return Ok(());
     }
@@ -265,12 +260,7 @@ async fn load(
     let request = v1::ListProfilesRequest {
         consistency: consistency.map(ConsistencyArg::to_proto),
     };
-    let send = async |channel, request| {
-        client!(control_client::ControlClient, channel)
-            .list_profiles(request)
-            .await
-    };
-    connection.call(Idempotency::NoSideEffects, request, send).await
+    connection.call(request).await
 }
 
 /// Reads a profile to change it.
@@ -287,7 +277,7 @@ async fn show(args: &ShowProfile) -> CommandResult {
             .with_hint("`brama profile list` shows all profiles, and `brama profile set` creates one"));
     };
     if args.connection.json {
-        return print_json("Profile", profile);
+        return print_json(profile);
     }
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}:", unicode::escape_name(&profile.name))?;
@@ -297,7 +287,7 @@ async fn show(args: &ShowProfile) -> CommandResult {
 async fn list(args: &ListProfiles) -> CommandResult {
     let response = load(&args.connection, args.consistency).await?;
     if args.connection.json {
-        return print_json_lines("Profile", &response.profiles);
+        return print_json_lines(&response.profiles);
     }
     let mut out = std::io::stdout().lock();
     if response.profiles.is_empty() {
@@ -333,15 +323,9 @@ async fn remove(args: RemoveProfile) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
     };
-    let send = async |channel, request| {
-        client!(control_client::ControlClient, channel)
-            .remove_profile(request)
-            .await
-    };
-    let idempotency = Idempotency::of_change(args.if_revision);
-    let response = args.connection.call(idempotency, request, send).await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("RemoveProfileResponse", &response);
+        return print_json(&response);
     }
     let done = if response.existed {
         "was removed"
@@ -357,18 +341,18 @@ async fn remove(args: RemoveProfile) -> CommandResult {
 
 fn print_profile(out: &mut impl Write, profile: &v1::Profile, now: SystemTime) -> CommandResult {
     for circuits in bindings(profile) {
-        print_field(out, "circuits", &circuits, "")?;
+        print_field(out, "circuits", &circuits)?;
     }
-    print_field(out, "priority", &profile.priority.to_string(), "")?;
+    print_field(out, "priority", &profile.priority.to_string())?;
     if let Some(base) = &profile.base {
-        print_field(out, "base", &unicode::escape_name(base), "")?;
+        print_field(out, "base", &unicode::escape_name(base))?;
     }
     for (option, value) in profile_options(profile) {
-        print_field(out, option, &value, "")?;
+        print_field(out, option, &value)?;
     }
-    print_field(out, "revision", &profile.revision.to_string(), "")?;
+    print_field(out, "revision", &profile.revision.to_string())?;
     if profile.changed_at.is_some() {
-        print_field(out, "changed", &format::ago(profile.changed_at.as_ref(), now), "")?;
+        print_field(out, "changed", &format::ago(profile.changed_at.as_ref(), now))?;
     }
     Ok(())
 }

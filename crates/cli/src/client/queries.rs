@@ -7,10 +7,11 @@ use clap::Args;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::args::{ConsistencyArg, NameArg, parse_consistency, parse_state, require_field};
-use super::circuits::{print_field, print_policy};
-use super::connection::{Connection, Idempotency, client};
+use super::connection::Connection;
+use super::format;
+use super::json::{print_json, print_json_lines};
+use super::output::{CircuitTable, print_field, print_policy};
 use super::selector::{no_match, parse_selector, selects_circuit};
-use super::{format, print_json, print_json_lines};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -59,17 +60,9 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         name: Some(args.name.name()),
         consistency: args.consistency.map(ConsistencyArg::to_proto),
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .status(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NoSideEffects, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        return print_json("StatusResponse", &response);
+        return print_json(&response);
     }
     let circuit = require_field(response.circuit.as_ref(), "circuit")?;
     let now = format::cluster_time(response.header.as_ref());
@@ -87,48 +80,40 @@ pub(crate) async fn status(args: Status) -> CommandResult {
             format::mode(mode.mode()),
             format::mode_origin(mode, now)
         );
-        print_field(&mut out, "mode", &mode, "")?;
+        print_field(&mut out, "mode", &mode)?;
     }
-    print_field(&mut out, "generation", &circuit.generation.to_string(), "")?;
-    print_field(&mut out, "failure_count", &circuit.failure_count.to_string(), "")?;
+    print_field(&mut out, "generation", &circuit.generation.to_string())?;
+    print_field(&mut out, "failure_count", &circuit.failure_count.to_string())?;
     if circuit.openings_in_a_row > 0 {
         print_field(
             &mut out,
             "openings_in_a_row",
             &circuit.openings_in_a_row.to_string(),
-            "",
         )?;
     }
     print_field(
         &mut out,
         "last_success",
         &format::ago(circuit.last_success_at.as_ref(), now),
-        "",
     )?;
     print_field(
         &mut out,
         "last_failure",
         &format::ago(circuit.last_failure_at.as_ref(), now),
-        "",
     )?;
     if let Some(reason) = &circuit.last_reason {
-        print_field(&mut out, "last_reason", &unicode::escape_text(reason), "")?;
+        print_field(&mut out, "last_reason", &unicode::escape_text(reason))?;
     }
     if !circuit.last_classes.is_empty() {
-        print_field(
-            &mut out,
-            "last_classes",
-            &format::classes(&circuit.last_classes),
-            "",
-        )?;
+        print_field(&mut out, "last_classes", &format::classes(&circuit.last_classes))?;
     }
     if let Some(window) = &circuit.window {
-        print_field(&mut out, "window", &format::window_figures(window), "")?;
+        print_field(&mut out, "window", &format::window_figures(window))?;
     }
     let min_reporters = circuit.policy.as_ref().map_or(0, |policy| policy.min_reporters);
     if min_reporters > 1 && circuit.reporters > 0 {
         let reporters = format!("{} of {min_reporters}", circuit.reporters);
-        print_field(&mut out, "reporters", &reporters, "")?;
+        print_field(&mut out, "reporters", &reporters)?;
     }
     let mut totals = format!(
         "{} successes, {} failures, {} ignored, {} rejected",
@@ -140,29 +125,22 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     if circuit.slow_failures > 0 {
         totals += &format!(" ({} of them failed)", circuit.slow_failures);
     }
-    print_field(&mut out, "totals", &totals, "")?;
+    print_field(&mut out, "totals", &totals)?;
     print_field(
         &mut out,
         "registered",
         &format::ago(circuit.registered_at.as_ref(), now),
-        "",
     )?;
     print_field(
         &mut out,
         "changed",
         &format::ago(circuit.changed_at.as_ref(), now),
-        "",
     )?;
-    print_field(&mut out, "revision", &circuit.revision.to_string(), "")?;
+    print_field(&mut out, "revision", &circuit.revision.to_string())?;
     if !circuit.metadata.is_empty() {
         writeln!(out, "metadata:")?;
         for (key, value) in &circuit.metadata {
-            print_field(
-                &mut out,
-                &unicode::escape_text(key),
-                &unicode::escape_text(value),
-                "",
-            )?;
+            print_field(&mut out, &unicode::escape_text(key), &unicode::escape_text(value))?;
         }
     }
     writeln!(out, "policy:")?;
@@ -183,15 +161,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
     let mut json = JsonPages::default();
     let mut is_empty = true;
     loop {
-        let send = async |channel, request| {
-            client!(circuits_client::CircuitsClient, channel)
-                .list(request)
-                .await
-        };
-        let mut page = args
-            .connection
-            .call(Idempotency::NoSideEffects, request.clone(), send)
-            .await?;
+        let mut page = args.connection.call(request.clone()).await?;
         if let Some(selector) = &args.select {
             page.circuits.retain(|circuit| selects_circuit(selector, circuit));
         }
@@ -225,7 +195,7 @@ impl JsonPages {
     /// Prints a page after the previous one. Returns the errors of the previous one.
     async fn print(&mut self, circuits: Vec<v1::Circuit>) -> CommandResult {
         self.finish().await?;
-        self.printing = Some(spawn_blocking(move || print_json_lines("Circuit", &circuits)));
+        self.printing = Some(spawn_blocking(move || print_json_lines(&circuits)));
         Ok(())
     }
 
@@ -237,75 +207,4 @@ impl JsonPages {
         let internal = |panic| CommandError::new(ExitCode::General, format!("internal error: {panic}"));
         printing.await.map_err(internal)?
     }
-}
-
-/// A table of circuits.
-#[derive(Default)]
-pub(super) struct CircuitTable {
-    rows: Vec<[String; 7]>,
-    /// Whether a circuit has a mode. Otherwise, the column is left out.
-    has_modes: bool,
-}
-
-impl CircuitTable {
-    /// Adds the circuits of a response.
-    pub(super) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
-        let now = format::cluster_time(header);
-        self.has_modes |= circuits.iter().any(|circuit| circuit.mode.is_some());
-        self.rows.extend(circuits.iter().map(|circuit| {
-            let name = circuit.name.clone().unwrap_or_default();
-            let scope = name.scope.as_deref().map(unicode::escape_name);
-            let mode = circuit.mode.as_ref();
-            [
-                scope.map_or_else(|| "-".to_owned(), Into::into),
-                unicode::escape_name(&name.identifier).into_owned(),
-                format::circuit_state(circuit, now),
-                format!(
-                    "{} of {}",
-                    circuit.totals.unwrap_or_default().failures,
-                    calls(circuit)
-                ),
-                format::ago(circuit.last_failure_at.as_ref(), now),
-                format::ago(circuit.changed_at.as_ref(), now),
-                mode.map_or_else(|| "-".to_owned(), |mode| format::mode_origin(mode, now)),
-            ]
-        }));
-    }
-
-    pub(super) fn print(self) -> CommandResult {
-        let columns = [
-            "SCOPE",
-            "NAME",
-            "STATE",
-            "FAILED CALLS",
-            "LAST FAILURE",
-            "CHANGED",
-            "MODE",
-        ];
-        let width = if self.has_modes {
-            columns.len()
-        } else {
-            columns.len() - 1
-        };
-        let mut table = format::table(columns.into_iter().take(width));
-        for row in self.rows {
-            table.add_row(row.into_iter().take(width));
-        }
-        let mut out = std::io::stdout().lock();
-        for line in format::table_lines(&table) {
-            writeln!(out, "{line}")?;
-        }
-        Ok(())
-    }
-}
-
-/// The number of calls that were made: all but the rejected ones.
-fn calls(circuit: &v1::Circuit) -> String {
-    let totals = circuit.totals.unwrap_or_default();
-    totals
-        .successes
-        .saturating_add(totals.failures)
-        .saturating_add(totals.ignored)
-        .saturating_add(circuit.slow_calls)
-        .to_string()
 }

@@ -8,8 +8,9 @@ use brama_proto::v1;
 use clap::Args;
 
 use super::args::{NameArg, PermitId, parse_key_value, parse_milliseconds, parse_permit, require_field};
-use super::connection::{Connection, Idempotency, client};
-use super::{format, print_json};
+use super::connection::Connection;
+use super::format;
+use super::json::print_json;
 use crate::exit::{CommandError, CommandResult, ExitCode};
 
 /// Options of all commands that report outcomes.
@@ -136,17 +137,9 @@ pub(crate) async fn report(args: Report) -> CommandResult {
         items: vec![item],
         ..Default::default()
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .report(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NotIdempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if args.connection.json {
-        print_json("ReportResponse", &response)?;
+        print_json(&response)?;
     }
     let item = require_field(response.items.first(), "result")?;
     print_result(
@@ -194,15 +187,7 @@ pub(crate) async fn success(args: Success) -> CommandResult {
         session: None,
         slow: args.slow,
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .success(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NotIdempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     print_outcome(&args.connection, &args.name, &response)
 }
 
@@ -222,21 +207,13 @@ pub(crate) async fn failure(args: Failure) -> CommandResult {
         class: args.failure_options.class,
         retry_after_ms: args.failure_options.retry_after,
     };
-    let send = async |channel, request| {
-        client!(circuits_client::CircuitsClient, channel)
-            .failure(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::NotIdempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     print_outcome(&args.connection, &args.name, &response)
 }
 
 fn print_outcome(connection: &Connection, name: &NameArg, response: &v1::OutcomeResponse) -> CommandResult {
     if connection.json {
-        print_json("OutcomeResponse", response)?;
+        print_json(response)?;
     }
     print_result(
         connection,

@@ -4,7 +4,8 @@ use std::cell::{Cell, OnceCell};
 use std::error::Error;
 use std::path::PathBuf;
 
-use brama_proto::authorization::{Authorized, BearerToken, is_loopback};
+use brama_proto::authorization::{Authorized, BearerToken, may_send_token};
+use brama_proto::rpc::Channel;
 use brama_proto::transport::Proxied;
 use brama_tls::{ClientFiles, ClientTls, ConnectError};
 use clap::Args;
@@ -12,9 +13,6 @@ use tonic::transport::Endpoint;
 
 use super::connection::root_cause;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
-
-/// A connection that sends the token of the user with each request.
-pub(crate) type Channel = Authorized<Proxied<tonic::transport::Channel>>;
 
 /// The variable with a token. There is no option for it, because other users of the machine can
 /// see the arguments of a process.
@@ -109,7 +107,7 @@ impl SecurityArgs {
         let token = &self.credentials()?.token;
         let connected = match tls {
             Some(tls) => endpoint.connect_with_connector(tls.connector()).await,
-            None if token.is_some() && !is_loopback(endpoint.uri()) => {
+            None if token.is_some() && !may_send_token(endpoint.uri(), false) => {
                 let text = "a token is only sent over an encrypted connection: --ca is missing, the certificate of the \
                             cluster's CA";
                 return Err(text.to_owned());

@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 use brama_core::selector::Pattern;
 use brama_proto::v1;
 
-use super::args::parse_state;
+use super::args::{parse_mode, parse_state};
 use super::format;
-use super::modes::parse_mode;
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 

@@ -6,20 +6,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use brama_node::config::{self, Sources};
+use brama_node::token::OWNER_FILE;
 use brama_proto::convert::system_time;
 use brama_proto::v1;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::args::parse_duration;
 use super::caller::{self, CallerArgs};
-use super::connection::{Connection, Idempotency, client};
-use super::{format, print_json};
+use super::connection::Connection;
+use super::format;
+use super::json::print_json;
 use crate::cert::write_file;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
-
-/// The file in the data directory of a node with a token for its owner.
-const OWNER_FILE: &str = "owner.token";
 
 /// `brama token ..`
 #[derive(Subcommand, Debug)]
@@ -133,19 +132,14 @@ async fn create(args: Create) -> CommandResult {
         actor: args.caller.actor(),
         origin: caller::origin(),
     };
-    let send = async |channel, request| {
-        client!(access_client::AccessClient, channel)
-            .create_token(request)
-            .await
-    };
-    let response = connection.call(Idempotency::NotIdempotent, request, send).await?;
+    let response = connection.call(request).await?;
     if let Some(path) = &args.out {
         let hint = format!("the token exists, but its secret is lost: `brama token revoke {name}`");
         return write_file(path, &format!("{}\n", response.secret), true, true)
             .map_err(|error| error.with_hint(hint));
     }
     if connection.json {
-        return print_json("CreateTokenResponse", &response);
+        return print_json(&response);
     }
     if !response.secret.is_empty() {
         writeln!(std::io::stdout(), "{}", response.secret)?;
@@ -194,15 +188,10 @@ fn use_owner_token(connection: &mut Connection, file: Option<PathBuf>) -> Comman
 }
 
 async fn list(connection: &Connection) -> CommandResult {
-    let send = async |channel, request| {
-        client!(access_client::AccessClient, channel)
-            .list_tokens(request)
-            .await
-    };
     let request = v1::ListTokensRequest::default();
-    let response = connection.call(Idempotency::NoSideEffects, request, send).await?;
+    let response = connection.call(request).await?;
     if connection.json {
-        return print_json("ListTokensResponse", &response);
+        return print_json(&response);
     }
     let mut table = format::table(["TOKEN", "ROLE", "SCOPES", "CALLS/S", "EXPIRES", "CREATED"]);
     for token in &response.tokens {
@@ -253,15 +242,7 @@ async fn revoke(args: Revoke) -> CommandResult {
         actor: args.caller.actor(),
         origin: caller::origin(),
     };
-    let send = async |channel, request| {
-        client!(access_client::AccessClient, channel)
-            .revoke_token(request)
-            .await
-    };
-    let response = args
-        .connection
-        .call(Idempotency::Idempotent, request, send)
-        .await?;
+    let response = args.connection.call(request).await?;
     if !response.existed {
         let text = format!("there is no token {:?}", args.name);
         let hint = "`brama token list` shows the tokens that are still valid";
@@ -271,7 +252,7 @@ async fn revoke(args: Revoke) -> CommandResult {
         eprint_line(&format!("warning: {text}; {hint}"));
     }
     if args.connection.json {
-        return print_json("RevokeTokenResponse", &response);
+        return print_json(&response);
     }
     let text = if response.existed {
         "revoked"

@@ -15,7 +15,7 @@ use futures::future::{LocalBoxFuture, try_join3};
 use tokio::sync::mpsc;
 use unicode_width::UnicodeWidthChar as _;
 
-use super::connection::{Connection, Idempotency, client};
+use super::connection::Connection;
 use super::format;
 use crate::exit::{CommandError, CommandResult};
 use crate::unicode;
@@ -143,13 +143,6 @@ struct CircuitLine {
 
 impl Overview {
     async fn load(args: &Top) -> Result<Self, CommandError> {
-        let list_nodes =
-            async |channel, request| client!(nodes_client::NodesClient, channel).list(request).await;
-        let list_circuits = async |channel, request| {
-            client!(circuits_client::CircuitsClient, channel)
-                .list(request)
-                .await
-        };
         let unhealthy = v1::ListRequest {
             scope: args.scope.clone(),
             states: vec![v1::State::Open.into(), v1::State::HalfOpen.into()],
@@ -167,9 +160,9 @@ impl Overview {
         };
         let connection = &args.connection;
         let (nodes, mut circuits, closed) = try_join3(
-            connection.call(Idempotency::NoSideEffects, v1::ListNodesRequest {}, list_nodes),
-            connection.call(Idempotency::NoSideEffects, unhealthy, list_circuits),
-            connection.call(Idempotency::NoSideEffects, closed_by_mode, list_circuits),
+            connection.call(v1::ListNodesRequest {}),
+            connection.call(unhealthy),
+            connection.call(closed_by_mode),
         )
         .await?;
         // Older nodes do not know selectors, and return all closed circuits.

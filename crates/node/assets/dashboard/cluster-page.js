@@ -21,7 +21,7 @@ const DISKS = { ok: "ok", low: "almost full", slow: "does not respond", full: "f
 
 /**
  * @typedef {{ policy: EffectivePolicy, own?: object, limits?: Record<string, number>,
- *   global?: { inactive_threshold_ms?: number } }} Config
+ *   global?: { inactive_threshold_ms?: number, configured_inactive_threshold_ms?: number } }} Config
  *
  * @param {{ live: import("./live.js").Live, isPaused: boolean, version: number, act: (action: Action) => void }} props
  *   `version` changes when something was changed on this page.
@@ -121,12 +121,14 @@ function Defaults({ config, act }) {
   const own = options.filter(({ field }) => fields.includes(field)).map(({ name }) => name);
   const begin = () => act({ kind: "defaults", policy, own });
   const idle = global?.inactive_threshold_ms;
+  const configured = global?.configured_inactive_threshold_ms ?? 0;
   return html`
     <section>
       <h2>Policy of all circuits</h2>
       <p>
         It applies where a circuit sets no value of its own.
         ${idle !== undefined && ` Circuits that are not used for ${duration(idle)} are removed.`}
+        ${configured > (idle ?? 0) && ` Those that an operator has configured stay for ${duration(configured)}.`}
         ${limits && ` The cluster holds up to ${number(limits.max_circuits)} circuits.`}
       </p>
       <table>

@@ -42,7 +42,7 @@ impl Operations {
     pub(crate) fn merge_into(self, router: Router) -> Router {
         let routes = Router::new()
             .route("/metrics", get(metrics))
-            // HAProxy checks with OPTIONS, unless it is told otherwise.
+            // The health checks of HAProxy use OPTIONS by default.
             .route("/livez", get(livez).options(livez))
             .route("/readyz", get(readyz).options(readyz))
             .with_state(self);

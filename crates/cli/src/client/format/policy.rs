@@ -1,0 +1,95 @@
+//! Formats the options of policies.
+
+use std::collections::BTreeMap;
+
+use brama_core::FeatureLevel;
+use brama_core::policy::spec::{OPTIONS, Value};
+use brama_core::policy::{EffectivePolicy, ExpiryStrategy, Policy};
+use brama_core::relevance::has_rate_rules;
+use brama_proto::convert::{NO_CLASSES, OFF, effective_policy, option_text};
+use brama_proto::v1;
+
+use super::time::exact_duration;
+use crate::unicode;
+
+/// The options that have an effect or that the circuit sets, and their values.
+pub(crate) fn policy(message: &v1::EffectivePolicy) -> Vec<(&'static str, String)> {
+    let Ok(policy) = effective_policy(message.clone()) else {
+        return Vec::new();
+    };
+    let (values, built_in) = (policy.to_policy(), EffectivePolicy::default().to_policy());
+    let shown = OPTIONS.iter().filter(|option| {
+        let has_effect = match option.name {
+            "initial_expiry" | "max_expiry" | "backoff_factor" => {
+                policy.expiry_strategy == ExpiryStrategy::Progressive
+            }
+            "window" => has_rate_rules(&policy) || policy.failure_count_threshold > 0,
+            "minimum_calls" => has_rate_rules(&policy),
+            "slow_call_rate_threshold" => policy.slow_call_duration_ms > 0,
+            "half_open_timeout_to" => policy.half_open_timeout_ms > 0,
+            "ramp_min" => policy.ramp_duration_ms > 0,
+            _ => option.level == FeatureLevel::FIRST || option.value(&values) != option.value(&built_in),
+        };
+        has_effect || message.own.iter().any(|own| own == option.name)
+    });
+    let texts = shown.map(|option| match option.value(&values) {
+        Some(Value::Classes(_)) => (option.name, class_rules(&message.classes)),
+        Some(value) => (option.name, option_text(option.kind, value, exact_duration)),
+        None => (option.name, "-".to_owned()),
+    });
+    texts.collect()
+}
+
+/// Where the value of an option comes from: "(set explicitly)", "(profile http)", "(cluster)" or
+/// "(defaults)". Empty: it is built in.
+pub(crate) fn origin(policy: &v1::EffectivePolicy, option: &str) -> String {
+    let has = |options: &[String]| options.iter().any(|name| name == option);
+    if has(&policy.own) {
+        return "(set explicitly)".to_owned();
+    }
+    let mut inherited = policy.inherited.iter();
+    let Some(found) = inherited.find(|inherited| has(&inherited.options)) else {
+        return String::new();
+    };
+    match found.source() {
+        v1::PolicySource::Profile => format!("(profile {})", unicode::escape_name(found.profile())),
+        v1::PolicySource::Cluster => "(cluster)".to_owned(),
+        v1::PolicySource::Defaults => "(defaults)".to_owned(),
+        _ => String::new(),
+    }
+}
+
+/// The options that a profile sets, and their values.
+pub(crate) fn profile_options(profile: &Policy) -> Vec<(&'static str, String)> {
+    let effective = EffectivePolicy {
+        own: profile.options(),
+        own_added: profile.added_options(),
+        ..EffectivePolicy::resolve_values(FeatureLevel::NEWEST, &[profile])
+    };
+    let effective = v1::EffectivePolicy::from(&effective);
+    let is_set = |option: &str| effective.own.iter().any(|own| own == option);
+    let mut options = policy(&effective);
+    options.retain(|(option, _)| is_set(option));
+    options
+}
+
+/// "404=ignored, timeout=3", or "none".
+fn class_rules(rules: &BTreeMap<String, v1::ClassRule>) -> String {
+    let rules = rules.iter().map(|(class, rule)| {
+        let class = unicode::escape_text(class);
+        match rule.kind {
+            Some(v1::class_rule::Kind::MaxAttempts(u32::MAX)) => format!("{class}={OFF}"),
+            Some(v1::class_rule::Kind::MaxAttempts(max)) => {
+                format!("{class}={max}")
+            }
+            Some(v1::class_rule::Kind::Ignored(_)) => format!("{class}=ignored"),
+            None => format!("{class}=?"),
+        }
+    });
+    let rules: Vec<_> = rules.collect();
+    if rules.is_empty() {
+        NO_CLASSES.to_owned()
+    } else {
+        rules.join(", ")
+    }
+}

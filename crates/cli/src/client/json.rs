@@ -1,0 +1,49 @@
+//! Prints messages as JSON.
+
+use std::io::Write;
+
+use brama_proto::{json, v1};
+
+use crate::exit::{CommandError, CommandResult, ExitCode};
+
+/// A message with its name in `brama.v1`.
+pub(super) trait Named: prost::Message {
+    const NAME: &str;
+}
+
+macro_rules! named {
+    ($($message:ident)*) => {
+        $(impl Named for v1::$message {
+            const NAME: &str = stringify!($message);
+        })*
+    };
+}
+
+named! {
+    AcquireResponse AvailableResponse BulkResponse Circuit ClusterStatusResponse ConfigureResponse
+    CreateTokenResponse Event GetConfigResponse ListTokensResponse ManualResponse MembershipResponse
+    OutcomeResponse PreviewBulkResponse Profile PutProfileResponse ReadHistoryResponse RegisterResponse
+    RemoveProfileResponse ReportResponse RevokeTokenResponse SetModeResponse StatusResponse
+    SubscribeResponse TransferLeaderResponse TryPolicyResponse UnregisterResponse UpgradeResponse
+    WatchResponse
+}
+
+/// Prints a message as one line of JSON.
+pub(super) fn print_json<M: Named>(message: &M) -> CommandResult {
+    print_json_lines([message])
+}
+
+/// Prints messages, each as one line of JSON.
+pub(super) fn print_json_lines<'a, M: Named + 'a>(
+    messages: impl IntoIterator<Item = &'a M>,
+) -> CommandResult {
+    let mut lines = Vec::new();
+    for message in messages {
+        let written = json::write_message(M::NAME, message, &mut lines);
+        written.map_err(|error| CommandError::new(ExitCode::General, format!("internal error: {error}")))?;
+        lines.push(b'\n');
+    }
+    let mut out = std::io::stdout().lock();
+    out.write_all(&lines)?;
+    Ok(out.flush()?)
+}

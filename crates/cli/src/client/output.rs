@@ -1,0 +1,122 @@
+//! Prints circuits and policies for people.
+
+use std::io::Write;
+
+use brama_proto::v1;
+
+use super::{format, policy_notes};
+use crate::exit::CommandResult;
+use crate::unicode;
+
+pub(super) fn print_circuit(
+    prefix: &str,
+    circuit: &v1::Circuit,
+    header: Option<&v1::ResponseHeader>,
+) -> CommandResult {
+    Ok(writeln!(
+        std::io::stdout(),
+        "{prefix}{}",
+        format::circuit_state(circuit, format::cluster_time(header))
+    )?)
+}
+
+/// The column of the values.
+const LABEL_WIDTH: usize = 21;
+
+/// Prints each option, and where its value comes from, unless it is built in.
+pub(super) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
+    let options = format::policy(policy);
+    let longest = options.iter().map(|(option, _)| option.len()).max();
+    let width = longest.unwrap_or_default().max(LABEL_WIDTH);
+    if let Some(profile) = &policy.profile {
+        print_line(out, width, "profile", &unicode::escape_name(profile), "")?;
+    }
+    for (option, value) in options {
+        print_line(out, width, option, &value, &format::origin(policy, option))?;
+    }
+    if policy.revision > 0 {
+        print_line(out, width, "policy_revision", &policy.revision.to_string(), "")?;
+    }
+    policy_notes::warn(&policy.warnings);
+    Ok(())
+}
+
+pub(super) fn print_field(out: &mut impl Write, label: &str, value: &str) -> CommandResult {
+    print_line(out, LABEL_WIDTH, label, value, "")
+}
+
+fn print_line(out: &mut impl Write, width: usize, label: &str, value: &str, note: &str) -> CommandResult {
+    let line = format!("  {label:<width$} {value} {note}");
+    Ok(writeln!(out, "{}", line.trim_end())?)
+}
+
+/// A table of circuits.
+#[derive(Default)]
+pub(super) struct CircuitTable {
+    rows: Vec<[String; 7]>,
+    /// Whether a circuit has a mode. Otherwise, the column is left out.
+    has_modes: bool,
+}
+
+impl CircuitTable {
+    /// Adds the circuits of a response.
+    pub(super) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
+        let now = format::cluster_time(header);
+        self.has_modes |= circuits.iter().any(|circuit| circuit.mode.is_some());
+        self.rows.extend(circuits.iter().map(|circuit| {
+            let name = circuit.name.clone().unwrap_or_default();
+            let scope = name.scope.as_deref().map(unicode::escape_name);
+            let mode = circuit.mode.as_ref();
+            [
+                scope.map_or_else(|| "-".to_owned(), Into::into),
+                unicode::escape_name(&name.identifier).into_owned(),
+                format::circuit_state(circuit, now),
+                format!(
+                    "{} of {}",
+                    circuit.totals.unwrap_or_default().failures,
+                    calls(circuit)
+                ),
+                format::ago(circuit.last_failure_at.as_ref(), now),
+                format::ago(circuit.changed_at.as_ref(), now),
+                mode.map_or_else(|| "-".to_owned(), |mode| format::mode_origin(mode, now)),
+            ]
+        }));
+    }
+
+    pub(super) fn print(self) -> CommandResult {
+        let columns = [
+            "SCOPE",
+            "NAME",
+            "STATE",
+            "FAILED CALLS",
+            "LAST FAILURE",
+            "CHANGED",
+            "MODE",
+        ];
+        let width = if self.has_modes {
+            columns.len()
+        } else {
+            columns.len() - 1
+        };
+        let mut table = format::table(columns.into_iter().take(width));
+        for row in self.rows {
+            table.add_row(row.into_iter().take(width));
+        }
+        let mut out = std::io::stdout().lock();
+        for line in format::table_lines(&table) {
+            writeln!(out, "{line}")?;
+        }
+        Ok(())
+    }
+}
+
+/// The number of calls that were made: all but the rejected ones.
+fn calls(circuit: &v1::Circuit) -> String {
+    let totals = circuit.totals.unwrap_or_default();
+    totals
+        .successes
+        .saturating_add(totals.failures)
+        .saturating_add(totals.ignored)
+        .saturating_add(circuit.slow_calls)
+        .to_string()
+}
