@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "testing")]
 use brama_core::ClusterTime;
 use brama_core::policy::{EffectivePolicy, GlobalOptions};
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Name};
-#[cfg(feature = "testing")]
 use brama_proto::rpc::{Idempotency, Rpc};
 use brama_proto::v1;
 use futures::{Stream, StreamExt};
