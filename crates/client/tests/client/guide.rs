@@ -10,7 +10,10 @@ use brama_client::{
     circuit_breaker,
 };
 
-const GUIDE: &str = include_str!("../../../../docs/client.md");
+const GUIDE: &str = concat!(
+    include_str!("../../../../docs/client.md"),
+    include_str!("../../../../docs/client-reference.md")
+);
 const PROGRAMS: [&str; 3] = [
     include_str!("../../examples/quickstart.rs"),
     include_str!("../../examples/reqwest.rs"),
