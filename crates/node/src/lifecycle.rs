@@ -18,6 +18,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -143,6 +144,17 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start_with(config: Config, normalize: NormalizeName) -> Result<Self, StartError> {
+        Self::start_boxed(config, normalize).await
+    }
+
+    /// Rust compiles an `async fn` in each crate that awaits it, with all that it starts. Behind a
+    /// box, the node is compiled once, here.
+    #[inline(never)]
+    fn start_boxed(config: Config, normalize: NormalizeName) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_parts(config, normalize))
+    }
+
+    async fn start_parts(config: Config, normalize: NormalizeName) -> Result<Self, StartError> {
         if let Some(why) = fault_build::broken_on_purpose() {
             tracing::error!("{why}");
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -56,7 +57,14 @@ use crate::types::RaftHandle;
 const CONNECTION_CLOSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// See [`Replica::start`].
-pub(super) async fn start(options: Options) -> Result<Replica, StartError> {
+/// Rust compiles an `async fn` in each crate that awaits it, with all that it starts. Behind a box,
+/// openraft is compiled once, here.
+#[inline(never)]
+pub(super) fn start(options: Options) -> BoxFuture<'static, Result<Replica, StartError>> {
+    Box::pin(start_parts(options))
+}
+
+async fn start_parts(options: Options) -> Result<Replica, StartError> {
     let raft_config = Arc::new(raft_config(&options)?);
     let clock = ClusterClock::new(options.time.clone());
     let stop = CancellationToken::new();
