@@ -314,7 +314,7 @@ fn an_event_ends_the_pause_after_a_refused_permit() {
     assert!(may_request(&circuit));
     // After ten refusals, the pause is longer than this test.
     for _ in 0..10 {
-        circuit.permit_refused(Some(Duration::from_secs(30)));
+        circuit.permit_refused(Some(Duration::from_secs(30)), Duration::ZERO);
     }
     assert!(!may_request(&circuit));
     // Another client has the permit, and then returns it.
