@@ -172,7 +172,12 @@ impl CachedCircuit {
                 let mut matters = Relevance::of(&outcomes.summary, rule.as_ref(), &details.policy);
                 let is_result = matches!(matters.kind, Kind::Success | Kind::Failure);
                 let is_sampled = pending.is_sampled && state.is_closed();
-                let is_picked = is_sampled && is_result && self.picker.picks();
+                let of_failure = locked.reporting.filter(|_| matches!(matters.kind, Kind::Failure));
+                let is_picked = is_sampled
+                    && is_result
+                    && self
+                        .picker
+                        .picks(of_failure.map_or(1.0, |reporting| reporting.failure_factor));
                 if let Some(reporting) = locked.reporting.filter(|_| is_result) {
                     matters.is_urgent =
                         reporting.failures && (!is_sampled || matches!(matters.kind, Kind::Failure));

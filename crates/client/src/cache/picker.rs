@@ -1,7 +1,7 @@
 //! Picks the calls that count for consecutive failures in a large fleet.
 //!
-//! Successes and failures have the same chance, and are reported equally fast. Otherwise stray
-//! failures would look consecutive.
+//! Picked successes and failures are reported equally fast. Otherwise stray failures would look
+//! consecutive.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -38,8 +38,9 @@ impl Picker {
         (number as u32).wrapping_mul(STEP).wrapping_add(self.phase) < self.threshold.load(Relaxed)
     }
 
-    pub(super) fn picks(&self) -> bool {
-        self.picks_nth(random::random())
+    /// Picks a call with `factor` times the share.
+    pub(super) fn picks(&self, factor: f64) -> bool {
+        f64::from(random::random::<u32>()) < f64::from(self.threshold.load(Relaxed)) * factor
     }
 }
 
@@ -91,7 +92,7 @@ mod tests {
         assert!(!(0..1000).any(|number| picker.picks_nth(number)));
         picker.threshold.store(u32::MAX / 20, Relaxed);
         let numbered = (0..100_000).filter(|number| picker.picks_nth(*number)).count();
-        let random = (0..100_000).filter(|_| picker.picks()).count();
+        let random = (0..100_000).filter(|_| picker.picks(1.0)).count();
         assert!(
             numbered.abs_diff(5000) < 50 && random.abs_diff(5000) < 500,
             "{numbered}, {random}"

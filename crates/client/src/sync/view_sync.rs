@@ -124,7 +124,8 @@ impl ViewSync<'_> {
             },
             circuits: registry.all(),
             tags: current.map(|streams| streams.tags.clone()).unwrap_or_default(),
-            timeout: self.sync.open_timeout(),
+            // If a large fleet gives up on a busy node, its new connections make all nodes busier.
+            timeout: self.sync.open_timeout() + 2 * Duration::from_millis(self.pace.spread_ms.into()),
         })
         .boxed()
     }

@@ -33,6 +33,8 @@ pub(super) type StreamId = u64;
 pub(super) struct Feeds {
     circuits: HashMap<CircuitName, Feed>,
     streams: HashMap<StreamId, Watcher>,
+    /// The newest stream of each client.
+    instances: HashMap<String, StreamId>,
     next_id: StreamId,
     /// The marks include the events up to this revision.
     position: u64,
@@ -62,6 +64,8 @@ struct Watcher {
     /// Indexes of the circuits whose views may have changed.
     marked: BTreeSet<usize>,
     has_defaults: bool,
+    /// What the client was told last.
+    max_share: f64,
     wake: Arc<Notify>,
 }
 
@@ -91,7 +95,7 @@ impl Feed {
                 ..Context::default()
             },
             view: None,
-            calls: Rate::new(Duration::from_secs(1), Instant::now()),
+            calls: Rate::new(Duration::from_millis(1500), Instant::now()),
             run: None,
         }
     }
@@ -174,13 +178,15 @@ impl Feeds {
         } else {
             instance.to_owned()
         };
+        self.instances.insert(instance.clone(), id);
         self.streams.insert(
             id,
             Watcher {
                 instance,
                 marked: (0..circuits.len()).collect(),
+                has_defaults: circuits.iter().any(Wanted::has_any_view),
                 circuits,
-                has_defaults: false,
+                max_share: 1.0,
                 wake,
             },
         );
@@ -193,12 +199,13 @@ impl Feeds {
     }
 
     pub(super) fn remove(&mut self, id: StreamId) {
-        for wanted in self
-            .streams
-            .remove(&id)
-            .into_iter()
-            .flat_map(|watcher| watcher.circuits)
-        {
+        let Some(watcher) = self.streams.remove(&id) else {
+            return;
+        };
+        if self.instances.get(&watcher.instance) == Some(&id) {
+            self.instances.remove(&watcher.instance);
+        }
+        for wanted in watcher.circuits {
             let Some(feed) = self.circuits.get_mut(&wanted.name) else {
                 continue;
             };
@@ -285,13 +292,49 @@ impl Feeds {
         }
     }
 
-    pub(super) fn count_calls(&mut self, items: &mut [ReportItem], now: Instant) {
+    pub(super) fn on_max_share(&mut self, id: StreamId, max_share: f64) {
+        if let Some(watcher) = self.streams.get_mut(&id) {
+            watcher.max_share = max_share;
+        }
+    }
+
+    /// Adds a report to the rates, and returns the calls that it stands for. `max_share`: that of
+    /// the response.
+    pub(super) fn count_calls(
+        &mut self,
+        instance: &str,
+        items: &mut [ReportItem],
+        max_share: f64,
+        now: Instant,
+    ) -> f64 {
+        let id = self.instances.get(instance).copied();
+        let watcher = id.and_then(|id| self.streams.get(&id));
+        let mut all = 0.0;
         for item in items {
+            let mut calls = item.summary.sample().calls as f64;
             if let Some(feed) = self.circuits.get_mut(&item.name) {
-                feed.calls.add(item.summary.sample().calls, now);
+                if let Some((watcher, index)) = watcher.zip(id.and_then(|id| feed.streams.get(&id)))
+                    && let Some((share, factor)) = watcher.circuits[*index].picks
+                {
+                    calls = sampling::estimated_calls(item, share.min(watcher.max_share), factor);
+                    // Sending the new share costs less than the reports until the next heartbeat.
+                    if feed
+                        .context
+                        .sampling
+                        .is_some_and(|sampling| 2.0 * sampling.share < share)
+                    {
+                        watcher.wake.notify_one();
+                    }
+                }
+                feed.calls.add(calls, now);
                 sampling::extend_certain_run(item, feed.run.unwrap_or(0));
             }
+            all += calls;
         }
+        if let Some(id) = id {
+            self.on_max_share(id, max_share);
+        }
+        all
     }
 
     /// Adapts the shares to the rates of calls, and frees the views.

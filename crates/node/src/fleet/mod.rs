@@ -106,12 +106,21 @@ impl Fleet {
     }
 
     /// Proposes a batch, together with others if it can wait.
-    pub(crate) async fn report(&self, mut batch: ReportBatch, options: BatchOptions) -> Answer {
+    pub(crate) async fn report(
+        &self,
+        instance: &str,
+        mut batch: ReportBatch,
+        options: BatchOptions,
+    ) -> Answer {
         let began = Instant::now();
-        self.feeds.lock().count_calls(&mut batch.items, began);
+        let max_share = self.pace().max_share;
+        let calls = self
+            .feeds
+            .lock()
+            .count_calls(instance, &mut batch.items, max_share, began);
         let priority = Priority::of(&batch, options.can_wait);
         let hold = if options.can_wait {
-            self.pace.lock().count_report(&batch, began)
+            self.pace.lock().count_report(&batch, calls, began)
         } else {
             Duration::ZERO
         };

@@ -18,29 +18,29 @@ struct Budget {
 }
 
 const REGULAR_REPORTS: Budget = Budget {
-    per_second: 150,
-    max_ms: 10_000,
+    per_second: 50,
+    max_ms: 20_000,
 };
 const HEARTBEATS: Budget = Budget {
-    per_second: 300,
-    max_ms: 3000,
+    per_second: 100,
+    max_ms: 5000,
 };
 const RECONNECTS: Budget = Budget {
-    per_second: 1500,
+    per_second: 1000,
     max_ms: 4000,
 };
 const PERMIT_REQUESTS: Budget = Budget {
-    per_second: 500,
+    per_second: 200,
     max_ms: 5000,
 };
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
 /// Longer than an election.
 const MAX_QUORUM_GRACE: Duration = Duration::from_millis(2500);
 /// With fewer reports a second, each is proposed at once.
-const MIN_HELD_RATE: f64 = 100.0;
-/// A report is held this long for each report a second, up to [`MAX_HOLD`].
-const HOLD_STEP: Duration = Duration::from_micros(100);
-const MAX_HOLD: Duration = Duration::from_millis(50);
+const MIN_HELD_RATE: f64 = 40.0;
+/// A report is held this long for each client and each report a second, up to [`MAX_HOLD`].
+const HOLD_STEP: Duration = Duration::from_micros(200);
+const MAX_HOLD: Duration = Duration::from_millis(100);
 /// If reports take longer, the interval of regular ones grows in proportion.
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 const MAX_SLOWDOWN: f64 = 4.0;
@@ -74,25 +74,24 @@ impl Pace {
         }
     }
 
-    /// Counts a report that can wait, and returns for how long.
-    pub(super) fn count_report(&mut self, batch: &ReportBatch, now: Instant) -> Duration {
-        self.reports.add(1, now);
-        self.calls
-            .add(batch.items.iter().map(|item| item.summary.calls()).sum(), now);
+    /// Counts a report that can wait, and returns for how long. `calls`: those that it stands for.
+    pub(super) fn count_report(&mut self, batch: &ReportBatch, calls: f64, now: Instant) -> Duration {
+        self.reports.add(1.0, now);
+        self.calls.add(calls, now);
         let mut sampled = batch.items.iter().filter(|item| {
             item.details
                 .as_ref()
                 .is_some_and(|details| details.consecutive.is_some())
         });
         if sampled.any(|item| consecutive(item).calls() > 0) {
-            self.picks.add(1, now);
-            if self.picks.at(now) > 2.0 * NODE_PICKS {
+            self.picks.add(1.0, now);
+            if self.picks.at(now) > 3.0 * NODE_PICKS {
                 self.flood_until = now + FLOOD_TIME;
             }
         }
         match self.reports.at(now) {
             rate if rate < MIN_HELD_RATE => Duration::ZERO,
-            rate => HOLD_STEP.mul_f64(rate).min(MAX_HOLD),
+            rate => HOLD_STEP.mul_f64(rate + self.clients as f64).min(MAX_HOLD),
         }
     }
 
@@ -158,8 +157,11 @@ mod tests {
         };
         assert_eq!(
             [3, 300, 30_000].map(|clients| report_ms(clients, 5)),
-            [0, 2000, 10_000]
+            [0, 6000, 20_000]
         );
-        assert_eq!([400, 9000].map(|latency| report_ms(300, latency)), [4000, 8000]);
+        assert_eq!(
+            [400, 9000].map(|latency| report_ms(300, latency)),
+            [12_000, 24_000]
+        );
     }
 }

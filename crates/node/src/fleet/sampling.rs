@@ -1,9 +1,8 @@
 //! Which share of the calls of a large fleet counts for consecutive failures.
 //!
 //! A large fleet cannot report each call at once. If it reports only failures at once, stray ones
-//! look consecutive. So clients pick calls at random, whatever their outcome, and report those. A
-//! wrong share changes the cost and the time until a circuit opens, but not the chance that a
-//! picked call has failed.
+//! look consecutive. So clients pick calls at random, and report those. A wrong share changes the
+//! cost and the time until a circuit opens, but not the chance of a wrong opening.
 
 use std::time::Duration;
 
@@ -13,9 +12,11 @@ use brama_core::command::ReportItem;
 use brama_core::report::Summary;
 
 /// Picked calls a second that a node wants for all circuits together.
-pub(super) const NODE_PICKS: f64 = 500.0;
+pub(super) const NODE_PICKS: f64 = 160.0;
 /// Picked calls a second that each circuit gets, however many circuits there are.
-const MIN_PICKS: f64 = 2.0;
+const MIN_PICKS: f64 = 1.0;
+/// The share does not fall further, so that it recovers soon.
+const MIN_SHARE: f64 = 1e-6;
 /// Clients get another share when it is off by this factor.
 const TOLERANCE: f64 = 1.3;
 /// The failures of one client are a burst if the node gets at most this many calls for each.
@@ -48,8 +49,8 @@ impl Rate {
         self.value * (-now.saturating_duration_since(self.at).as_secs_f64() / self.memory).exp()
     }
 
-    pub(super) fn add(&mut self, count: u64, now: Instant) {
-        (self.value, self.at) = (self.at(now) + count as f64 / self.memory, now.max(self.at));
+    pub(super) fn add(&mut self, count: f64, now: Instant) {
+        (self.value, self.at) = (self.at(now) + count / self.memory, now.max(self.at));
     }
 }
 
@@ -66,18 +67,29 @@ impl Sampling {
         burst_ms: MIN_BURST_MS,
     };
 
+    /// How much more often failures are picked than successes, if `limit` of them open the circuit.
+    ///
+    /// With a share `s`, a factor `f` and a failure rate `p`, a call begins such a run by chance
+    /// with a probability of at most `s f p (f p)^(limit - 1)`. This factor makes that `p^limit`,
+    /// as if all calls counted.
+    pub(super) fn failure_factor(self, limit: u32) -> f64 {
+        self.share.powf(-1.0 / f64::from(limit))
+    }
+
     /// Adapts to the calls and the wanted picks a second. Returns whether it has changed.
     pub(super) fn update(&mut self, calls: f64, picks: f64) -> bool {
         let next = if calls <= picks {
             Self::ALL
         } else {
             Self {
-                share: picks / calls,
+                share: (picks / calls).max(MIN_SHARE),
                 burst_ms: MIN_BURST_MS.max((BURST_CALLS * 1000.0 / calls) as u32),
             }
         };
         let factor = (next.share / self.share).max(self.share / next.share);
-        let changes = factor > TOLERANCE || (next == Self::ALL && *self != next);
+        // The rate is estimated from the picks, so it is noisy if they are few.
+        let changes =
+            factor > TOLERANCE.max(1.0 + 1.5 / picks.sqrt()) || (next == Self::ALL && *self != next);
         if changes {
             *self = next;
         }
@@ -87,7 +99,7 @@ impl Sampling {
 
 /// Picked calls a second that a node wants of a circuit with this many clients.
 pub(super) fn wanted_picks(clients: usize) -> f64 {
-    (50.0 + clients as f64 / 8.0).min(100.0)
+    (16.0 + clients as f64 / 24.0).min(32.0)
 }
 
 /// The most picks a second of one circuit, so that all stay within [`NODE_PICKS`]. Rarely called
@@ -114,6 +126,20 @@ pub(super) fn consecutive(item: &ReportItem) -> &Summary {
     details.consecutive.as_ref().or(results).unwrap_or(&item.summary)
 }
 
+/// The number of calls for which the picked ones of an item stand. The others are reported much
+/// later, so they do not show a change of the rate.
+pub(super) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64) -> f64 {
+    match item
+        .details
+        .as_ref()
+        .and_then(|details| details.consecutive.as_ref())
+    {
+        // A burst has failures that were not picked by chance.
+        Some(picked) => (picked.successes as f64 + picked.failures.min(1) as f64 / failure_factor) / share,
+        None => item.summary.sample().calls as f64,
+    }
+}
+
 /// See [`CERTAIN_RUN`]. `run`: the consecutive failures of the circuit.
 pub(super) fn extend_certain_run(item: &mut ReportItem, run: u32) {
     let picked = item
@@ -132,8 +158,32 @@ mod tests {
     #[test]
     fn busy_circuits_share_what_rare_ones_leave() {
         assert_eq!(fair_limit(vec![100.0, 3.0]), NODE_PICKS);
-        assert_eq!(fair_limit([vec![100.0; 10], vec![5.0; 20]].concat()), 40.0);
+        assert_eq!(fair_limit([vec![100.0; 10], vec![5.0; 20]].concat()), 6.0);
         assert_eq!(fair_limit(vec![100.0; 10_000]), MIN_PICKS);
+    }
+
+    #[test]
+    fn picked_calls_have_no_more_runs_by_chance_than_all_calls() {
+        use rand::{Rng, SeedableRng};
+        let mut random = rand::rngs::SmallRng::seed_from_u64(1);
+        let mut runs_of_three = |share: f64| {
+            let factor = Sampling {
+                share,
+                ..Sampling::ALL
+            }
+            .failure_factor(3);
+            let (mut run, mut runs) = (0, 0);
+            for _ in 0..300_000 {
+                let fails = random.random_bool(0.1);
+                if random.random_bool(if fails { share * factor } else { share }) {
+                    run = if fails { run + 1 } else { 0 };
+                    runs += u32::from(run == 3);
+                }
+            }
+            runs
+        };
+        let (all, picked) = (runs_of_three(1.0), runs_of_three(0.02));
+        assert!((all / 4..all).contains(&picked), "{picked} of {all}");
     }
 
     #[test]

@@ -75,6 +75,7 @@ impl ViewStream {
                 !changes.views.is_empty() || changes.needs_defaults || changes.has_quorum != self.has_quorum;
             if is_new || (self.more && !more) || now >= self.heartbeat_at {
                 let pace = fleet.pace.lock().message(self.options.heartbeat_ms, now);
+                fleet.feeds.lock().on_max_share(self.id, pace.max_share);
                 // With jitter, because a transition makes all streams send at the same time.
                 self.heartbeat_at = now
                     + Duration::from_millis(pace.heartbeat_ms.into()).mul_f64(rand::random_range(0.8..1.0));

@@ -7,6 +7,7 @@ use prost::Message as _;
 
 use brama_core::circuit::StateName;
 use brama_core::event::Event;
+use brama_core::name::cut;
 use brama_core::policy::{ClassRule, EffectivePolicy, Window};
 use brama_core::query::CircuitStatus;
 use brama_core::{CircuitName, ClusterTime, relevance};
@@ -17,6 +18,8 @@ use super::sampling::Sampling;
 
 /// The offline breaker has this window in place of a window of calls.
 const OFFLINE_WINDOW_MS: u64 = 60_000;
+/// No tag of a node is longer.
+const MAX_TAG_BYTES: usize = 64;
 /// Rates wait at most this long for reporters.
 const MAX_RATE_INTERVAL_MS: u32 = 1000;
 
@@ -45,11 +48,26 @@ pub(super) struct View {
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) name: CircuitName,
-    pub(crate) tag: String,
-    pub(crate) seen: Option<u64>,
+    tag: String,
+    pub(super) seen: Option<u64>,
+    /// The `share` and the `failure_factor` of the client.
+    pub(super) picks: Option<(f64, f64)>,
 }
 
 impl Wanted {
+    pub(crate) fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
+        Self {
+            name,
+            tag: cut(tag, MAX_TAG_BYTES).to_owned(),
+            seen: (seen > 0).then_some(seen),
+            picks: None,
+        }
+    }
+
+    pub(super) fn has_any_view(&self) -> bool {
+        !self.tag.is_empty()
+    }
+
     /// Whether the client had the circuit before somebody unregistered it at this revision.
     pub(crate) fn was_unregistered(&self, at: Option<u64>) -> bool {
         at.zip(self.seen).is_some_and(|(at, seen)| at > seen)
@@ -61,6 +79,10 @@ impl Wanted {
 
     /// The message for the client, unless it has the view.
     pub(super) fn take(&mut self, view: &View, with_status: bool) -> Option<v1::CircuitView> {
+        self.picks = view
+            .message
+            .report
+            .and_then(|report| Some((report.share?, report.failure_factor)));
         if self.has(view) {
             return None;
         }
@@ -221,6 +243,18 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
     };
     let counts = status.state == StateName::Closed && status.underlying_state() != StateName::Open;
     let picks = sampling.filter(|_| relevance::has_run_rules(policy));
+    let limit_of = |rule: &ClassRule| {
+        if let ClassRule::MaxAttempts(max) = rule {
+            unless_off(*max)
+        } else {
+            0
+        }
+    };
+    let longest_limit = policy
+        .classes
+        .values()
+        .map(limit_of)
+        .fold(unless_off(policy.max_attempts), u32::max);
     let (every_ms, every_calls) = match (policy.window, sampling) {
         _ if !rates => (0, 0),
         (Window::Ms(ms), _) => (MAX_RATE_INTERVAL_MS.min((ms / 10) as u32), 0),
@@ -239,6 +273,7 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
         slow_calls: has_count && policy.slow_as_failure,
         retry_after: policy.honor_retry_after,
         share: picks.map(|picks| picks.share),
+        failure_factor: picks.map_or(1.0, |picks| picks.failure_factor(longest_limit)),
         burst_ms: picks.map_or(0, |picks| picks.burst_ms),
         every_ms,
         every_calls,

@@ -2,7 +2,7 @@
 //!
 //! tonic's own server sends every request through a router, which boxes the request and the
 //! response several times. For small calls such as reports this is a tenth of their cost. So the
-//! calls of one service, the most frequent ones, bypass the router.
+//! calls of two services, the most frequent ones, bypass the router.
 
 pub(crate) mod accept;
 pub(crate) mod batches;
@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use brama_proto::v1::fleet_server;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use http::{Request, Response, Version};
@@ -70,8 +71,9 @@ impl<S> GrpcService for S where
 
 /// What the client port serves.
 pub(crate) struct Services<S> {
-    /// The service with the most frequent calls. They bypass the router.
+    /// The services with the most frequent calls. They bypass the router.
     pub(crate) frequent: S,
+    pub(crate) fleet: Box<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>,
     /// Everything else.
     pub(crate) router: Router,
     pub(crate) stats: Arc<RequestStats>,
@@ -123,6 +125,8 @@ impl<S: GrpcService> Services<S> {
         let is_http2 = request.version() == Version::HTTP_2;
         if is_http2 && is_method_of(S::NAME, request.uri().path()) {
             self.frequent.clone().call(request)
+        } else if is_http2 && is_method_of(fleet_server::SERVICE_NAME, request.uri().path()) {
+            (self.fleet)(request)
         } else {
             let response = self.router.clone().call(request);
             async move { response.await.map(|response| response.map(Body::new)) }.boxed()

@@ -7062,7 +7062,7 @@ pub struct SyncRequest {
     /// At most 1,000. They are applied in order.
     #[prost(message, repeated, tag = "6")]
     pub items: ::prost::alloc::vec::Vec<ReportItem>,
-    /// No caller waits for the response. A busy node can hold the items for up to 50 ms, and they can
+    /// No caller waits for the response. A busy node can hold the items for up to 100 ms, and they can
     /// share events with those of other clients.
     #[prost(bool, tag = "7")]
     pub can_wait: bool,
@@ -7278,7 +7278,7 @@ pub struct Reporting {
     /// Report a failure with a `retry_after_ms` at once, in an item of its own.
     #[prost(bool, tag = "4")]
     pub retry_after: bool,
-    /// Pick each success and failure with this probability, report picked calls at once, and put only
+    /// Pick each success with this probability, report picked calls at once, and put only
     /// them into `ReportItem.consecutive`. Absent: all calls count, and items have no such field.
     #[prost(double, optional, tag = "5")]
     pub share: ::core::option::Option<f64>,
@@ -7297,6 +7297,9 @@ pub struct Reporting {
     /// Items need `ReportItem.order`.
     #[prost(bool, tag = "10")]
     pub order: bool,
+    /// With `share`: failures are picked this many times as often as successes. At least 1.
+    #[prost(double, tag = "11")]
+    pub failure_factor: f64,
 }
 /// A simple breaker for the time without a cluster.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

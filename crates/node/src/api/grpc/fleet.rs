@@ -29,8 +29,6 @@ use crate::{access, errors};
 
 const MAX_PERMITS: usize = 16;
 const DEFAULT_HEARTBEAT_MS: u32 = 1000;
-/// No tag of a node is longer.
-const MAX_TAG_BYTES: usize = 64;
 
 /// The circuits of a request.
 #[derive(Default)]
@@ -190,15 +188,9 @@ impl Api {
         let mut circuits = Circuits::default();
         for circuit in request.circuits.drain(..) {
             match allowed_name(circuit.name.as_ref()) {
-                Ok(name) => {
-                    let (tag, seen) = (
-                        cut(&circuit.tag, MAX_TAG_BYTES).to_owned(),
-                        Some(circuit.seen).filter(|seen| *seen > 0),
-                    );
-                    circuits
-                        .wanted
-                        .push((Wanted { name, tag, seen }, circuit.register));
-                }
+                Ok(name) => circuits
+                    .wanted
+                    .push((Wanted::new(name, &circuit.tag, circuit.seen), circuit.register)),
                 Err(status) => circuits.refused.push(self.refused_view(circuit.name, &status)),
             }
         }
@@ -291,10 +283,11 @@ impl Api {
             return Ok((results, None));
         }
         let count = items.len();
+        let instance = request.client.as_ref().map_or("", |client| &client.instance);
         let session = convert::session(request.session.take()).map_err(errors::refusal)?;
         let (reply, applied) = self
             .fleet
-            .report(ReportBatch { session, items }, options)
+            .report(instance, ReportBatch { session, items }, options)
             .await
             .map_err(errors::propose)?;
         let Reply::Reported(reply) = reply else {

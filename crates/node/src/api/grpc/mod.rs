@@ -18,6 +18,7 @@ use std::time::Duration;
 use axum::middleware::from_fn_with_state;
 use tokio::time::Instant;
 use tonic::Status;
+use tonic::codegen::Service as _;
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
@@ -72,12 +73,13 @@ pub(crate) fn services(
     let stats = api.stats.clone();
     let access = api.access.clone();
     let circuits = CircuitsServer::new(api.clone());
+    let fleet = FleetServer::new(api.clone());
     let replica = api.replica.clone();
     let services = Routes::new(EventsServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
         .add_service(ControlServer::new(api.clone()))
         .add_service(AccessServer::new(api.clone()))
-        .add_service(FleetServer::new(api.clone()))
+        .add_service(fleet.clone())
         .add_service(HistoryServer::new(api.clone()))
         .add_service(NodesServer::new(api))
         .add_service(circuits.clone());
@@ -98,6 +100,7 @@ pub(crate) fn services(
         .merge(json);
     Ok(Services {
         frequent: circuits,
+        fleet: Box::new(move |request| fleet.clone().call(request)),
         router,
         stats,
         access,
