@@ -226,7 +226,13 @@ impl Reporter {
     }
 
     pub(crate) async fn send_pending(&mut self) -> Result<Acknowledgement, ReportError> {
-        let deadline = Instant::now() + self.timeout;
+        // The reports of cached circuits are retried without an end, so a deadline only cuts an
+        // attempt.
+        let patience = self
+            .client
+            .as_ref()
+            .map_or(Duration::ZERO, |_| self.pool.patience());
+        let deadline = Instant::now() + self.timeout + patience;
         loop {
             let session = v1::Session {
                 id: self.id.to_be_bytes().to_vec(),

@@ -60,6 +60,7 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
         views.step().await;
     }
     sync.state.pace.set_report_ms(0);
+    sync.pool.set_patience_ms(0);
     sync.registry
         .all()
         .iter()
@@ -124,8 +125,7 @@ impl ViewSync<'_> {
             },
             circuits: registry.all(),
             tags: current.map(|streams| streams.tags.clone()).unwrap_or_default(),
-            // If a large fleet gives up on a busy node, its new connections make all nodes busier.
-            timeout: self.sync.open_timeout() + 2 * Duration::from_millis(self.pace.spread_ms.into()),
+            timeout: self.sync.open_timeout() + 2 * pool.patience(),
         })
         .boxed()
     }
@@ -163,11 +163,15 @@ impl ViewSync<'_> {
     fn on_message(&mut self, message: v1::SyncResponse) {
         let (state, now) = (&self.sync.state, Instant::now());
         self.pace = message.pace.unwrap_or_default();
+        self.sync
+            .pool
+            .set_patience_ms(self.pace.spread_ms.saturating_mul(2));
         let silence_ms = 2 * u64::from(self.pace.heartbeat_ms) + u64::from(self.pace.spread_ms);
         self.silence = Some((now + Duration::from_millis(silence_ms), false));
         if !message.has_quorum {
             if std::mem::take(&mut self.has_quorum) {
-                self.leave_at = Some(now + NO_QUORUM_TIMEOUT + self.random_spread());
+                self.leave_at =
+                    Some(now + NO_QUORUM_TIMEOUT + self.sync.pool.patience() + self.random_spread());
             }
             return;
         }

@@ -47,14 +47,17 @@ impl ConnectError {
 
 /// Reads the cluster's default policy: every version has this request, and it changes nothing.
 /// `None`: it is a node, but it cannot serve requests now.
-pub(super) async fn identify(channel: Channel) -> Result<Option<ClusterInfo>, ConnectError> {
+pub(super) async fn identify(
+    channel: Channel,
+    patience: Duration,
+) -> Result<Option<ClusterInfo>, ConnectError> {
     let mut request = Request::new(v1::GetConfigRequest {
         name: None,
         consistency: Some(v1::Consistency {
             level: Some(v1::consistency::Level::Local(true)),
         }),
     });
-    request.set_timeout(NODE_TIMEOUT);
+    request.set_timeout(NODE_TIMEOUT + patience);
     match CircuitsClient::new(channel).get_config(request).await {
         Ok(response) => {
             let has_fleet_protocol = response

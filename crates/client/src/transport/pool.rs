@@ -1,7 +1,7 @@
 //! Connections to the nodes, and the choice of a node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use brama_core::policy::EffectivePolicy;
@@ -38,6 +38,8 @@ pub(crate) struct Pool {
     preferred: AtomicUsize,
     /// What the last new connection has found.
     has_fleet_protocol: Arc<AtomicBool>,
+    /// See [`Pool::patience`].
+    patience_ms: AtomicU32,
     credentials: Credentials,
 }
 
@@ -88,6 +90,7 @@ impl Pool {
             nodes,
             preferred: AtomicUsize::new(0),
             has_fleet_protocol: Arc::default(),
+            patience_ms: AtomicU32::new(0),
             credentials,
         })
     }
@@ -118,6 +121,16 @@ impl Pool {
         (0..self.len())
             .filter(|other| *other != node)
             .for_each(|other| self.drop_connection(other));
+    }
+
+    /// What each timeout gets in addition. If a large fleet gives up on a busy node, its new
+    /// connections make all nodes busier.
+    pub(crate) fn patience(&self) -> Duration {
+        Duration::from_millis(self.patience_ms.load(Ordering::Relaxed).into())
+    }
+
+    pub(crate) fn set_patience_ms(&self, ms: u32) {
+        self.patience_ms.store(ms, Ordering::Relaxed);
     }
 
     /// Whether the cluster serves `brama.v1.Fleet`. False before the first connection.
@@ -234,7 +247,6 @@ impl Node {
         }
         credentials.check(endpoint.uri())?;
         let endpoint = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -286,10 +298,13 @@ impl Node {
 
 fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
     let (credentials, has_fleet_protocol) = (pool.credentials.clone(), pool.has_fleet_protocol.clone());
+    let patience = pool.patience();
+    let [connect_timeout, identify_timeout] = [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + patience);
+    let endpoint = endpoint.connect_timeout(connect_timeout);
     async move {
         let address = endpoint.uri();
         // tonic's timeout covers the TCP connection only.
-        let channel = match tokio::time::timeout(CONNECT_TIMEOUT, credentials.connect(&endpoint)).await {
+        let channel = match tokio::time::timeout(connect_timeout, credentials.connect(&endpoint)).await {
             Ok(Ok(channel)) => channel,
             Ok(Err(error)) => {
                 return Err(ConnectError::unreachable(format!(
@@ -298,11 +313,11 @@ fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
                 )));
             }
             Err(_) => {
-                let message = format!("{address}: connect timeout after {CONNECT_TIMEOUT:?}");
+                let message = format!("{address}: connect timeout after {connect_timeout:?}");
                 return Err(ConnectError::unreachable(message));
             }
         };
-        match tokio::time::timeout(IDENTIFY_TIMEOUT, identify(channel.clone())).await {
+        match tokio::time::timeout(identify_timeout, identify(channel.clone(), patience)).await {
             Ok(Ok(cluster)) => {
                 if let Some(cluster) = &cluster {
                     has_fleet_protocol.store(cluster.has_fleet_protocol == Some(true), Ordering::Relaxed);
@@ -327,7 +342,7 @@ fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
                 Err(ConnectError::unreachable(format!("{address}: {message}")))
             }
             Err(_) => Err(ConnectError::unreachable(format!(
-                "{address} accepts connections, but does not respond within {IDENTIFY_TIMEOUT:?}"
+                "{address} accepts connections, but does not respond within {identify_timeout:?}"
             ))),
         }
     }

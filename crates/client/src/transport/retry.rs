@@ -69,7 +69,7 @@ where
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = if idempotency.is_repeatable() {
-            left.min(ATTEMPT_TIMEOUT)
+            left.min(ATTEMPT_TIMEOUT + pool.patience())
         } else {
             left
         };
