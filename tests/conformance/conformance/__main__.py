@@ -1,0 +1,72 @@
+"""Runs the scenarios against one driver, side by side."""
+
+import argparse
+import json
+import signal
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from fnmatch import fnmatch
+from pathlib import Path
+
+from .cluster import Cluster
+from .driver import Driver
+from .expect import PATIENCE, Json
+from .scenario import Run
+
+_SCENARIOS = Path(__file__).parent.parent / "scenarios"
+
+
+def _play(name: str, scenario: Json, shared: Cluster | None, options: argparse.Namespace) -> bool:
+    began, run = time.monotonic(), None
+    with ExitStack() as owner:
+        try:
+            cluster = Cluster(owner, **scenario["cluster"]) if "cluster" in scenario else shared
+            assert cluster
+            run = Run(owner, cluster, options.driver, options.patience)
+            run.play(scenario)
+        except Exception as error:
+            logs = "".join(driver.log() for driver in run.drivers.values()) if run else ""
+            position = run.position if run else "the start of its cluster"
+            print(f"FAILED  {name}\n  at {position}\n  {type(error).__name__}: {error}\n{logs}", flush=True)
+            return False
+    print(f"ok      {name} ({time.monotonic() - began:.1f} s)\n", end="", flush=True)
+    return True
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="tests/conformance/run", description=__doc__)
+    parser.add_argument("--only", action="append", metavar="PATTERN", help="e.g. 'probes/*'; may be repeated")
+    parser.add_argument("--jobs", type=int, default=6, help="scenarios at a time (default: 6)")
+    parser.add_argument("--patience", type=float, default=PATIENCE, help="seconds for each `until`")
+    parser.add_argument("driver", nargs="+", help="the command of the driver")
+    options = parser.parse_args()
+    scenarios = {
+        f"{file.stem}/{name}": scenario
+        for file in sorted(_SCENARIOS.glob("*.json"))
+        for name, scenario in json.loads(file.read_bytes()).items()
+        if any(fnmatch(f"{file.stem}/{name}", pattern) for pattern in options.only or ["*"])
+    }
+    if not scenarios:
+        parser.error("no scenario matches --only")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with ExitStack() as owner:
+        features = Driver(owner, options.driver, {}).ask("features")["features"]
+        needs_shared = any("cluster" not in scenario for scenario in scenarios.values())
+        shared = Cluster(owner) if needs_shared else None
+        pool = ThreadPoolExecutor(options.jobs)
+        owner.callback(pool.shutdown, cancel_futures=True)
+        runs = []
+        for name, scenario in scenarios.items():
+            if missing := set(scenario.get("needs", ())).difference(features):
+                print(f"skipped {name} (needs {', '.join(sorted(missing))})")
+            else:
+                runs.append(pool.submit(_play, name, scenario, shared, options))
+        passed = sum(run.result() for run in runs)
+    print(f"{passed} passed, {len(runs) - passed} failed, {len(scenarios) - len(runs)} skipped")
+    return int(passed < len(runs))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,22 @@
+"""Ports on loopback that stay free while nothing listens. tests/harness reserves them alike."""
+
+import random
+import socket
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+
+HOST = "127.0.0.1"
+
+
+def reserve(owner: ExitStack, offsets: Sequence[int] = (0,)) -> int:
+    """A port from which all `offsets` are free. UDP sockets mark them until `owner` closes."""
+    for _ in range(1000):
+        first = random.randrange(20_000, 31_900)
+        with suppress(OSError), ExitStack() as marks:
+            for offset in offsets:
+                marks.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind((HOST, first + offset))
+                with socket.socket() as trial:
+                    trial.bind((HOST, first + offset))
+            owner.enter_context(marks.pop_all())
+            return first
+    raise OSError("there is no free port")

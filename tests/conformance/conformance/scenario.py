@@ -1,0 +1,202 @@
+"""Runs the steps of one scenario. ../README.md describes them."""
+
+import json
+import signal
+import time
+from collections import Counter
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
+from functools import partial
+from urllib.parse import quote
+from uuid import uuid4
+
+from . import wire
+from .cluster import Cluster
+from .driver import Driver
+from .expect import Json, until
+from .proxy import Mode, Proxy
+
+# A busy machine must not make a client decide offline. Scenarios about that set their own times.
+_SETTINGS = {"acquire_timeout_ms": 20_000, "unreachable_after_ms": 60_000}
+_TOTALS = {"success": "successes", "failure": "failures", "ignored": "ignored", "cancelled": "ignored"}
+
+
+class Run:
+    """A method `do_OP` is a step. Other steps go to the driver as they are."""
+
+    def __init__(self, owner: ExitStack, cluster: Cluster, command: Sequence[str], patience: float) -> None:
+        self.drivers: dict[str, Driver] = {}
+        self.position = "setup"
+        self._owner, self._cluster, self._command, self._patience = owner, cluster, command, patience
+        self._id = uuid4().hex
+        self._proxies: dict[str, Proxy] = {}
+        self._made = Counter(successes=0, failures=0, ignored=0, rejected=0)
+        self._token_file = cluster.folder / f"{self._id}.token"
+        self._tokens: list[str] = []
+        # Those of the current step.
+        self._client, self._name = "a", {"identifier": self._id}
+
+    def play(self, scenario: Json) -> None:
+        if "policy" in scenario:
+            self._set_up(scenario)
+        for number, step in enumerate(scenario["steps"], 1):
+            self.position = f"step {number} {json.dumps(step)[:200]}"
+            self._step(**step)
+        self.position = "the recorded requests"
+        for proxy in self._proxies.values():
+            wire.inspect(proxy.requests)
+
+    def _set_up(self, scenario: Json) -> None:
+        body = {"name": self._name, "policy": scenario["policy"], "if_exists": "keep"}
+        self._step("node", path="/v1/circuits", body=body)
+        if "crowd" in scenario:
+            self._step("crowd", size=scenario["crowd"])
+        # The end of this mode reaches a client only through its stream.
+        self._step("node", path="mode", body={"mode": "forced_open", "reason": "setup"})
+        clients = scenario.get("clients", ["a"])
+        for client in clients:
+            self._step("start", client, **scenario.get("settings", {}))
+            self._step("register", client, policy={})
+            self._step("try", client, until={"reason": "setup"})
+        self._step("node", path="mode", body={"mode": "normal"})
+        for client in clients:
+            self._step("try", client, until={"admitted": True})
+            self._step("flush", client)
+
+    def _step(self, op: str, client: str = "a", scope: str = "", times: int = 1, **fields: object) -> None:
+        self._client = client
+        self._name = {"identifier": self._id} | ({"scope": scope} if scope else {})
+        patience = self._patience if "until" in fields else 0
+        expected = fields.pop("until", None) or fields.pop("expect", {})
+        assert isinstance(expected, dict)
+        calls = str(fields.pop("calls", ""))
+        action = getattr(self, f"do_{op}", partial(self._ask, op))
+
+        def answer() -> Json:
+            if calls:
+                self.do_calls(calls)
+            began = time.monotonic()
+            return (action(**fields) or {}) | {"elapsed_ms": 1000 * (time.monotonic() - began)}
+
+        for _ in range(times):
+            until(answer, {"error": None} | expected, patience)
+
+    def _ask(self, op: str, **fields: object) -> Json:
+        if op in ("register", "calls", "fork", "begin", "status", "subscribe"):
+            fields.setdefault("name", self._name)
+        answer = self.drivers[self._client].ask(op, **fields)
+        if op in ("calls", "fork") and "admitted" in answer:
+            made = str(fields["outcomes"])[: answer["admitted"]]
+            self._made.update(
+                successes=made.count("s"), failures=made.count("f"), rejected=answer["rejected"]
+            )
+        elif op == "begin" and not answer.get("admitted"):
+            self._made["rejected"] += 1
+        elif op == "end":
+            self._made[_TOTALS[str(fields["outcome"])]] += 1
+        return answer
+
+    # Clients
+
+    def do_start(self, proxy: Mode = "pass", environment: str = "", **settings: object) -> Json:
+        link = self._proxies[self._client] = Proxy(self._owner, self._cluster.ports)
+        link.set(proxy)
+        variables = self._cluster.environment | {"BRAMA_ENDPOINTS": link.endpoints}
+        if "BRAMA_CA" in variables:
+            self.do_rotate_token()
+            variables["BRAMA_TOKEN_FILE"] = str(self._token_file)
+        if environment == "empty":
+            variables = {}
+        elif environment == "token":
+            del variables["BRAMA_TOKEN_FILE"]
+            variables["BRAMA_TOKEN"] = self._token_file.read_text().strip()
+        elif environment == "foreign_ca":
+            variables["BRAMA_CA"] = Cluster(self._owner, nodes=1, secure=True).environment["BRAMA_CA"]
+        self.drivers[self._client] = Driver(self._owner, self._command, variables)
+        return self._ask("create", **_SETTINGS | settings)
+
+    def do_calls(self, outcomes: str, repeat: int = 1, error: str = "boom", error_repeat: int = 1) -> Json:
+        return self._ask("calls", outcomes=outcomes * repeat, error=error * error_repeat)
+
+    def do_try(self, outcome: str = "ignored", **fields: object) -> Json:
+        answer = self._ask("begin", call="try")
+        if answer.get("admitted"):
+            answer |= self._ask("end", call="try", outcome=outcome, **fields)
+        return answer
+
+    def do_fail(self, classes: list[str]) -> Json:
+        answers = [self.do_try("failure", reason="boom", **{"class": name}) for name in classes]
+        return {"admitted": sum(answer["admitted"] for answer in answers)}
+
+    def do_events(self) -> Json:
+        events = self._ask("events")["events"]
+        return {"events": [event for event in events if event in ("circuit_opened", "circuit_closed")]}
+
+    def do_use_circuits(self, count: int) -> None:
+        names = [{"identifier": self._id, "scope": str(number)} for number in range(1, count + 1)]
+        for name in names:
+            self._ask("register", name=name, policy={})
+        for name in names:
+            assert self._ask("calls", name=name, outcomes="s").get("admitted"), f"{name} is not admitted"
+
+    def do_signal(self, name: str) -> None:
+        self.drivers[self._client].process.send_signal(signal.Signals[name])
+
+    def do_sleep(self, ms: int) -> None:
+        time.sleep(ms / 1000)
+
+    # Proxies
+
+    def do_proxy(self, mode: Mode, delay_ms: int = 0) -> None:
+        self._proxies[self._client].set(mode, delay_ms)
+
+    def do_refuse(self, status: int, **problem: object) -> None:
+        self._proxies[self._client].refusals.append({"status": status, **problem})
+
+    def do_wire(self) -> Json:
+        proxy = self._proxies[self._client]
+        return wire.inspect(proxy.requests) | {"refusals": len(proxy.refusals)}
+
+    # Nodes
+
+    def do_node(self, path: str = "", method: str = "POST", body: Json | None = None) -> Json:
+        if not path.startswith("/"):
+            path = f"/v1/circuits/{self._id}/{path}".rstrip("/")
+            path += f"?scope={quote(self._name['scope'], safe='')}" if "scope" in self._name else ""
+        return self._cluster.request(method, path, None if method in ("GET", "DELETE") else body or {})
+
+    def do_circuit(self) -> Json:
+        answer = self.do_node(method="GET")
+        return dict(answer.get("circuit", answer))
+
+    def do_totals(self) -> None:
+        for driver in self.drivers.values():
+            until(partial(driver.ask, "flush"), {"error": None}, 0)
+        until(self.do_circuit, {"totals": dict(self._made)}, 0)
+
+    def do_crowd(self, size: int) -> None:
+        for port in self._cluster.ports * size:
+            body = {"client": {"instance": uuid4().hex}, "circuits": [{"name": self._name}]}
+            stream = self._cluster.send(port, "POST", "/v1/client/watch", body | {"heartbeat_ms": 10_000})
+            response = self._owner.enter_context(closing(stream)).getresponse()
+            assert response.status == 200, response.read()
+
+    def do_kill_leader(self) -> None:
+        self._cluster.kill_leader()
+
+    def do_replace_cluster(self) -> None:
+        self._cluster = Cluster(self._owner, nodes=1)
+        for proxy in self._proxies.values():
+            proxy.set("down")
+            proxy.targets = self._cluster.ports * len(proxy.targets)
+            proxy.set("pass")
+
+    def do_rotate_token(self) -> None:
+        name = f"t{uuid4().hex}"
+        secret = self.do_node("/v1/tokens", body={"name": name, "role": "report"})["secret"]
+        draft = self._token_file.with_suffix(".new")
+        draft.write_text(f"{secret}\n")
+        draft.replace(self._token_file)
+        for old in self._tokens:
+            assert "error" not in self.do_node(f"/v1/tokens/{old}", "DELETE")
+        self._tokens = [name]

@@ -1,0 +1,1 @@
+"""Programs in several languages share one circuit; see ../README.md."""

@@ -1,0 +1,166 @@
+"""Checks that gunicorn, uvicorn and the given drivers behave as one breaker."""
+
+import argparse
+import json
+import socket
+import subprocess
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from functools import partial
+from http.client import HTTPConnection
+from statistics import median
+from urllib.parse import quote
+
+from conformance.cluster import Cluster, clean_environment
+from conformance.driver import Driver
+from conformance.expect import PATIENCE, Json, until
+from conformance.ports import HOST
+
+from .load import CIRCUIT, PAUSE, Load, Record, outcomes
+
+NAME = {"identifier": CIRCUIT}
+WORKERS, PROBES, OPENINGS, LIMIT_MS = 4, 2, 10, 100
+Member = Callable[[Load], Iterator[Record]]
+
+
+def through_server(port: int, load: Load) -> Iterator[Record]:
+    with closing(HTTPConnection(HOST, port, timeout=PATIENCE)) as connection:
+        connection.request("GET", f"/?{quote(json.dumps(load))}")
+        for line in connection.getresponse():
+            yield Record(*json.loads(line))
+
+
+def through_driver(driver: Driver, load: Load) -> Iterator[Record]:
+    for outcome in outcomes(load):
+        admitted, began = driver.ask("begin", name=NAME, call="1")["admitted"], time.monotonic()
+        if admitted:
+            time.sleep(load.call_seconds)
+            yield Record(outcome, began, time.monotonic())
+            driver.ask("end", call="1", outcome="failure" if outcome == "failures" else "success")
+        else:
+            yield Record("rejected", began)
+        time.sleep(PAUSE)
+
+
+class Fleet:
+    def __init__(self, owner: ExitStack, drivers: list[str]) -> None:
+        self.cluster = Cluster(owner, secure=True)
+        self.made: Counter[str] = Counter()
+        self._owner = owner
+        policy = {"max_attempts": 1, "half_open_max_probes": PROBES, "half_open_successes": 1_000_000}
+        self.cluster.request("POST", "/v1/circuits", {"name": NAME, "policy": policy})
+        # A worker of gunicorn serves one request at a time, so each gets one of these.
+        gunicorn = self._serve(f"gunicorn --preload -w {WORKERS} -t 0 -b fd://{{}} mixed.app:wsgi")
+        self._members = [gunicorn] * WORKERS + [self._serve("uvicorn --lifespan off --fd {} mixed.app:asgi")]
+        for command in drivers:
+            driver = Driver(owner, [command], self.cluster.environment)
+            assert not driver.ask("create", acquire_timeout_ms=20_000, unreachable_after_ms=60_000)
+            assert not driver.ask("register", name=NAME, policy={})
+            self._members.append(partial(through_driver, driver))
+
+    def _serve(self, command: str) -> Member:
+        with socket.create_server((HOST, 0)) as listener:
+            arguments = [
+                sys.executable,
+                "-m",
+                *command.format(listener.fileno()).split(),
+                "--log-level=error",
+            ]
+            # gunicorn puts its control socket into one of these folders.
+            folders = dict.fromkeys(("HOME", "XDG_RUNTIME_DIR"), str(self.cluster.folder))
+            environment = clean_environment() | self.cluster.environment | folders
+            server = subprocess.Popen(arguments, env=environment, pass_fds=[listener.fileno()])
+            self._owner.callback(self._owner.enter_context(server).terminate)
+            self.made["successes"] += 1  # The application makes a call when it is loaded.
+            return partial(through_server, listener.getsockname()[1])
+
+    def request(self, method: str, path: str = "", body: Json | None = None) -> Json:
+        answer = self.cluster.request(method, f"/v1/circuits/{CIRCUIT}{path}", body)
+        assert "error" not in answer, answer
+        return answer
+
+    @contextmanager
+    def calling(self, call_seconds: float = 0, fail_every: int = 0) -> Iterator[list[list[Record]]]:
+        """All members make calls during the block. It gets the growing records of each."""
+        stop = self.cluster.folder / "stop"
+        stop.unlink(missing_ok=True)
+        records: list[list[Record]] = [[] for _ in self._members]
+
+        def collect(member: Member, own: list[Record]) -> None:
+            for record in member(Load(str(stop), call_seconds, fail_every)):
+                own.append(record)
+
+        with ThreadPoolExecutor(len(records)) as pool:
+            results = pool.map(collect, self._members, records)
+            try:
+                until(lambda: all(records))
+                yield records
+            finally:
+                stop.touch()
+                list(results)
+        self.made.update(record.outcome for own in records for record in own)
+
+
+def await_all(records: list[list[Record]], outcome: str) -> None:
+    until(lambda: [own[-1].outcome for own in records], [outcome] * len(records))
+
+
+def check_openings(fleet: Fleet, idle_machine: bool) -> None:
+    delays = []
+    with fleet.calling() as records:
+        for sequence in range(1, OPENINGS + 1):
+            fleet.request("POST", "/reset", {})
+            await_all(records, "successes")
+            began = time.monotonic()
+            fleet.request("POST", "/failure", {"session": {"id": "1" * 32, "sequence": sequence}})
+            await_all(records, "rejected")
+            firsts = [next(r for r in own if r.outcome == "rejected" and r.began > began) for own in records]
+            delays.append(1000 * (max(first.began for first in firsts) - began))
+    fleet.made["failures"] += OPENINGS
+    print(f"all reject after {min(delays):.0f} to {max(delays):.0f} ms, median {median(delays):.0f} ms")
+    assert (max if idle_machine else min)(delays) < LIMIT_MS
+
+
+def check_probes(fleet: Fleet) -> None:
+    fleet.request("POST", "/open", {"expiry": {"ms": 1}})
+    with fleet.calling(call_seconds=0.2) as records:
+        until(lambda: fleet.request("GET"), {"circuit": {"probe_successes": {"$min": 20}}})
+    probes = [record for own in records for record in own if record.outcome == "successes"]
+    most = max(sum(other.began <= probe.began < other.ended for other in probes) for probe in probes)
+    print(f"{len(probes)} probes, at most {most} at a time")
+    assert most <= PROBES
+
+
+def check_totals(fleet: Fleet) -> None:
+    def await_failures() -> None:
+        known = fleet.request("GET")["circuit"]["totals"]["failures"]
+        until(lambda: fleet.request("GET")["circuit"]["totals"], {"failures": {"$min": known + 100}})
+
+    fleet.request("PATCH", "/policy", {"policy": {"max_attempts": 1000}})
+    fleet.request("POST", "/reset", {})
+    with fleet.calling(fail_every=10):
+        await_failures()
+        fleet.cluster.kill_leader()
+        await_failures()
+    until(lambda: fleet.request("GET")["circuit"]["totals"], dict(fleet.made))
+    print(f"exact totals after the leader was killed: {dict(fleet.made)}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--idle-machine", action="store_true", help="apply the time limit to each opening")
+    parser.add_argument("drivers", nargs="*")
+    options = parser.parse_args()
+    with ExitStack() as owner:
+        fleet = Fleet(owner, options.drivers)
+        check_openings(fleet, options.idle_machine)
+        check_probes(fleet)
+        check_totals(fleet)
+
+
+if __name__ == "__main__":
+    main()
