@@ -1,0 +1,53 @@
+"""The exceptions and the logger of the package."""
+
+import logging
+
+log = logging.getLogger("brama")
+
+_NOT_APPLIED = {"NOT_CONNECTED", "NO_LEADER", "NO_ROOM", "OVERLOADED", "STOPPING", "TOO_MANY_SESSIONS"}
+
+
+class BramaError(Exception):
+    """The base of all exceptions of this package."""
+
+
+class ConfigError(BramaError, ValueError):
+    """A setting, a name or a policy is invalid."""
+
+
+class Rejected(BramaError):
+    """The circuit did not admit a call, so it was not made.
+
+    `reason` is mostly the last failure. It can come from another program, so the message leaves it
+    out. `retry_after` is in seconds, or None if only an operator ends the rejections.
+    """
+
+    def __init__(
+        self, circuit: str, state: str = "open", reason: str | None = None, retry_after: float | None = None
+    ) -> None:
+        self.args = (circuit, state, reason, retry_after)
+        self.circuit, self.state, self.reason, self.retry_after = circuit, state, reason, retry_after
+
+    def __str__(self) -> str:
+        return f"the circuit {self.circuit} ({self.state}) rejected the call"
+
+
+class ClusterError(BramaError):
+    """The cluster refused a request or did not answer. A guarded call never raises this.
+
+    `reason` is one of errors.proto, or NOT_CONNECTED. `status` is that of HTTP, or 0 without one.
+    """
+
+    def __init__(self, message: str, reason: str = "OUTCOME_UNKNOWN", status: int = 0) -> None:
+        super().__init__(message)
+        self.reason, self.status = reason, status
+
+    @property
+    def maybe_applied(self) -> bool:
+        """Whether the request can have had its effect."""
+        return self.reason not in _NOT_APPLIED and not 300 <= self.status < 500
+
+    @property
+    def temporary(self) -> bool:
+        """Whether the same request can succeed later or on another node."""
+        return self.maybe_applied or self.reason in _NOT_APPLIED or self.status in (401, 408, 429)

@@ -1,0 +1,140 @@
+"""The outcomes of one circuit that wait for their report: "Items" in docs/protocol.md."""
+
+from collections import Counter
+from math import inf
+from typing import Literal
+
+from ._failure import Failure
+from ._transport import Json
+from ._view import Reporting
+
+Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
+KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
+MAX_ITEMS = 128
+_MAX_CLASSES = 16
+_MAX_RUNS = 256
+_RUN_CODES = {"successes": 0, "failures": 1, "slow": 2}
+
+
+class Tally:
+    """The summary, classes and order of a sequence of calls."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()
+        self.classes: Counter[str] = Counter()
+        self.order: list[int] = []
+        self.calls = 0
+
+    def add(self, kind: Kind, count: int = 1, error_class: str = "") -> None:
+        if not count:
+            return
+        counts = self.counts
+        counts[kind] += count
+        if kind == "successes":
+            counts["trailing_failures"] = 0
+            counts["leading_successes"] += 0 if counts["failures"] else count
+        elif kind == "failures":
+            counts["trailing_failures"] += count
+            counts["longest_failures"] = max(counts["longest_failures"], counts["trailing_failures"])
+            counts["leading_failures"] += 0 if counts["successes"] else count
+            if error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
+                self.classes[error_class] += count
+        if (code := _RUN_CODES.get(kind)) is not None:
+            self.calls += count
+            if self.order and self.order[-1] % 4 == code:
+                self.order[-1] += 4 * count
+            elif len(self.order) <= _MAX_RUNS:
+                self.order.append(4 * count + code)
+
+    def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
+        fields: Json = {"summary": +self.counts, "classes": self.classes}
+        if sample:
+            counts = sample.counts
+            fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])
+        ordered = sample or self
+        if with_order and len(ordered.order) <= _MAX_RUNS and ordered.calls < 2**30:
+            fields["order"] = ordered.order
+        return fields
+
+
+class Item:
+    def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
+        self.generation, self.began, self.permit = generation, began, permit
+        self.summary, self.results, self.picked = Tally(), Tally(), Tally()
+        self.has_slow = False
+        self.complete = bool(permit)
+        self.failure: Failure | None = None
+        # The class whose rule counts the failures, or "" for the rule of the circuit.
+        self.rule: str | None = None
+
+    def add(self, kind: Kind, count: int = 1, failure: Failure | None = None, was_slow: bool = False) -> None:
+        error_class = failure.error_class if failure else ""
+        if not was_slow:
+            self.summary.add(kind, count, error_class)
+        if kind in ("successes", "failures"):
+            self.results.add(kind, count, error_class)
+        self.has_slow |= was_slow or kind == "slow"
+        self.failure = failure or self.failure
+
+    def to_json(self, report: Reporting, period: "Item | None") -> Json:
+        item = self.summary.to_json(period.summary if period else None, report.order)
+        if self.has_slow or (period and period.has_slow):
+            item["results"] = self.results.to_json(period.results if period else None, report.order)
+        if self.generation != 0 and (report.share is not None or self.picked.calls != self.results.calls):
+            item["consecutive"] = +self.picked.counts
+        if self.generation is not None:
+            item["generation"] = self.generation
+        if self.permit:
+            item["permit_id"] = self.permit
+        if self.failure:
+            item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
+        return item
+
+
+class Outcomes:
+    def __init__(self) -> None:
+        self.items: list[Item] = []
+        # The calls of the current generation since the last regular report.
+        self.period = Item()
+        # What counts in the totals only. It has a fixed size, however long an outage lasts.
+        self.old = Item()
+
+    def item_for(self, generation: int | None, permit: str, rule: str | None, now: float) -> Item:
+        """The item that takes the next outcome. At the limit, it counts in the totals only."""
+        if self.items and not permit:
+            last = self.items[-1]
+            same_rule = rule is None or last.rule in (None, rule) or len(self.items) >= MAX_ITEMS // 2
+            if last.generation == generation and same_rule and not last.complete:
+                return last
+        if len(self.items) >= MAX_ITEMS:
+            return self.old
+        self.items.append(Item(generation, now, permit))
+        return self.items[-1]
+
+    def expire(self, before: float) -> None:
+        """Gives old outcomes generation 0. Probes stay: the node knows if their permits hold."""
+        if self.period.began < before:
+            self.period = Item()
+        for item in [item for item in self.items if item.began < before and not item.permit]:
+            self.items.remove(item)
+            for kind in KINDS:
+                self.old.summary.add(kind, item.summary.counts[kind])
+                self.old.results.add(kind, item.results.counts[kind])
+            self.old.has_slow |= item.has_slow
+            self.old.failure = item.failure or self.old.failure
+
+    def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
+        """Removes all items. Each comes with the time of its first outcome."""
+        items, self.items = self.items, []
+        if self.old.summary.counts or self.old.has_slow:
+            items.insert(0, self.old)
+            self.old = Item()
+        periods = {item: Item() for item in items if report.rates and item.generation}
+        if regular and self.period.began < inf:
+            if report.rates:
+                current = [item for item in items if item.generation == generation and not item.permit]
+                if not current:
+                    items.append(Item(generation, self.period.began))
+                periods[(current or items)[-1]] = self.period
+            self.period = Item()
+        return [(item.began, item.to_json(report, periods.get(item))) for item in items]

@@ -1,0 +1,142 @@
+"""Delivers the events of the cluster to a callback, and resumes on any node."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+from ._errors import ClusterError, log
+from ._transport import Connection, Json, encode
+
+if TYPE_CHECKING:
+    from ._runtime import Runtime
+
+_SILENCE_SECONDS = 7
+_MAX_LOCAL_EVENTS = 10_000
+_TRANSITIONS = {"open": "circuit_opened", "half_open": "circuit_half_opened", "closed": "circuit_closed"}
+
+
+@dataclass(frozen=True)
+class Event:
+    """An event. `data` has all fields of events.proto, and `cursor` is for `subscribe(after=..)`.
+
+    The type "gap" says that events are lost: the cluster has removed them, or was replaced.
+    """
+
+    type: str
+    circuit: str | None = None
+    scope: str | None = None
+    previous_state: str | None = None
+    new_state: str | None = None
+    reason: str | None = None
+    cursor: str = ""
+    data: Json = field(default_factory=dict, repr=False)
+
+
+def _event(data: Json, cursor: str = "") -> Event:
+    name = data.get("name", {})
+    details = {key: data.get(key) for key in ("previous_state", "new_state", "reason")}
+    return Event(data["type"], name.get("identifier"), name.get("scope"), **details, cursor=cursor, data=data)
+
+
+class Subscription:
+    """See `Client.subscribe`. `error` is set if the cluster has ended it for good."""
+
+    def __init__(self, runtime: Runtime, callback: Callable[[Event], object], query: Json) -> None:
+        self.error: ClusterError | None = None
+        self._runtime, self._callback, self._query = runtime, callback, query
+        self._started, self._stopped, self._offered = threading.Event(), threading.Event(), threading.Event()
+        self._local: deque[Event] = deque()
+        self._connection = None if runtime.alone else runtime.connection(self._stopped)
+        self._thread = threading.Thread(target=self._run, name="brama-subscription", daemon=True)
+        with runtime.lock:
+            self._thread.start()
+            runtime.subscriptions.add(self)
+        if self._connection and not self._started.wait(runtime.settings.timeout):
+            log.warning("the subscription begins when the cluster answers")
+        if self.error:
+            self.close()
+            raise self.error
+
+    def close(self, timeout: float = 5) -> None:
+        """Ends the subscription. Waits for at most `timeout` seconds for a running callback."""
+        if self._runtime.pid != os.getpid():
+            return
+        with self._runtime.lock:
+            self._runtime.subscriptions.discard(self)
+        self._stopped.set()
+        self._offered.set()
+        if self._connection:
+            self._connection.interrupt()
+        if self._thread is not threading.current_thread():
+            self._thread.join(max(timeout, 0))
+
+    def __enter__(self) -> Subscription:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _offer(self, name: Json, previous: str, state: str, reason: str | None) -> None:
+        kind = _TRANSITIONS[state]
+        offered = {"names": [name], "scopes": [name.get("scope", "")], "events": [kind, "state_change"]}
+        if all(not self._query[key] or any(v in self._query[key] for v in offered[key]) for key in offered):
+            data = {
+                "type": kind,
+                "name": name,
+                "previous_state": previous,
+                "new_state": state,
+                "reason": reason,
+            }
+            if len(self._local) <= _MAX_LOCAL_EVENTS:
+                self._local.append(_event(data) if len(self._local) < _MAX_LOCAL_EVENTS else Event("gap"))
+            self._offered.set()
+
+    def _run(self) -> None:
+        while self._local or not (self._stopped.is_set() or self.error):
+            if self._local:
+                self._deliver(self._local.popleft())
+            elif self._connection:
+                try:
+                    self._follow(self._connection)
+                except ClusterError as error:
+                    self._recover(self._connection, error)
+            else:
+                self._offered.wait()
+                self._offered.clear()
+
+    def _follow(self, connection: Connection) -> None:
+        query = {key: encode(v) if key == "names" else v for key, v in self._query.items() if v}
+        with connection.stream(f"/v1/events?{urlencode(query, doseq=True)}", None) as messages:
+            connection.allow_silence(_SILENCE_SECONDS)
+            for cursor, message in messages:
+                if self._stopped.is_set():
+                    return
+                if "event" not in message and not message.get("progress", message).get("has_quorum"):
+                    raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
+                self._query["from"], connection.failures = f"after:{cursor}", 0
+                self._started.set()
+                if "event" in message:
+                    self._deliver(_event(message["event"], cursor))
+
+    def _recover(self, connection: Connection, error: ClusterError) -> None:
+        if error.reason in ("EVENTS_COMPACTED", "CURSOR_FOREIGN"):
+            self._query["from"] = "oldest"
+            self._deliver(Event("gap", reason=str(error)))
+        elif error.temporary:
+            self._runtime.fail_over(connection, error)
+        else:
+            log.error("the subscription has ended: %s", error)
+            self.error = error
+            self._started.set()
+
+    def _deliver(self, event: Event) -> None:
+        try:
+            self._callback(event)
+        except Exception:
+            log.exception("the callback of a subscription failed")

@@ -1,0 +1,63 @@
+"""What a node says about a circuit. fleet.proto documents the fields.
+
+Durations become seconds or times of the monotonic clock. "Never" and "off" become infinity.
+"""
+
+from math import inf
+
+from ._transport import Json
+
+
+def seconds(message: Json, field: str, default: float = 0) -> float:
+    return float(message.get(field, default)) / 1000
+
+
+class Reporting:
+    def __init__(self, report: Json) -> None:
+        self.failures = bool(report.get("failures"))
+        self.next_success = bool(report.get("next_success"))
+        self.slow_calls = bool(report.get("slow_calls"))
+        self.retry_after = bool(report.get("retry_after"))
+        self.share = float(report["share"]) if "share" in report else None
+        self.burst = seconds(report, "burst_ms")
+        self.every = seconds(report, "every_ms") or inf
+        self.every_calls = int(report.get("every_calls", 0)) or inf
+        self.rates = bool(report.get("rates"))
+        self.order = bool(report.get("order"))
+
+
+class OfflineRules:
+    def __init__(self, rules: Json) -> None:
+        self.failures = int(rules.get("failures", 0)) or inf
+        self.rate = float(rules.get("rate", 0))
+        self.min_calls = int(rules.get("min_calls", 0))
+        self.window = seconds(rules, "window_ms") or 10
+        self.open = seconds(rules, "open_ms", inf)
+
+
+class View:
+    def __init__(self, view: Json, now: float) -> None:
+        self.tag: str = view.get("tag", "")
+        self.revision = int(view.get("revision", 0))
+        self.admit: str = view.get("admit", "missing")
+        self.missing = self.admit not in ("all", "none", "ask")
+        self.state: str = "closed" if self.missing else view.get("state", "closed")
+        self.generation = None if self.missing else int(view.get("generation", 0))
+        self.reason: str | None = view.get("reason")
+        self.retry_at = now + seconds(view, "retry_after_ms", inf)
+        self.mode_until = now + seconds(view["mode"], "remaining_ms", inf) if "mode" in view else 0
+        ramp = view.get("ramp", {})
+        self.ramp_from = now - seconds(ramp, "elapsed_ms")
+        self.ramp_until = self.ramp_from + seconds(ramp, "total_ms")
+        self.ramp_min = float(ramp.get("min", 0))
+        self.slow = seconds(view, "slow_ms")
+        self.hold_after = int(view.get("hold_after", 0)) or inf
+        classes = view.get("classes", {}).items()
+        self.ignored = {name for name, rule in classes if rule.get("ignored")}
+        self.class_limits = {name: int(rule.get("hold_after", 0)) or inf for name, rule in classes}
+        self.offline = OfflineRules(view.get("offline", {}))
+
+    def admitted_share(self, now: float) -> float:
+        if now >= self.ramp_until:
+            return 1
+        return max(self.ramp_min, (now - self.ramp_from) / (self.ramp_until - self.ramp_from))

@@ -1,0 +1,178 @@
+"""The ways to guard a call, with a standalone client."""
+
+import asyncio
+import inspect
+import pickle
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from brama import Circuit, Client, ConfigError, Event, Policy, Rejected
+from conformance.expect import until
+
+# As the module of an application has it.
+GLOBAL = Client(standalone=True).circuit("global")
+
+
+def throw(error: BaseException) -> None:
+    raise error
+
+
+def fail(circuit: Circuit, error: BaseException) -> None:
+    with pytest.raises(type(error)) as caught:
+        circuit.call(throw, error)
+    assert caught.value is error
+
+
+def totals(circuit: Circuit) -> tuple[int, int, int, int]:
+    status = circuit.status()
+    return status.successes, status.failures, status.ignored, status.rejected
+
+
+def test_a_decorated_function_is_rejected_after_its_failures(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay", Policy(max_attempts=2), scope="eu")
+
+    @circuit
+    def divide(a: int, *, by: int) -> float:
+        return a / by
+
+    assert (divide.__name__, divide(6, by=2)) == ("divide", 3)
+    for _ in range(2):
+        with pytest.raises(ZeroDivisionError):
+            divide(1, by=0)
+    with pytest.raises(Rejected, match="eu / pay") as caught:
+        divide(1, by=1)
+    copy = pickle.loads(pickle.dumps(caught.value))
+    assert (copy.state, copy.reason) == ("open", "ZeroDivisionError: division by zero")
+    assert 0 < copy.retry_after <= 60
+    assert totals(circuit) == (1, 2, 0, 1)
+
+
+def test_coroutines_count_when_they_end(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+
+    async def broken() -> None:
+        await asyncio.sleep(0)
+        raise LookupError
+
+    async def block() -> None:
+        async with circuit.guard():
+            await broken()
+
+    assert inspect.iscoroutinefunction(circuit(broken))
+    for call in (circuit(broken)(), circuit.call_async(broken), circuit(lambda: broken())(), block()):
+        with pytest.raises(LookupError):
+            asyncio.run(call)
+    assert asyncio.run(circuit.call_async(asyncio.sleep, 0, 7)) == 7
+    assert totals(circuit) == (1, 4, 0, 0)
+
+
+def test_a_fallback_answers_only_rejections_of_its_circuit(brama_client: Client) -> None:
+    inner, outer = brama_client.circuit("inner"), brama_client.circuit("outer")
+    inner.open("repairs")
+    assert inner.with_fallback(lambda no, text: f"{no.reason} {text}")(str.upper)("a") == "repairs a"
+    assert asyncio.run(inner.with_fallback(lambda *_: asyncio.sleep(0, 1))(asyncio.sleep)(0, 2)) == 1
+    with pytest.raises(Rejected, match="inner"):
+        outer.with_fallback(lambda _: 0)(inner(int))()
+    assert totals(outer) == (0, 0, 1, 0)
+
+
+def test_exceptions_are_classified(brama_client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    circuit = brama_client.circuit("pay", exclude=[LookupError], ignore=lambda error: error.args[0] == "skip")
+    for error in (KeyError(1), ValueError("skip"), KeyboardInterrupt(), ValueError("bad"), ValueError()):
+        fail(circuit, error)
+    assert totals(circuit) == (1, 2, 2, 0)
+    assert "IndexError" in caplog.text
+
+
+def test_a_block_counts_once(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+    with circuit.guard() as call:
+        call.fail("no")
+        call.ignore()
+    assert totals(circuit) == (0, 1, 0, 0)
+
+
+def test_a_generator_is_refused(brama_client: Client) -> None:
+    def rows() -> Iterator[int]:
+        yield 1
+
+    with pytest.raises(TypeError, match="guard"):
+        brama_client.circuit("pay")(rows)
+
+
+def test_classes_and_events_work_alone(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay", Policy(expiry=0.01, classes={"KeyError": "ignored", "timeout": 1}))
+    events: list[Event] = []
+    with brama_client.subscribe(events.append, circuit):
+        brama_client.circuit("other").open()
+        fail(circuit, TimeoutError())
+        until(lambda: circuit.state, "half_open")
+        fail(circuit, KeyError())
+        circuit.call(int)
+    assert [event.new_state for event in events] == ["open", "half_open", "closed"]
+
+
+@pytest.mark.parametrize("turn", [1, 2])
+def test_the_fixture_renews_the_circuits_of_modules(brama_client: Client, turn: int) -> None:
+    assert GLOBAL.call(int, turn) == turn
+    GLOBAL.open()
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        ({}, "BRAMA_ENDPOINTS"),
+        ({"endpoints": "localhost"}, "host:port"),
+        ({"endpoints": "localhost:99999"}, "host:port"),
+        ({"endpoints": "ftp://localhost:1"}, "host:port"),
+        ({"endpoints": "node.invalid:1", "token": "t"}, "encrypted"),
+        ({"endpoints": "localhost:1", "token": "a\nb"}, "one line"),
+        ({"endpoints": "localhost:1", "token_file": "missing"}, "token file"),
+        ({"endpoints": "localhost:1", "ca": "missing"}, "missing"),
+        ({"standalone": True, "timeout": 0}, "timeout"),
+        ({"standalone": True, "on_unreachable": "open"}, "on_unreachable"),
+    ],
+)
+def test_invalid_settings_fail_at_the_start(settings: dict[str, Any], message: str) -> None:
+    with pytest.raises(ConfigError, match=message):
+        Client(**settings)
+
+
+@pytest.mark.parametrize("name", ["", "a\n", "ż" * 128, "\ud800"])
+def test_invalid_names_fail_at_the_start(brama_client: Client, name: str) -> None:
+    with pytest.raises(ConfigError):
+        brama_client.circuit(name)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"max_attempts": 0}, {"expiry": "5s"}, {"expiry": float("nan")}, {"failure_rate_threshold": 50}],
+)
+def test_invalid_policies_fail_at_the_start(options: dict[str, Any]) -> None:
+    with pytest.raises(ConfigError, match=next(iter(options))):
+        Policy(**options)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("is it up? no: 50% of 3/4? me@example.com", "is it up? no: 50% of 3/4? me@example.com"),
+        ("(http://[::1]:80/a@b?k=SECRET).", "(http://[::1]:80/a@b)."),
+        ("redis://:1%2FSECRET@cache", "redis://cache"),
+        ("http://p/https%253A%252F%252Fa%253Fk%253DSECRET", "http://p/https://a"),
+        (
+            "Bearer SECRET password='SE CRET' {'api_key': 'SECRET'}",
+            "Bearer *** password=*** {'api_key': ***}",
+        ),
+        pytest.param(f"refused: http://me:{'x' * 100_000}@bank/", "refused:", id="long"),
+        ("half \ud83d", "half  "),
+    ],
+)
+def test_reasons_have_no_secrets(brama_client: Client, text: str, reason: str) -> None:
+    circuit = brama_client.circuit("pay", Policy(max_attempts=1))
+    fail(circuit, OSError(text))
+    with pytest.raises(Rejected) as caught:
+        circuit.call(int)
+    assert caught.value.reason == f"OSError: {reason}"

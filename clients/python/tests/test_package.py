@@ -1,0 +1,49 @@
+"""The installed package runs the examples of the README against a cluster from `brama init`."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import brama
+from conformance.cluster import Cluster, clean_environment
+from conformance.expect import until
+
+PACKAGE = Path(__file__).parent.parent
+EXAMPLES = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text("utf-8"), re.DOTALL)
+
+
+@pytest.mark.parametrize("source", ["git", "wheel"])
+def test_the_readme_works_after_an_installation(source: str, tmp_path: Path, cluster: Cluster) -> None:
+    environment = {key: value for key, value in clean_environment().items() if not key.startswith("GIT_")}
+    environment |= cluster.environment | {"PYTHONPATH": str(tmp_path / "site"), "BRAMA_TIMEOUT": "40s"}
+
+    def run(*command: str) -> str:
+        return subprocess.check_output(command, cwd=tmp_path, env=environment, text=True, timeout=120)
+
+    def pip(*arguments: str) -> None:
+        run(sys.executable, "-m", "pip", *arguments, "--no-index", "--no-build-isolation", "--no-cache-dir")
+
+    shutil.copytree(PACKAGE, tmp_path / "clients/python", ignore=shutil.ignore_patterns(".*", "__pycache__"))
+    if source == "git":
+        for command in ("init -q", "add .", "commit -qm test --no-gpg-sign"):
+            run("git", "-c", "user.name=test", "-c", "user.email=test@example.com", *command.split())
+        pip("install", "--target=site", f"git+{tmp_path.as_uri()}#subdirectory=clients/python")
+    else:
+        pip("wheel", "./clients/python")
+        pip("install", "--target=site", f"brama_client-{brama.__version__}-py3-none-any.whl")
+    assert (tmp_path / "site/brama/py.typed").exists()
+
+    cluster.request("DELETE", "/v1/circuits/payments")
+    assert len(EXAMPLES[0].splitlines()) <= 5
+    # With -S, there are no other packages.
+    assert run(sys.executable, "-S", "-c", EXAMPLES[0]) == "charged 100\n"
+    expected = {"circuit": {"totals": {"successes": 1}, "policy": {"max_attempts": 3}}}
+    until(lambda: cluster.request("GET", "/v1/circuits/payments"), expected)
+
+    (tmp_path / "test_readme.py").write_text("\n".join(EXAMPLES))
+    assert "1 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
+    assert cluster.request("GET", "/v1/circuits/payments")["circuit"]["state"] == "closed"

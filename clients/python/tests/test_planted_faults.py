@@ -1,0 +1,67 @@
+"""The conformance suite fails copies of this client that have one fault each."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+import brama
+
+
+class Fault(NamedTuple):
+    file: str
+    right: str
+    wrong: str
+    scenario: str
+    finding: str
+
+
+FAULTS = {
+    "reused sequence": Fault(
+        "_reporter.py", "self._sequence += 1", "pass", "sessions/each batch*", "'totals'"
+    ),
+    "retry in a new session": Fault(
+        "_reporter.py",
+        "if error.maybe_applied:",
+        "if self._new_session():",
+        "sessions/*without a reply*",
+        "'totals'",
+    ),
+    "ignored generation": Fault(
+        "_outcomes.py",
+        'item["generation"] = self.generation',
+        "pass",
+        "generations/a late failure*",
+        "'state': 'open'",
+    ),
+    "lost permit": Fault(
+        "_outcomes.py",
+        'item["permit_id"] = self.permit',
+        "pass",
+        "probes/an ignored*",
+        "'probes_in_flight': 1",
+    ),
+    "all failures picked": Fault(
+        "_gate.py",
+        "or draw < self._share",
+        "or bool(failure) or draw < self._share",
+        "fleet/*alike",
+        "'bias'",
+    ),
+}
+
+
+@pytest.mark.parametrize("fault", FAULTS.values(), ids=list(FAULTS))
+def test_the_suite_finds(fault: Fault, tmp_path: Path) -> None:
+    shutil.copytree(Path(brama.__file__).parent, tmp_path / "brama")
+    file = tmp_path / "brama" / fault.file
+    assert file.read_text().count(fault.right) == 1
+    file.write_text(file.read_text().replace(fault.right, fault.wrong))
+    driver = ["env", f"PYTHONPATH={tmp_path}", sys.executable, str(Path(__file__).with_name("driver.py"))]
+    suite = [sys.executable, "-m", "conformance", "--only", fault.scenario, "--", *driver]
+    result = subprocess.run(suite, stdout=subprocess.PIPE, text=True, timeout=300)
+    assert result.returncode == 1
+    assert fault.finding in result.stdout.partition(", found ")[2], result.stdout
