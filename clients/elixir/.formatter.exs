@@ -1,0 +1,1 @@
+[inputs: ["{mix,.formatter}.exs", "{bench,conformance,lib,test}/**/*.{ex,exs}"]]

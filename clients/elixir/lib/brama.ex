@@ -1,0 +1,150 @@
+defmodule Brama do
+  @moduledoc """
+  Circuit breakers that a fleet shares.
+
+      iex> Brama.call("payment_api", fn -> {:ok, :paid} end)
+      {:ok, :paid}
+      iex> Brama.open_circuit!("payment_api", reason: "Maintenance")
+      iex> {:error, status} = Brama.call("payment_api", fn -> {:ok, :paid} end)
+      iex> {status.state, status.reason}
+      {:open, "Maintenance"}
+
+  Each function that takes an identifier also takes the option `:scope`. Durations are in
+  milliseconds. Unknown options are ignored. The README lists settings and options.
+
+  Trouble with the cluster fails no guarded call. Functions that need the role `operate` return
+  `{:error, %Brama.Error{}}` if the cluster refuses them or does not answer.
+  """
+
+  alias Brama.{Call, Cluster, Commands, EventDispatcher, Name, Outcome, Permit, Status}
+
+  @type id :: String.t() | atom()
+  @type error :: {:error, :not_found | Brama.Error.t()}
+
+  @doc """
+  Registers a circuit in this VM, and in the cluster unless it exists there.
+
+  Takes `:metadata` and the options of `Brama.Policy`. A circuit that exists in the cluster keeps
+  its state and policy. Waits for the cluster for at most `acquire_timeout`, and succeeds without
+  it. `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
+  """
+  @spec register(id(), keyword()) ::
+          {:ok, Status.t()} | {:error, :already_registered | Brama.Error.t()}
+  defdelegate register(identifier, opts \\ []), to: Commands
+
+  @doc "Removes a circuit for the whole fleet, if it exists. Needs the role `operate`."
+  @spec unregister(id(), keyword()) :: :ok | error()
+  def unregister(identifier, opts \\ []), do: Commands.unregister(Name.new(identifier, opts))
+
+  @doc """
+  Calls `fun` if the circuit admits it, and reports the outcome. Registers the circuit with `opts`
+  at the first call, and raises `Brama.Error` if these are invalid.
+
+    * `:error_handler` maps the result to a `t:Brama.Outcome.verdict/0`. The default is
+      `Brama.Decorator.default_error_handler/1`.
+    * `:fallback` gets the status if the call is rejected, and gives the result. Without it, the
+      result is `{:error, status}`.
+
+  Exceptions, throws and exits count as failures, and reach the caller unchanged.
+  """
+  @spec call(id(), (-> term()), keyword()) :: term()
+  defdelegate call(identifier, fun, opts \\ []), to: Call, as: :run
+
+  @doc """
+  Asks for admission of a call that `release/2` ends. Registers the circuit like `call/3`.
+
+  A process can have many permits. If it exits, their calls count as ignored.
+  """
+  @spec acquire(id(), keyword()) :: {:ok, Permit.t()} | {:error, Status.t()}
+  def acquire(identifier, opts \\ []), do: Call.acquire(identifier, opts, :always)
+
+  @doc "Reports the outcome of the call of a permit, from any process. Only the first one counts."
+  @spec release(Permit.t(), Outcome.verdict()) :: :ok
+  defdelegate release(permit, verdict), to: Call
+
+  @doc """
+  Whether the calling process may make a call now. False if this VM has not registered the circuit.
+
+  In a half-open circuit, `true` takes a probe. The process has it until it reports or exits, or
+  until `probe_timeout`. To look at a circuit without making a call, use `status/2`.
+  """
+  @spec available?(id(), keyword()) :: boolean()
+  def available?(identifier, opts \\ []), do: Call.available?(Name.new(identifier, opts))
+
+  @doc "Reports a successful call. Takes `:metadata`. Does not wait for the cluster."
+  @spec success(id(), keyword()) :: :ok | {:error, :not_found}
+  def success(identifier, opts \\ []) do
+    verdict = if opts[:metadata], do: {:success, opts}, else: :success
+    Call.report(Name.new(identifier, opts), verdict)
+  end
+
+  @doc """
+  Reports a failed call. Takes `:reason` (any term), `:class`, `:retry_after` and `:metadata`.
+  Does not wait for the cluster.
+  """
+  @spec failure(id(), keyword()) :: :ok | {:error, :not_found}
+  def failure(identifier, opts \\ []),
+    do: Call.report(Name.new(identifier, opts), {:failure, opts[:reason], opts})
+
+  @doc """
+  Reads the status from the cluster. It includes all outcomes that this VM has reported.
+
+  If the cluster does not answer within `timeout`, a circuit of this VM has its local status.
+  """
+  @spec status(id(), keyword()) :: {:ok, Status.t()} | error()
+  def status(identifier, opts \\ []), do: Commands.status(Name.new(identifier, opts))
+
+  @doc """
+  Changes the given options of `Brama.Policy`.
+
+  With an identifier, it changes that circuit for the whole fleet, and needs the role `operate`.
+  Without one, it sets defaults for the circuits that this VM registers from now on, and also takes
+  `:cleanup_interval` and `:inactive_threshold`.
+  """
+  @spec configure(id() | nil, keyword()) :: :ok | error()
+  defdelegate configure(identifier \\ nil, opts), to: Commands
+
+  @doc """
+  Opens a circuit. Takes `:reason`, and `:expiry` or `:expires_in` for this opening. Needs the role
+  `operate`.
+  """
+  @spec open_circuit!(id(), keyword()) :: :ok | error()
+  def open_circuit!(identifier, opts \\ []), do: Commands.switch(identifier, :open, opts)
+
+  @doc "Closes a circuit and keeps its failure count. Takes `:reason`. Needs the role `operate`."
+  @spec close_circuit!(id(), keyword()) :: :ok | error()
+  def close_circuit!(identifier, opts \\ []), do: Commands.switch(identifier, :close, opts)
+
+  @doc "Closes a circuit and clears its failure count. Takes `:reason`. Needs the role `operate`."
+  @spec reset_circuit!(id(), keyword()) :: :ok | error()
+  def reset_circuit!(identifier, opts \\ []), do: Commands.switch(identifier, :reset, opts)
+
+  @doc """
+  Sends `{:brama_event, event}` to the calling process, for each `t:Brama.EventDispatcher.event/0`
+  that matches all of `:events`, `:connection`, `:scope` and the function `:filter`.
+
+  With `:connection` or `:scope`, this includes circuits that this VM has not registered.
+  """
+  @spec subscribe(keyword()) :: {:ok, pid()}
+  defdelegate subscribe(opts \\ []), to: EventDispatcher
+
+  @doc "Ends one subscription, or all those of the calling process that have the given options."
+  @spec unsubscribe(pid() | keyword()) :: :ok
+  defdelegate unsubscribe(subscription \\ []), to: EventDispatcher
+
+  @doc "Waits until the cluster has answered for all outcomes so far."
+  @spec flush(non_neg_integer()) :: :ok | {:error, :timeout}
+  def flush(timeout \\ 5_000), do: Commands.flush(:flush, timeout)
+
+  @doc """
+  Returns unused probes, flushes and disconnects. Later calls are decided offline.
+
+  The application does this when it stops. Scripts end without that, so they call it themselves.
+  """
+  @spec close(non_neg_integer()) :: :ok | {:error, :timeout}
+  def close(timeout \\ 5_000) do
+    result = Commands.flush(:close, timeout)
+    if Supervisor.terminate_child(Brama.Supervisor, Cluster) == :ok, do: Cluster.set_offline(true)
+    result
+  end
+end

@@ -1,0 +1,85 @@
+defmodule Brama.Circuit.Gate do
+  @moduledoc false
+  # What a circuit publishes for its callers: its decision, and counters for outcomes that can wait.
+  #
+  # `successes` belongs to one epoch. The circuit retires it by making it negative, so each success
+  # is either collected with its epoch or refused. `shared` lasts as long as the circuit.
+
+  alias Brama.{Name, Status}
+
+  defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared]
+
+  @type t :: %__MODULE__{}
+
+  @retired -(2 ** 62)
+  @slots %{rejected: 1, ignored: 2}
+  @last_success 3
+  @wake_at 4
+
+  @spec new() :: t()
+  def new,
+    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(4, [])}
+
+  @spec lookup(Name.t()) :: t() | nil
+  def lookup(name) do
+    case Registry.lookup(Brama.Gates, name) do
+      [{_pid, gate}] -> gate
+      [] -> nil
+    end
+  end
+
+  @spec circuits() :: [{Name.t(), pid()}]
+  def circuits, do: Registry.select(Brama.Gates, [{{:"$1", :"$2", :_}, [], [{{:"$1", :"$2"}}]}])
+
+  @doc "The limits that circuits have for the interval of regular reports."
+  @spec intervals() :: [pos_integer()]
+  def intervals,
+    do:
+      Registry.select(Brama.Gates, [{{:_, :_, %{every_ms: :"$1"}}, [is_integer: :"$1"], [:"$1"]}])
+
+  @spec publish(t(), Name.t()) :: term()
+  def publish(gate, name), do: Registry.update_value(Brama.Gates, name, fn _ -> gate end)
+
+  @spec tracks?(t(), Brama.Call.tracking()) :: boolean()
+  def tracks?(gate, tracking),
+    do: tracking == :always or (tracking == :if_timed and gate.slow_ms != nil)
+
+  @doc "False if the epoch of the gate is over."
+  @spec count_success(t()) :: boolean()
+  def count_success(gate) do
+    :atomics.put(gate.shared, @last_success, :erlang.system_time(:millisecond))
+    count = :atomics.add_get(gate.successes, 1, 1)
+    if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
+    count > 0
+  end
+
+  @spec count(t(), :rejected | :ignored) :: :ok
+  def count(gate, kind), do: :atomics.add(gate.shared, @slots[kind], 1)
+
+  @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
+  def reject(gate, retry_after) do
+    count(gate, :rejected)
+    {:error, Map.put(gate.status, :retry_after, retry_after)}
+  end
+
+  @spec last_success(t()) :: integer()
+  def last_success(gate), do: :atomics.get(gate.shared, @last_success)
+
+  @doc "Sends `:collect` to the circuit when so many successes wait. `nil`: never."
+  @spec wake_at(t(), pos_integer() | nil) :: term()
+  def wake_at(gate, count) do
+    :atomics.put(gate.shared, @wake_at, count || 0)
+    if count && :atomics.get(gate.successes, 1) >= count, do: send(gate.pid, :collect)
+  end
+
+  @spec take(t(), :successes | :rejected | :ignored) :: integer()
+  def take(gate, :successes), do: :atomics.exchange(gate.successes, 1, 0)
+  def take(gate, kind), do: :atomics.exchange(gate.shared, @slots[kind], 0)
+
+  @doc "Begins another epoch. Also returns the last successes of the old one."
+  @spec renew(t(), tuple()) :: {integer(), t()}
+  def renew(gate, epoch) do
+    count = :atomics.exchange(gate.successes, 1, @retired)
+    {count, %{gate | epoch: epoch, successes: :atomics.new(1, [])}}
+  end
+end

@@ -1,0 +1,313 @@
+defmodule Brama.Circuit.Reports do
+  @moduledoc false
+  # Counts the outcomes of a circuit, and decides when they are reported and when calls are held.
+
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings}
+  alias Brama.Circuit.{Breaker, Gate, Outbox, State, View}
+  alias Brama.Cluster.Reporter
+
+  defstruct [
+    # Calls wait until the outcome with the number `mark` is answered.
+    :hold,
+    # The reporter knows that an early report waits: :can_wait or :urgent.
+    :due,
+    # Outcomes from before this time count in the totals only.
+    :outdated,
+    outbox: %Outbox{},
+    # Consecutive failures by rule: how many, since when, and how many of them were not picked.
+    runs: %{},
+    # The share of picked calls, and the calls before the next pick.
+    picking: {1, 0},
+    next_success: false,
+    regular: false,
+    # Outcomes are numbered, so that a flush knows when it is done.
+    recorded: 0,
+    answered: 0
+  ]
+
+  @type t :: %__MODULE__{}
+
+  @spec new() :: t()
+  def new, do: %__MODULE__{outdated: Clock.stamp()}
+
+  @doc "Records what callers have counted at the gate."
+  @spec collect(State.t()) :: State.t()
+  def collect(%{gate: gate} = circuit),
+    do:
+      Enum.reduce(
+        [:successes, :ignored, :rejected],
+        circuit,
+        &collect(&2, gate, &1, Gate.take(gate, &1))
+      )
+
+  defp collect(circuit, _gate, _kind, 0), do: circuit
+
+  defp collect(circuit, gate, kind, count) do
+    outcome = %Outcome{kind: kind, count: count}
+    circuit |> note(outcome, Gate.last_success(gate)) |> record(outcome, gate.epoch)
+  end
+
+  @doc "Updates the gate, and tells it which success cannot wait."
+  @spec publish(State.t()) :: State.t()
+  def publish(%{gate: old, view: view} = circuit) do
+    epoch = State.epoch(circuit)
+
+    if epoch == old.epoch do
+      gate = %{
+        old
+        | admit: State.decision(circuit),
+          status: State.status(circuit),
+          retry_at: State.retry_at(circuit)
+      }
+
+      gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
+      if gate != old, do: Gate.publish(gate, circuit.name)
+      if gate.every_ms != old.every_ms, do: Reporter.reschedule()
+      Gate.wake_at(gate, next_urgent_success(circuit))
+      %{circuit | gate: gate}
+    else
+      {count, gate} = Gate.renew(old, epoch)
+      %{circuit | gate: %{gate | admit: nil}} |> collect(old, :successes, count) |> publish()
+    end
+  end
+
+  defp next_urgent_success(%{reports: reports, view: %{report: report}} = circuit) do
+    timed? = circuit.breaker && circuit.breaker.rules[:rate]
+    every = report["every_calls"]
+
+    # A number is smaller than `nil`.
+    Enum.min([
+      if(reports.next_success || timed?, do: 1),
+      if(report["share"] && !reports.due, do: elem(reports.picking, 1) + 1),
+      if(every && !reports.regular, do: max(every - Outbox.calls(reports.outbox), 1))
+    ])
+  end
+
+  @doc "Records the end of one call, and sends its event."
+  @spec finish(State.t(), Outcome.t(), tuple()) :: State.t()
+  def finish(circuit, outcome, epoch) do
+    rule = circuit.view.classes[outcome.class]
+    kind = if rule["ignored"], do: :ignored, else: outcome.kind
+    outcome = %{outcome | kind: kind, rule: rule && outcome.class}
+
+    if outcome.was_slow and (kind == :ignored or outcome.permit_id != nil) do
+      circuit
+    else
+      circuit
+      |> note(outcome, System.system_time(:millisecond))
+      |> record(outcome, epoch)
+      |> announce(outcome, circuit)
+    end
+  end
+
+  defp note(circuit, %{kind: :successes}, time),
+    do: put_in(circuit.status.last_success_time, time)
+
+  defp note(circuit, %{kind: :failures} = outcome, time) do
+    circuit = put_in(circuit.status.last_failure_time, time)
+
+    if circuit.gate.admit == :none,
+      do: circuit,
+      else: State.put_reason(circuit, outcome.reason, outcome.details[:reason])
+  end
+
+  defp note(circuit, _outcome, _time), do: circuit
+
+  # An outcome that changes the state has only the event of the transition. With a cluster, the end
+  # of the hold shows whether it has.
+  defp announce(circuit, %{kind: kind} = outcome, before) when kind in [:successes, :failures] do
+    type = if kind == :successes, do: :success, else: :failure
+    status = %{State.status(circuit) | reason: outcome.reason}
+    event = fn -> EventDispatcher.announce(type, status, status.state, outcome.metadata) end
+
+    cond do
+      circuit.local == :standalone and circuit.breaker.state != before.breaker.state -> circuit
+      circuit.reports.hold && !before.reports.hold -> put_in(circuit.reports.hold.event, event)
+      true -> tap(circuit, fn _ -> event.() end)
+    end
+  end
+
+  defp announce(circuit, _outcome, _before), do: circuit
+
+  @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
+  def record(circuit, outcome, {cluster_id, generation, local_generation}) do
+    generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
+
+    %{circuit | active_at: Clock.now()}
+    |> enqueue(%{outcome | generation: generation, picked: outcome.count})
+    |> feed_breaker(outcome, local_generation)
+  end
+
+  defp feed_breaker(%{breaker: %{} = breaker} = circuit, outcome, generation)
+       when generation == breaker.generation or (generation == nil and breaker.state == :closed),
+       do: State.put_breaker(circuit, Breaker.record(breaker, outcome.kind, outcome.count))
+
+  defp feed_breaker(circuit, _outcome, _generation), do: circuit
+
+  defp enqueue(%{local: :standalone} = circuit, _outcome), do: circuit
+
+  defp enqueue(%{view: view} = circuit, outcome) do
+    circuit = update_in(circuit.reports.recorded, &(&1 + 1))
+    current? = outcome.generation == view.generation
+    probe? = outcome.permit_id != nil or outcome.kind in [:successes, :failures]
+
+    {circuit, outcome} =
+      cond do
+        current? and view.admit == :ask and probe? -> {hold(circuit), outcome}
+        outcome.permit_id -> {request(circuit, :urgent), outcome}
+        current? and view.admit == :all -> circuit |> pick(outcome) |> judge()
+        true -> {circuit, outcome}
+      end
+
+    circuit = update_in(circuit.reports.outbox, &Outbox.add(&1, outcome, view, cutoff(circuit)))
+    every = view.report["every_calls"]
+    full? = every && Outbox.calls(circuit.reports.outbox) >= every
+    if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
+  end
+
+  # Successes arrive in bulk. So this draws the gaps between picks, not a number for each call.
+  defp pick(%{view: %{report: %{"share" => share}}} = circuit, outcome)
+       when share != nil and outcome.kind in [:successes, :failures] do
+    circuit = draw(circuit)
+    {share, gap} = circuit.reports.picking
+    {picked, gap} = picks(outcome.count, gap, share, 0)
+    circuit = put_in(circuit.reports.picking, {share, gap})
+    {if(picked > 0, do: request(circuit, :can_wait), else: circuit), %{outcome | picked: picked}}
+  end
+
+  defp pick(circuit, outcome), do: {circuit, outcome}
+
+  defp draw(%{reports: %{picking: {old, _}}} = circuit) do
+    share = min(circuit.view.report["share"] || 1, Cluster.get(:max_share))
+    if share == old, do: circuit, else: put_in(circuit.reports.picking, {share, gap(share)})
+  end
+
+  defp picks(calls, gap, _share, picked) when calls <= gap, do: {picked, gap - calls}
+  defp picks(calls, gap, share, picked), do: picks(calls - gap - 1, gap(share), share, picked + 1)
+
+  defp gap(share) when share >= 1, do: 0
+  defp gap(share), do: trunc(:math.log(:rand.uniform_real()) / :math.log(1 - max(share, 1.0e-12)))
+
+  defp judge({%{reports: reports} = circuit, %{kind: :successes} = outcome}) do
+    circuit = %{circuit | reports: %{reports | runs: %{}, next_success: false}}
+    {urgent_if(put_in(circuit.status.failure_count, 0), reports.next_success), outcome}
+  end
+
+  defp judge(
+         {%{reports: reports, view: %{report: report} = view} = circuit,
+          %{kind: :failures} = outcome}
+       ) do
+    {count, since, unpicked} = Map.get(reports.runs, outcome.rule, {0, Clock.now(), 0})
+    runs = Map.put(reports.runs, outcome.rule, {count + 1, since, unpicked + 1 - outcome.picked})
+    exact? = report["failures"] == true and report["share"] == nil
+
+    circuit = %{
+      circuit
+      | reports: %{reports | runs: runs, next_success: reports.next_success or exact?}
+    }
+
+    circuit = update_in(circuit.status.failure_count, &(&1 + 1))
+    limit = View.hold_after(view, outcome.rule)
+    # The cluster's count can be ahead of ours, for example after `Brama.close_circuit!/2`.
+    known = if exact? and view.classes == %{}, do: circuit.status.failure_count, else: 0
+
+    cond do
+      limit && !reports.hold && max(count + 1, known) >= limit ->
+        burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
+        {hold(circuit), if(burst?, do: %{outcome | picked: unpicked + 1}, else: outcome)}
+
+      report["retry_after"] && outcome.details[:retry_after_ms] ->
+        {hold(circuit), outcome}
+
+      true ->
+        {urgent_if(circuit, report["failures"]), outcome}
+    end
+  end
+
+  defp judge({circuit, outcome}),
+    do: {urgent_if(circuit, outcome.kind == :slow and circuit.view.report["slow_calls"]), outcome}
+
+  defp urgent_if(circuit, urgent?), do: if(urgent?, do: request(circuit, :urgent), else: circuit)
+
+  defp hold(circuit) do
+    %{on_unreachable: setting, acquire_timeout: timeout} = Settings.get()
+    hold = %{mark: circuit.reports.recorded, until: Clock.deadline(timeout), event: nil}
+    needless? = circuit.breaker || circuit.reports.hold || circuit.view.mode || setting == :allow
+    request(if(needless?, do: circuit, else: put_in(circuit.reports.hold, hold)), :urgent)
+  end
+
+  @spec end_hold(State.t()) :: State.t()
+  def end_hold(circuit), do: %{circuit | reports: %{circuit.reports | hold: nil, runs: %{}}}
+
+  @doc "Takes up what a view of the stream asks for."
+  @spec obey_stream(State.t()) :: State.t()
+  def obey_stream(circuit) do
+    asked? = circuit.view.report["next_success"] == true
+    draw(update_in(circuit.reports.next_success, &(&1 or asked?)))
+  end
+
+  @spec outdate(State.t()) :: State.t()
+  def outdate(circuit), do: put_in(circuit.reports.outdated, Clock.stamp())
+
+  @doc "Items that began before this time are too old to open the circuit."
+  @spec cutoff(State.t()) :: Outbox.stamp()
+  def cutoff(circuit) do
+    age = max(circuit.view.offline[:window] || 10_000, 2 * Cluster.report_interval())
+    max(circuit.reports.outdated, {Clock.now() - age, 0})
+  end
+
+  @spec request(State.t(), :can_wait | :urgent) :: State.t()
+  def request(%{reports: %{due: due}} = circuit, urgency) do
+    if due == nil, do: Reporter.due(self())
+    if due == :urgent, do: circuit, else: put_in(circuit.reports.due, urgency)
+  end
+
+  @spec flush(State.t()) :: State.t()
+  def flush(%{reports: %{outbox: outbox} = reports} = circuit) do
+    if outbox.items != [] || (outbox.period && circuit.view.report["rates"]),
+      do:
+        request(
+          %{circuit | reports: %{reports | regular: true, recorded: reports.recorded + 1}},
+          :urgent
+        ),
+      else: circuit
+  end
+
+  @doc "The circuit's part of a batch, or `nil`."
+  @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
+  def take(%{reports: reports} = circuit, regular?) do
+    if reports.outbox.dropped > 0,
+      do: Log.warning("#{Name.describe(circuit.name)} dropped #{reports.outbox.dropped} outcomes")
+
+    {items, outbox} =
+      Outbox.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
+
+    part =
+      if reports.due || items != [] || reports.answered < reports.recorded do
+        wanted = State.wanted(circuit, :sync)
+        %{pid: self(), wanted: wanted, items: items, mark: reports.recorded, due: reports.due}
+      end
+
+    {part, %{circuit | reports: %{reports | outbox: outbox, due: nil, regular: false}}}
+  end
+
+  @doc "The outcomes up to `mark` are answered. `count` is the cluster's failure count after them."
+  @spec answered(State.t(), non_neg_integer(), non_neg_integer() | nil) :: State.t()
+  def answered(%{reports: %{hold: hold} = reports} = circuit, mark, count) do
+    count = (mark == reports.recorded && count) || circuit.status.failure_count
+
+    circuit = %{
+      circuit
+      | reports: %{reports | answered: mark},
+        status: %{circuit.status | failure_count: count}
+    }
+
+    if hold && mark >= hold.mark do
+      if hold.event, do: hold.event.()
+      circuit = end_hold(circuit)
+      if circuit.local == :hold, do: State.follow_view(circuit), else: circuit
+    else
+      circuit
+    end
+  end
+end

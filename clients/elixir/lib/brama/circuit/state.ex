@@ -1,0 +1,367 @@
+defmodule Brama.Circuit.State do
+  @moduledoc false
+  # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
+
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Settings, Status, Text}
+  alias Brama.Circuit.{Admission, Breaker, Gate, Reports, View}
+
+  defstruct [
+    :name,
+    :gate,
+    :status,
+    # What this VM registers the circuit with.
+    :policy,
+    :metadata,
+    :cluster_id,
+    # The tag of the view, if a stream has sent it.
+    :stream_tag,
+    :breaker,
+    # Why the breaker decides: :standalone, :offline, :missing, :suspended or :hold.
+    :local,
+    # The revision of the last suspension.
+    :suspension,
+    # Until when calls wait for a registration, and when a refused one is tried again.
+    :registering_until,
+    :refused_until,
+    # The type of the event for which a command waits.
+    :expected,
+    :active_at,
+    :reports,
+    :admission,
+    view: %View{},
+    # The last reasons of this VM, as `{text, term}`. The cluster's events come a little later.
+    reasons: [],
+    seen: 0,
+    offline: false,
+    watched: false,
+    unregistered: false,
+    # `Brama.register/2` was called, not only a guarded function.
+    declared: false,
+    # Requests that wait for a condition.
+    parked: []
+  ]
+
+  @type t :: %__MODULE__{}
+
+  @refusal_pause 10_000
+
+  @spec new(Name.t(), Status.t(), Policy.t()) :: t()
+  def new(name, status, policy) do
+    circuit = %__MODULE__{name: name, gate: Gate.new(), active_at: Clock.now()}
+    circuit = %{circuit | reports: Reports.new(), admission: Admission.new()}
+    circuit = declare(circuit, status, policy)
+
+    if Settings.get().standalone,
+      do: decide_locally(circuit, :standalone),
+      else: set_offline(%{circuit | cluster_id: Cluster.get(:id)}, Cluster.get(:offline))
+  end
+
+  @doc "Registers the circuit, also if somebody has unregistered it."
+  @spec declare(t(), Status.t(), Policy.t()) :: t()
+  def declare(circuit, status, policy) do
+    circuit = %{
+      circuit
+      | status: status,
+        policy: policy,
+        metadata: Text.metadata(status.metadata)
+    }
+
+    circuit = follow_view(%{circuit | seen: 0, unregistered: false})
+    if Settings.get().standalone, do: circuit, else: register(circuit)
+  end
+
+  @spec register(t()) :: t()
+  def register(%{registering_until: nil} = circuit) do
+    until = Clock.deadline(Settings.get().acquire_timeout)
+    Reports.request(%{circuit | registering_until: until}, :urgent)
+  end
+
+  def register(circuit), do: circuit
+
+  @doc "The `WantedCircuit` for a report or a stream."
+  @spec wanted(t(), :sync | :watch) :: map()
+  def wanted(circuit, :watch) do
+    tag = if not circuit.offline, do: circuit.stream_tag
+    %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag}
+  end
+
+  def wanted(circuit, :sync) do
+    paused? = circuit.unregistered or (Clock.left(circuit.refused_until) || 0) > 0
+
+    register =
+      if not paused?, do: %{policy: Policy.to_wire(circuit.policy), metadata: circuit.metadata}
+
+    tag = if circuit.view.admit != :missing, do: circuit.view.tag
+    %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
+  end
+
+  @doc "Outcomes count for the rules of the cluster and the breaker that have admitted their calls."
+  @spec epoch(t()) :: tuple()
+  def epoch(circuit),
+    do:
+      {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
+
+  @spec decision(t()) :: :all | :none | :ask | :ramp | :hold | :missing | :local_probe
+  def decision(%{breaker: nil, view: view} = circuit) do
+    cond do
+      circuit.reports.hold -> :hold
+      view.admit == :all and View.admitted_share(view) < 1 -> :ramp
+      true -> view.admit
+    end
+  end
+
+  def decision(circuit) do
+    setting =
+      if circuit.offline or circuit.local in [:missing, :hold], do: Settings.get().on_unreachable
+
+    cond do
+      mode?(circuit) -> circuit.view.admit
+      setting == :allow -> :all
+      setting == :reject or circuit.breaker.state == :open -> :none
+      circuit.breaker.state == :closed -> :all
+      true -> :local_probe
+    end
+  end
+
+  @spec retry_at(t()) :: Clock.deadline()
+  def retry_at(circuit) do
+    if circuit.breaker && not mode?(circuit),
+      do: Breaker.open_until(circuit.breaker),
+      else: circuit.view.retry_at
+  end
+
+  @spec status(t()) :: Status.t()
+  def status(%{breaker: breaker} = circuit) do
+    status = own_reason(circuit.status, circuit)
+
+    if breaker && not mode?(circuit) do
+      expiry = if breaker.state == :open, do: Breaker.period(breaker), else: breaker.rules.expiry
+      %{status | state: breaker.state, failure_count: breaker.failures, expiry: expiry}
+    else
+      status
+    end
+  end
+
+  @doc "Replaces the text of a reason with the term that this VM has reported."
+  @spec own_reason(map(), t()) :: map()
+  def own_reason(%{reason: text} = status, circuit),
+    do: %{status | reason: elem(List.keyfind(circuit.reasons, text, 0, {text, text}), 1)}
+
+  @spec put_reason(t(), term(), String.t() | nil) :: t()
+  def put_reason(circuit, term, text),
+    do: remember(put_in(circuit.status.reason, text), {text, term})
+
+  @spec remember(t(), {String.t() | nil, term()} | nil) :: t()
+  def remember(circuit, reason),
+    do: %{circuit | reasons: List.wrap(reason) ++ Enum.take(circuit.reasons, 3)}
+
+  defp mode?(%{view: %{mode: mode}}), do: mode != nil and not Clock.passed?(mode.until)
+
+  # Time
+
+  @doc "Applies the deadlines that have passed."
+  @spec advance(t()) :: t()
+  def advance(%{breaker: nil} = circuit) do
+    cond do
+      Clock.passed?(circuit.registering_until) -> decide_locally(circuit, :missing)
+      Clock.passed?(circuit.reports.hold[:until]) -> open_locally(circuit, :hold, nil)
+      true -> circuit
+    end
+  end
+
+  def advance(circuit) do
+    circuit =
+      if circuit.view.mode && not mode?(circuit),
+        do: put_in(circuit.view.mode[:ended], true),
+        else: circuit
+
+    put_breaker(circuit, Breaker.expire(circuit.breaker))
+  end
+
+  @spec deadlines(t()) :: [Clock.deadline()]
+  def deadlines(%{breaker: nil} = circuit),
+    do: [circuit.registering_until, circuit.reports.hold[:until]]
+
+  def deadlines(%{view: %{mode: mode}} = circuit),
+    do: [Breaker.open_until(circuit.breaker), if(!mode[:ended], do: mode[:until])]
+
+  # The cluster
+
+  @spec set_offline(t(), boolean()) :: t()
+  def set_offline(%{breaker: nil} = circuit, true), do: follow_view(%{circuit | offline: true})
+
+  def set_offline(%{local: :offline, view: %{admit: :missing}} = circuit, false),
+    do: %{circuit | offline: false, local: :missing}
+
+  def set_offline(%{local: local, offline: true} = circuit, false)
+      when local in [:offline, :hold],
+      do: %{circuit | offline: false} |> Reports.end_hold() |> follow_view()
+
+  def set_offline(circuit, offline), do: %{circuit | offline: offline}
+
+  @spec set_cluster(t(), String.t()) :: t()
+  def set_cluster(%{cluster_id: old} = circuit, id) when old in [nil, id],
+    do: %{circuit | cluster_id: id}
+
+  def set_cluster(circuit, id) do
+    circuit = %{circuit | cluster_id: id, seen: 0, unregistered: false, suspension: nil}
+
+    %{circuit | view: %{circuit.view | revision: 0, tag: nil}}
+    |> Reports.outdate()
+    |> Reports.end_hold()
+  end
+
+  @spec put_view(t(), map(), :sync | :watch) :: t()
+  def put_view(circuit, wire, source) do
+    {old, new} = {circuit.view, View.parse(wire)}
+    current? = new.revision >= old.revision or wire["error"] != nil
+    streamed? = source == :watch and new.admit != :missing
+    circuit = if current?, do: replace_view(circuit, new, wire), else: circuit
+    report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
+    tag = if source == :watch and current?, do: new.tag
+    circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
+    if streamed?, do: Reports.obey_stream(%{circuit | watched: true}), else: circuit
+  end
+
+  defp replace_view(circuit, %{admit: :missing} = view, wire) do
+    circuit = if circuit.view.admit == :missing, do: circuit, else: forget_state(circuit)
+    circuit = %{circuit | view: view, watched: false}
+
+    cond do
+      error = wire["error"] ->
+        Log.warning("#{Name.describe(circuit.name)} is not shared: #{error["message"]}")
+        decide_locally(%{circuit | refused_until: Clock.deadline(@refusal_pause)}, :missing)
+
+      wire["unregistered"] && circuit.seen > 0 ->
+        decide_locally(%{circuit | unregistered: true}, :missing)
+
+      true ->
+        circuit
+    end
+  end
+
+  defp replace_view(circuit, view, wire) do
+    changed? = view.generation != circuit.view.generation or view.mode != nil
+    status = Status.merge(circuit.status, wire["status"])
+    status = %{status | reason: view.reason || status.reason}
+    # The view can lack outcomes that this VM has counted already.
+    own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
+    if circuit.seen == 0, do: compare_policy(circuit, wire["status"]["policy"])
+
+    circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
+    circuit = %{circuit | unregistered: false, registering_until: nil, refused_until: nil}
+    circuit = if changed?, do: circuit |> Reports.end_hold() |> follow_view(), else: circuit
+    suspend(circuit, wire["suspension"])
+  end
+
+  defp forget_state(circuit) do
+    circuit = %{
+      circuit
+      | view: %View{},
+        status: %{circuit.status | state: :closed, failure_count: 0}
+    }
+
+    circuit |> Reports.end_hold() |> follow_view()
+  end
+
+  defp compare_policy(circuit, wire) do
+    for {key, value} <- Policy.from_wire(wire), Map.get(circuit.policy, key, value) != value do
+      Log.warning(
+        "#{Name.describe(circuit.name)} exists in the cluster and keeps #{key}: #{inspect(value)}. " <>
+          "To change it, use Brama.configure/2 or `brama configure`."
+      )
+    end
+  end
+
+  defp suspend(circuit, suspension) do
+    if suspension && suspension["revision"] != circuit.suspension &&
+         Enum.any?(Cluster.get(:sessions), &(&1 in suspension["sessions"])) do
+      %{circuit | suspension: suspension["revision"]}
+      |> put_reason(suspension["reason"], suspension["reason"])
+      |> open_locally(:suspended, suspension["remaining_ms"] || :never)
+    else
+      circuit
+    end
+  end
+
+  # The local breaker
+
+  @doc "Drops the breaker. Offline, a new one begins in the state of the view."
+  @spec follow_view(t()) :: t()
+  def follow_view(%{offline: false} = circuit), do: %{circuit | breaker: nil, local: nil}
+
+  def follow_view(%{view: view} = circuit) do
+    circuit = %{circuit | breaker: nil}
+
+    cond do
+      view.admit == :none and !view.mode ->
+        open_locally(circuit, :offline, Clock.left(view.retry_at) || :never)
+
+      view.admit == :ask or view.mode[:state] == :half_open ->
+        open_locally(circuit, :offline, 0)
+
+      circuit.reports.hold || view.mode[:state] == :open ->
+        open_locally(circuit, :offline, nil)
+
+      true ->
+        decide_locally(circuit, :offline)
+    end
+  end
+
+  defp decide_locally(%{view: view} = circuit, why) do
+    own =
+      if view.admit == :missing,
+        do: circuit.policy,
+        else: Map.take(circuit.status, [:probe_timeout])
+
+    rules = Policy.effective(Map.merge(view.offline, own))
+    breaker = circuit.breaker || Breaker.new(rules, circuit.status.failure_count)
+    %{circuit | breaker: breaker, local: why, registering_until: nil}
+  end
+
+  defp open_locally(circuit, why, expiry) do
+    circuit = decide_locally(circuit, why)
+    put_breaker(circuit, Breaker.open(circuit.breaker, expiry))
+  end
+
+  @doc "Stores the breaker, and acts on its transition. `event` replaces the type of its event."
+  @spec put_breaker(t(), Breaker.t(), atom()) :: t()
+  def put_breaker(circuit, breaker, event \\ nil)
+
+  def put_breaker(%{breaker: %{generation: same}} = circuit, %{generation: same} = breaker, _),
+    do: %{circuit | breaker: breaker}
+
+  def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do
+    opened_at =
+      if breaker.state == :open, do: System.system_time(:millisecond), else: status.opened_at
+
+    circuit = %{circuit | breaker: breaker, status: %{status | opened_at: opened_at}}
+
+    case {circuit.local, breaker.state} do
+      {:standalone, state} ->
+        event = event || EventDispatcher.transition(state)
+        circuit = Reports.publish(circuit)
+        EventDispatcher.announce(event, status(circuit), previous.state)
+        circuit
+
+      {:suspended, :closed} ->
+        circuit |> Reports.end_hold() |> follow_view()
+
+      {_, :closed} ->
+        Reports.outdate(circuit)
+
+      _ ->
+        circuit
+    end
+  end
+
+  @spec configure(t(), Policy.t()) :: t()
+  def configure(%{local: :standalone} = circuit, changes) do
+    policy = Map.merge(circuit.policy, changes)
+    rules = Policy.effective(policy)
+    breaker = %{circuit.breaker | rules: rules}
+    %{circuit | policy: policy, breaker: breaker, status: Map.merge(circuit.status, rules)}
+  end
+
+  def configure(circuit, changes), do: %{circuit | policy: Map.merge(circuit.policy, changes)}
+end

@@ -1,0 +1,171 @@
+defmodule Brama.Cluster do
+  @moduledoc false
+  # The cluster as this VM sees it: the processes that talk to it, the facts that they share, and
+  # requests that continue on the next node.
+  use Supervisor
+
+  alias Brama.{Circuit, Clock, Error, Log, Name, Settings}
+  alias Brama.Cluster.{EventFeed, HTTP, Pool, Reporter, Watcher}
+
+  @type result :: {:ok, map()} | {:error, Error.t()}
+
+  @attempt_timeout 2_000
+  @sync "/v1/client/sync"
+
+  @spec start_link(term()) :: Supervisor.on_start()
+  def start_link(_), do: Supervisor.start_link(__MODULE__, nil, name: __MODULE__)
+
+  @impl true
+  def init(nil),
+    do:
+      Supervisor.init([Pool, Reporter, Watcher, EventFeed],
+        strategy: :one_for_one,
+        max_restarts: 100
+      )
+
+  # Shared facts
+
+  @spec create_table() :: true
+  def create_table do
+    :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+    put(id: nil, offline: false, node: 0, sessions: [], report_ms: 0, max_share: 1, feed_by: nil)
+  end
+
+  @spec put(keyword()) :: true
+  def put(facts), do: :ets.insert(__MODULE__, facts)
+
+  @spec get(atom()) :: term()
+  def get(fact), do: :ets.lookup_element(__MODULE__, fact, 2)
+
+  @spec report_interval() :: pos_integer()
+  def report_interval, do: max(Settings.get().report_interval, get(:report_ms))
+
+  @spec set_offline(boolean()) :: :ok
+  def set_offline(offline) do
+    put(offline: offline)
+    Circuit.broadcast({:offline, offline})
+  end
+
+  @doc "Hands the views of a `SyncResponse` to the circuits, which are given by their wire names."
+  @spec deliver(map(), %{map() => pid()}, :sync | :watch) :: :ok
+  def deliver(
+        %{"has_quorum" => true, "header" => %{"cluster_id" => id}} = reply,
+        circuits,
+        source
+      ) do
+    if id != get(:id), do: Circuit.broadcast({:cluster, id})
+    put(id: id, max_share: reply["pace"]["max_share"] || 1)
+
+    Enum.each(reply["views"] || [], fn view ->
+      pid = circuits[view["name"] |> Name.from_wire() |> Name.to_wire()]
+      if pid, do: send(pid, {:view, id, view, source})
+    end)
+  end
+
+  def deliver(_reply, _circuits, _source), do: :ok
+
+  # Requests
+
+  @spec random_id() :: String.t()
+  def random_id, do: Base.encode16(:crypto.strong_rand_bytes(16), case: :lower)
+
+  @doc "Nodes are numbered without end: after the last endpoint comes the first."
+  @spec endpoint(non_neg_integer()) :: URI.t()
+  def endpoint(node),
+    do: Enum.at(Settings.get().endpoints, rem(node, length(Settings.get().endpoints)))
+
+  @doc "A `SyncRequest` with these fields."
+  @spec envelope(map()) :: map()
+  def envelope(fields) do
+    common = %{client: Settings.get().client, cluster_id: get(:id), with_status: true}
+    common |> Map.put(:timeout_ms, @attempt_timeout - 100) |> Map.merge(fields)
+  end
+
+  @spec sync(map(), integer()) :: result()
+  def sync(fields, until) do
+    timeout = ceil(0.9 * min(Clock.left(until) + 1, @attempt_timeout))
+    request("POST", @sync, envelope(Map.put(fields, :timeout_ms, timeout)), until)
+  end
+
+  @spec sync_once(map()) :: result()
+  def sync_once(fields),
+    do: attempt("POST", @sync, envelope(fields), Clock.deadline(@attempt_timeout))
+
+  @doc "Asks for a permit. Gives the generation, or the pause after a refusal."
+  @spec acquire(Name.t(), String.t(), integer()) ::
+          {:probe | :admitted | :refused, integer()} | :unknown
+  def acquire(name, id, until) do
+    case sync(%{acquire: [%{name: Name.to_wire(name), permit_id: id}]}, until) do
+      {:ok, %{"permits" => [%{"answer" => %{"admitted" => true} = answer}]}} ->
+        {if(answer["permit_id"] in [nil, ""], do: :admitted, else: :probe), answer["generation"]}
+
+      {:ok, %{"permits" => [permit]}} ->
+        if permit["error"]["reason"] == "OUTCOME_UNKNOWN",
+          do: :unknown,
+          else: {:refused, max(permit["pause_ms"] || 0, 20)}
+
+      {:error, %Error{maybe_applied: false}} ->
+        {:refused, 100}
+
+      _ ->
+        :unknown
+    end
+  end
+
+  @doc "Tries the nodes in turn until the deadline. The request must be safe to repeat."
+  @spec request(String.t(), String.t(), map() | nil, integer()) :: result()
+  def request(method, path, body, until),
+    do:
+      retry(
+        fn -> attempt(method, path, body, min(until, Clock.deadline(@attempt_timeout))) end,
+        until,
+        1,
+        false
+      )
+
+  defp retry(attempt, until, number, maybe_applied) do
+    with {:error, error} <- attempt.() do
+      error = %{error | maybe_applied: error.maybe_applied or maybe_applied}
+      pause = pause(error, number)
+
+      if transient?(error) and pause < Clock.left(until) do
+        Process.sleep(pause)
+        retry(attempt, until, number + 1, error.maybe_applied)
+      else
+        {:error, error}
+      end
+    end
+  end
+
+  defp attempt(method, path, body, until) do
+    node = get(:node)
+
+    with {:error, error} <- HTTP.request(endpoint(node), method, path, body, until) do
+      if (transient?(error) or error.status == 401) and get(:node) == node,
+        do: put(node: node + 1)
+
+      {:error, error}
+    end
+  end
+
+  @spec transient?(Error.t()) :: boolean()
+  def transient?(%Error{status: status}), do: status in [nil, 408, 429] or status >= 500
+
+  @doc "Waits after so many failed attempts in a row, and logs what is unlikely to pass by itself."
+  @spec back_off(Error.t(), pos_integer()) :: :ok
+  def back_off(error, failures) do
+    if get(:offline) or not transient?(error), do: Log.warning(error.message)
+    Process.sleep(pause(error, failures))
+  end
+
+  defp pause(%Error{status: status}, _failures) when status in [400, 401, 403], do: 1_000
+
+  defp pause(_error, failures) do
+    nodes = length(Settings.get().endpoints)
+    longest = min(10 * 2 ** min(div(failures, nodes), 6), 500)
+    # The jitter leaves the caller's `:rand` state alone.
+    if rem(failures, nodes) == 0,
+      do: longest - :erlang.phash2(make_ref(), div(longest, 2)),
+      else: 0
+  end
+end

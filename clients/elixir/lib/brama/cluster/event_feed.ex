@@ -1,0 +1,88 @@
+defmodule Brama.Cluster.EventFeed do
+  @moduledoc false
+  # Follows the cluster's transitions and removals, and resumes after its cursor on any node.
+  # Views cannot replace this: they skip states.
+  use Task, restart: :permanent
+
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Settings, Status}
+  alias Brama.Circuit.Gate
+  alias Brama.Cluster.HTTP
+
+  @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
+            connection_unregistered connection_removed)a
+  @by_name Map.new(@types, &{Atom.to_string(&1), &1})
+  @first_message 2_000
+  # Nodes send their progress every 3 seconds by default.
+  @silence 7_000
+
+  @spec start_link(term()) :: {:ok, pid()}
+  def start_link(_) do
+    Cluster.put(feed_by: Clock.deadline(Settings.get().acquire_timeout))
+    Task.start_link(__MODULE__, :run, [%{from: [], node: 0, failures: 0, until: nil}])
+  end
+
+  @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
+  @spec await_start() :: :ok
+  def await_start do
+    if Clock.left(Cluster.get(:feed_by)) in [nil, 0] do
+      :ok
+    else
+      Process.sleep(2)
+      await_start()
+    end
+  end
+
+  @spec run(map()) :: no_return()
+  def run(state) do
+    query =
+      URI.encode_query(state.from ++ for(type <- [:state_change | @types], do: {:events, type}))
+
+    state = %{state | until: Clock.deadline(@first_message)}
+
+    {error, state} =
+      HTTP.stream(Cluster.endpoint(state.node), "/v1/events?" <> query, nil, state, &handle/2)
+
+    if error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] do
+      Log.warning("subscribers may have missed events: #{error.message}")
+      run(%{state | from: [from: "oldest"]})
+    else
+      Cluster.back_off(error, state.failures + 1)
+      run(%{state | node: state.node + 1, failures: state.failures + 1})
+    end
+  end
+
+  defp handle(%{"progress" => %{"has_quorum" => false}}, state), do: %{state | until: Clock.now()}
+
+  defp handle(%{"cursor" => cursor} = message, state) do
+    Cluster.put(feed_by: nil)
+    if message["event"]["name"], do: forward(message["event"])
+    failures = if state.from == [from: "after:" <> cursor], do: state.failures, else: 0
+
+    %{
+      state
+      | from: [from: "after:" <> cursor],
+        failures: failures,
+        until: Clock.deadline(@silence)
+    }
+  end
+
+  defp handle(_message, state), do: state
+
+  # A mode that changes what clients obey has the event of that transition.
+  defp forward(event) do
+    {scope, identifier} = name = Name.from_wire(event["name"])
+    type = @by_name[event["type"]] || EventDispatcher.transition(Status.state(event["new_state"]))
+
+    if gate = Gate.lookup(name) do
+      send(gate.pid, {:event, type, event})
+    else
+      status =
+        Status.after_event(
+          %{identifier: identifier, scope: scope, metadata: event["metadata"]},
+          event
+        )
+
+      EventDispatcher.announce_foreign(type, status, Status.state(event["previous_state"]))
+    end
+  end
+end

@@ -1,0 +1,49 @@
+defmodule Brama.Cluster.Pool do
+  @moduledoc false
+  # Idle connections. One in use belongs to its user, so it closes if that process exits.
+  use Agent
+
+  alias Brama.Clock
+  alias Brama.Cluster.Socket
+
+  @max_idle 4
+  @idle_timeout 30_000
+
+  @spec start_link(term()) :: Agent.on_start()
+  def start_link(_), do: Agent.start_link(fn -> [] end, name: __MODULE__)
+
+  @spec checkout(URI.t(), integer()) :: {:ok, Socket.t()} | {:error, term()}
+  def checkout(endpoint, until) do
+    user = self()
+    Agent.get_and_update(__MODULE__, &take(&1, endpoint, user)) || Socket.connect(endpoint, until)
+  catch
+    :exit, _ -> {:error, :client_closed}
+  end
+
+  @spec checkin(URI.t(), Socket.t()) :: term()
+  def checkin(endpoint, socket) do
+    pool = Process.whereis(__MODULE__)
+
+    if pool && Socket.give(socket, pool) == :ok,
+      do: Agent.cast(pool, &trim([{endpoint, socket, Clock.deadline(@idle_timeout)} | &1])),
+      else: Socket.close(socket)
+  end
+
+  defp take(idle, endpoint, user) do
+    with {{_, socket, until}, idle} <- List.keytake(idle, endpoint, 0) || {nil, idle} do
+      open? = Socket.read(socket, :raw, 0, Clock.now()) == {:error, :timeout}
+
+      if open? and not Clock.passed?(until) and Socket.give(socket, user) == :ok do
+        {{:ok, socket}, idle}
+      else
+        Socket.close(socket)
+        take(idle, endpoint, user)
+      end
+    end
+  end
+
+  defp trim(idle) do
+    for {_, socket, _} <- Enum.drop(idle, @max_idle), do: Socket.close(socket)
+    Enum.take(idle, @max_idle)
+  end
+end

@@ -1,0 +1,180 @@
+defmodule Brama.Cluster.Reporter do
+  @moduledoc false
+  # Takes outcomes from the circuits and sends them in one session, one batch at a time.
+  #
+  # It blocks until a batch is answered. Its mailbox stays small, because a circuit says only once
+  # that it is due.
+  use GenServer
+
+  alias Brama.{Circuit, Clock, Cluster, Log}
+  alias Brama.Circuit.Gate
+
+  @burst 8
+  @gap 15
+  @give_up_after 8 * 60_000
+  # One more circuit still fits into a request.
+  @full_entries 800
+  @full_bytes 256 * 1024
+
+  @spec start_link(term()) :: GenServer.on_start()
+  def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
+
+  @spec due(pid()) :: :ok
+  def due(circuit), do: GenServer.cast(__MODULE__, {:due, circuit})
+
+  @doc "The interval of regular reports may have become shorter."
+  @spec reschedule() :: :ok
+  def reschedule, do: GenServer.cast(__MODULE__, :reschedule)
+
+  @impl true
+  def init(nil) do
+    state = %{
+      session: new_session(),
+      due: [],
+      early_at: Clock.now() - @burst * @gap,
+      regular_at: next_regular(0)
+    }
+
+    {:ok, state, timeout(state)}
+  end
+
+  @impl true
+  def handle_cast({:due, pid}, state), do: wait(%{state | due: [pid | state.due]})
+
+  def handle_cast(:reschedule, state),
+    do: wait(%{state | regular_at: min(state.regular_at, next_regular(0.75))})
+
+  @impl true
+  def handle_info(:timeout, state) do
+    if Clock.passed?(state.regular_at) do
+      pids = for {_, pid} <- Gate.circuits(), do: pid
+      wait(report(%{state | due: [], regular_at: next_regular(0.75)}, pids, true))
+    else
+      wait(report(%{state | due: []}, Enum.uniq(state.due), false))
+    end
+  end
+
+  def handle_info(_message, state), do: wait(state)
+
+  defp wait(state), do: {:noreply, state, timeout(state)}
+
+  defp timeout(%{due: []} = state), do: Clock.left(state.regular_at)
+  defp timeout(state), do: Clock.left(min(state.early_at, state.regular_at))
+
+  defp next_regular(least) do
+    interval = Enum.min([Cluster.report_interval() | Gate.intervals()])
+    Clock.deadline(ceil(interval * (least + (1 - least) * :rand.uniform())))
+  end
+
+  defp report(state, pids, regular?) do
+    case take(pids, regular?, [], 0, 0) do
+      {[], []} ->
+        state
+
+      {parts, rest} ->
+        batch = %{parts: age(parts), cluster_id: Cluster.get(:id), give_up_at: nil, failures: 0}
+        cost = if regular? or items(parts) == [], do: 0, else: @gap
+        early_at = max(state.early_at, Clock.now() - (@burst - 1) * @gap) + cost
+
+        report(
+          %{state | session: deliver(batch, state.session), early_at: early_at},
+          rest,
+          regular?
+        )
+    end
+  end
+
+  defp take([pid | rest], regular?, parts, entries, bytes)
+       when entries < @full_entries and bytes < @full_bytes do
+    case Circuit.call(pid, {:take, regular?}, nil) do
+      nil ->
+        take(rest, regular?, parts, entries, bytes)
+
+      part ->
+        take(
+          rest,
+          regular?,
+          [part | parts],
+          entries + max(length(part.items), 1),
+          bytes + :erlang.external_size(part)
+        )
+    end
+  end
+
+  defp take(rest, _regular?, parts, _entries, _bytes), do: {parts, rest}
+
+  # Old failures must open no circuit.
+  defp age(parts) do
+    for part <- parts do
+      cutoff = Circuit.call(part.pid, :cutoff, Clock.stamp())
+
+      aged = fn {began, item} ->
+        {began, if(began < cutoff, do: Map.put(item, :generation, 0), else: item)}
+      end
+
+      %{part | items: Enum.map(part.items, aged)}
+    end
+  end
+
+  defp items(parts),
+    do: for(part <- parts, {_, item} <- part.items, do: Map.put(item, :name, part.wanted.name))
+
+  # Returns the session for the next batch.
+  defp deliver(%{parts: parts} = batch, session) do
+    items = items(parts)
+
+    request = %{
+      cluster_id: batch.cluster_id,
+      session: if(items != [], do: session),
+      circuits: Enum.map(parts, & &1.wanted),
+      items: items,
+      can_wait: Enum.all?(parts, &(&1.due != :urgent))
+    }
+
+    case Cluster.sync_once(request) do
+      {:ok, reply} ->
+        Cluster.deliver(reply, Map.new(parts, &{&1.wanted.name, &1.pid}), :sync)
+        acknowledge(parts, reply["results"] || [])
+        if items == [], do: session, else: %{session | sequence: session.sequence + 1}
+
+      {:error, error} ->
+        give_up_at =
+          batch.give_up_at || if(error.maybe_applied, do: Clock.deadline(@give_up_after))
+
+        recover(%{batch | give_up_at: give_up_at, failures: batch.failures + 1}, session, error)
+    end
+  end
+
+  # Without `give_up_at`, no attempt can have been applied.
+  defp recover(%{give_up_at: nil} = batch, %{sequence: n}, %{reason: "SESSION_EXPIRED"})
+       when n > 1,
+       do: deliver(batch, new_session())
+
+  defp recover(batch, session, error) do
+    if (Cluster.transient?(error) or error.status == 401) and not Clock.passed?(batch.give_up_at) do
+      Cluster.back_off(error, batch.failures)
+      deliver(%{batch | parts: age(batch.parts)}, session)
+    else
+      Log.warning("dropped a report: #{error.message}")
+      acknowledge(batch.parts, [])
+      new_session()
+    end
+  end
+
+  defp acknowledge(parts, results) do
+    for %{"error" => %{"message" => message}} <- results,
+        do: Log.warning("dropped outcomes: #{message}")
+
+    Enum.reduce(parts, results, fn part, results ->
+      {own, rest} = Enum.split(results, length(part.items))
+      send(part.pid, {:answered, part.mark, List.last(own)["applied"]["failure_count"]})
+      rest
+    end)
+  end
+
+  defp new_session do
+    id = Cluster.random_id()
+    Cluster.put(sessions: [id | Enum.take(Cluster.get(:sessions), 1)])
+    %{id: id, sequence: 1}
+  end
+end

@@ -1,0 +1,115 @@
+defmodule Brama.EventDispatcher do
+  @moduledoc """
+  Sends events to subscribers, and to `:telemetry` if the application has it.
+
+  A telemetry event is named `[:brama, :connection, type]`. It has the measurement `system_time`,
+  and the metadata `connection`, `scope` and `data`.
+  """
+
+  alias Brama.{Clock, Status, Subscription}
+
+  @typedoc """
+  `data` is the status with `previous_state` and `new_state`. `timestamp` is this VM's monotonic
+  time in milliseconds.
+  """
+  @type event :: %{
+          event: atom(),
+          timestamp: integer(),
+          connection: Brama.id(),
+          scope: String.t() | nil,
+          data: map()
+        }
+
+  @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
+
+  @doc "See `Brama.subscribe/1`."
+  @spec subscribe(keyword()) :: {:ok, pid()}
+  def subscribe(opts \\ []) do
+    Brama.Cluster.EventFeed.await_start()
+
+    {:ok, _} =
+      DynamicSupervisor.start_child(Brama.Subscriptions, {Subscription, {self(), Map.new(opts)}})
+  end
+
+  @doc "See `Brama.unsubscribe/1`."
+  @spec unsubscribe(pid() | keyword()) :: :ok
+  def unsubscribe(which \\ [])
+  def unsubscribe(pid) when is_pid(pid) and pid != self(), do: Subscription.stop(pid)
+
+  def unsubscribe(opts) when is_list(opts) do
+    for {pid, own} <- Registry.lookup(Brama.Subscribers, self()),
+        opts -- Map.to_list(own) == [],
+        do: Subscription.stop(pid)
+
+    :ok
+  end
+
+  def unsubscribe(_caller), do: unsubscribe([])
+
+  @doc "Sends an event to the subscribers and the telemetry handlers of this VM."
+  @spec dispatch(atom(), Brama.id(), String.t() | nil, map()) :: :ok
+  def dispatch(type, connection, scope, data) do
+    about = %{connection: connection, scope: scope, data: data}
+    notify(type, about, :own)
+    emit(type, about)
+
+    if type != :state_change and data[:previous_state] != data[:new_state],
+      do: emit(:state_change, about)
+
+    :ok
+  end
+
+  @doc false
+  @spec announce(atom(), map(), Status.state(), map()) :: :ok
+  def announce(type, status, previous, metadata \\ %{}),
+    do: dispatch(type, status.identifier, status.scope, data(type, status, previous, metadata))
+
+  # For a circuit that this VM has not registered.
+  @doc false
+  @spec announce_foreign(atom(), map(), Status.state()) :: :ok
+  def announce_foreign(type, status, previous) do
+    data = data(type, status, previous, %{})
+    notify(type, %{connection: status.identifier, scope: status.scope, data: data}, :foreign)
+  end
+
+  @doc false
+  @spec transition(Status.state()) :: atom()
+  def transition(:open), do: :circuit_opened
+  def transition(:half_open), do: :circuit_half_opened
+  def transition(:closed), do: :circuit_closed
+
+  # Telemetry is no dependency, so nothing else orders its start before the first event.
+  @doc false
+  @spec find_telemetry() :: :ok
+  def find_telemetry do
+    _ = Application.ensure_all_started(:telemetry)
+    :persistent_term.put(__MODULE__, if(Code.ensure_loaded?(:telemetry), do: :telemetry))
+  end
+
+  defp data(type, status, previous, metadata) do
+    metadata =
+      if type in @with_reason, do: Map.put(metadata, :reason, status.reason), else: metadata
+
+    metadata =
+      if is_map(status.metadata), do: Map.merge(status.metadata, metadata), else: metadata
+
+    Map.merge(status, %{metadata: metadata, previous_state: previous, new_state: status.state})
+  end
+
+  defp notify(type, about, origin) do
+    for {pid, _} <- Registry.lookup(Brama.Subscribers, Subscription.topic(type)),
+        do: send(pid, {origin, Map.merge(about, %{event: type, timestamp: Clock.now()})})
+
+    :ok
+  end
+
+  defp emit(type, about) do
+    if telemetry = :persistent_term.get(__MODULE__),
+      do:
+        telemetry.execute(
+          [:brama, :connection, type],
+          %{system_time: System.system_time()},
+          about
+        )
+  end
+end

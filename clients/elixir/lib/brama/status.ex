@@ -1,0 +1,78 @@
+defmodule Brama.Status do
+  @moduledoc "The map that describes a circuit in results and events."
+
+  alias Brama.Policy
+
+  @type state :: :closed | :open | :half_open
+
+  @typedoc """
+  Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
+  opening. Times are Unix milliseconds. For a rejected call, `retry_after` is the milliseconds after
+  which to try again, if they are known.
+  """
+  @type t :: %{
+          :identifier => Brama.id(),
+          :scope => String.t() | nil,
+          :state => state(),
+          :failure_count => non_neg_integer(),
+          :opened_at => integer() | nil,
+          :last_success_time => integer() | nil,
+          :last_failure_time => integer() | nil,
+          :metadata => map(),
+          :reason => term(),
+          optional(atom()) => term()
+        }
+
+  @unset Map.from_keys([:opened_at, :last_success_time, :last_failure_time, :reason], nil)
+
+  @doc false
+  @spec new(Brama.id(), String.t() | nil, Policy.t(), map()) :: t()
+  def new(identifier, scope, policy, metadata) do
+    %{identifier: identifier, scope: scope, state: :closed, failure_count: 0, metadata: metadata}
+    |> Map.merge(@unset)
+    |> Map.merge(Policy.effective(policy))
+  end
+
+  # Metadata of this VM stay, because the cluster has only their texts.
+  @doc false
+  @spec merge(t(), map() | nil) :: t()
+  def merge(status, nil), do: status
+
+  def merge(status, wire) do
+    status
+    |> Map.merge(Policy.from_wire(wire["policy"]))
+    |> Map.merge(%{
+      state: state(wire["state"]),
+      failure_count: wire["failure_count"],
+      last_success_time: time(wire["last_success_at"]),
+      last_failure_time: time(wire["last_failure_at"]),
+      reason: wire["mode"]["reason"] || wire["last_reason"],
+      metadata: if(status.metadata == %{}, do: wire["metadata"] || %{}, else: status.metadata)
+    })
+    |> opening(time(wire["opened_at"]), time(wire["expires_at"]))
+  end
+
+  @doc false
+  @spec after_event(map(), map()) :: map()
+  def after_event(status, event) do
+    state = state(event["new_state"] || event["previous_state"])
+    fields = %{state: state, failure_count: event["failure_count"], reason: event["reason"]}
+    opened_at = if state == :open, do: time(event["time"])
+    status |> Map.merge(fields) |> opening(opened_at, time(event["expires_at"]))
+  end
+
+  @doc false
+  @spec state(String.t() | nil) :: state()
+  def state("open"), do: :open
+  def state("half_open"), do: :half_open
+  def state(_), do: :closed
+
+  defp opening(status, nil, _until), do: status
+  defp opening(status, since, nil), do: Map.put(status, :opened_at, since)
+
+  defp opening(status, since, until),
+    do: Map.merge(status, %{opened_at: since, expiry: until - since})
+
+  defp time(nil), do: nil
+  defp time(text), do: :calendar.rfc3339_to_system_time(to_charlist(text), unit: :millisecond)
+end

@@ -1,0 +1,143 @@
+defmodule Brama.ClusterTest do
+  # What tests/conformance cannot see: processes, roles, and this client's own functions.
+  use ExUnit.Case
+
+  import Brama.TestNode
+  import ExUnit.CaptureLog
+
+  setup %{line: line} do
+    {:ok, _} = restart_client(:cluster)
+    %{id: "cluster-#{line}"}
+  end
+
+  test "totals are exact while processes call and the state changes", %{id: id} do
+    Brama.register(id)
+    callers = for _ <- 1..8, do: Task.async(fn -> call_until_stopped(id, %{ok: 0, error: 0}) end)
+    for _ <- 1..5, do: {:ok, :ok} = {Brama.open_circuit!(id), Brama.close_circuit!(id)}
+    Enum.each(callers, &send(&1.pid, :stop))
+    counts = Task.await_many(callers, :infinity)
+    assert Brama.close(30_000) == :ok
+    assert %{"successes" => successes, "rejected" => rejected} = stored(id)["totals"]
+
+    assert {successes, rejected} ==
+             {Enum.sum_by(counts, & &1.ok), Enum.sum_by(counts, & &1.error)}
+
+    assert Brama.call(id, fn -> :after_close end) == :after_close
+  end
+
+  test "a successful call waits for no other process", %{id: id} do
+    Brama.register(id)
+    circuit = Brama.ConnectionManager.whereis({nil, id})
+    :sys.suspend(circuit)
+    assert Brama.call(id, fn -> {:ok, 1} end) == {:ok, 1}
+    assert Brama.available?(id) and Brama.success(id) == :ok
+    :sys.resume(circuit)
+  end
+
+  test "calls continue after a crash of each process", %{id: id} do
+    Brama.register(id)
+    {:ok, permit} = Brama.acquire(id)
+    workers = for {_, pid, _, _} <- Supervisor.which_children(Brama.Cluster), do: pid
+    Enum.each([Brama.ConnectionManager.whereis({nil, id}) | workers], &Process.exit(&1, :kill))
+    assert Brama.release(permit, :failure) == :ok
+    assert Brama.call(id, fn -> :done end) == :done
+    {_, 0} = brama(["open", id])
+    assert eventually(fn -> not Brama.available?(id) end)
+  end
+
+  test "a second VM registers the circuit and gets its state and policy", %{id: id} do
+    Brama.register(id, max_attempts: 2, policy: %{half_open_max_probes: 3})
+    Brama.open_circuit!(id)
+    restart_client(:cluster)
+    {result, log} = with_log(fn -> Brama.register(id, max_attempts: 9) end)
+    assert {:ok, %{state: :open, max_attempts: 2}} = result
+    assert log =~ "keeps max_attempts: 2"
+    assert stored(id)["policy"]["half_open_max_probes"] == 3
+  end
+
+  test "the circuits of others have neither our defaults nor unnamed subscribers", %{id: id} do
+    Brama.configure(max_attempts: 77)
+    Brama.subscribe()
+    Brama.subscribe(connection: id)
+    {_, 0} = brama(["register", id])
+    assert Brama.open_circuit!(id) == :ok
+    assert {:ok, %{state: :open, max_attempts: 5}} = Brama.status(id)
+    assert_receive {:brama_event, %{event: :circuit_opened}}
+    Brama.unsubscribe()
+    refute_received _
+  end
+
+  test "a circuit that an operator has unregistered can be registered again", %{id: id} do
+    Brama.register(id)
+    {_, 0} = brama(["unregister", id])
+    assert Brama.status(id) == {:error, :not_found}
+    assert eventually(fn -> match?({:ok, _}, Brama.register(id, max_attempts: 2)) end)
+    assert stored(id)["policy"]["max_attempts"] == 2
+  end
+
+  test "the role report guards calls, and commands need operate", %{id: id} do
+    {_, 0} = brama(["token", "create", id, "--role", "report", "--out", path(id)])
+    restart_client(:cluster, token_file: path(id))
+    assert Brama.configure(max_attempts: 1) == :ok
+    Brama.call(id, fn -> {:error, :timeout} end)
+    assert {:ok, %{state: :open}} = Brama.status(id)
+    assert stored(id)["last_classes"] == %{"timeout" => 1}
+
+    for function <- ~w(configure open_circuit! close_circuit! reset_circuit! unregister)a,
+        do:
+          assert(
+            {:error, %{reason: "PERMISSION_DENIED"}} = apply(Brama, function, [id, [expiry: 5]])
+          )
+  end
+
+  test "a name that the cluster refuses is guarded locally" do
+    assert capture_log(fn -> Brama.register("a\nb", max_attempts: 1) end) =~ "is not shared"
+    Brama.failure("a\nb")
+    refute Brama.available?("a\nb")
+    assert {:ok, %{state: :open}} = Brama.status("a\nb")
+  end
+
+  test "a node with another CA fails commands, and no call", %{id: id} do
+    {_, 0} = System.cmd(System.fetch_env!("BRAMA_BIN"), ["init", path(id)])
+    restart_client(:cluster, ca: path("#{id}/ca.crt"), timeout: 500, acquire_timeout: 100)
+    assert {:ok, _} = Brama.register(id, max_attempts: 1)
+    assert {:error, %{reason: "UNREACHABLE", maybe_applied: false}} = Brama.open_circuit!(id)
+    assert Brama.call(id, fn -> {:error, :down} end) == {:error, :down}
+    assert {:ok, %{state: :open}} = Brama.status(id)
+    assert Brama.close(10) == {:error, :timeout}
+  end
+
+  test "more circuits than fit into one stream are all watched", %{id: id} do
+    names = for n <- 1..1_010, do: "#{id}-#{n}"
+    register = &({:ok, _} = Brama.register(&1, scope: id))
+    names |> Task.async_stream(register, max_concurrency: 300, timeout: :infinity) |> Stream.run()
+
+    body = %{
+      selector: %{scope: id},
+      open: %{expiry: %{never: true}},
+      command_id: Brama.Cluster.random_id()
+    }
+
+    {:ok, _} = Brama.Cluster.request("POST", "/v1/bulk", body, Brama.Clock.deadline(60_000))
+    # Calls would bring views with their reports.
+    assert eventually(fn ->
+             Enum.all?(names, &(Brama.Circuit.Gate.lookup({id, &1}).admit == :none))
+           end)
+  end
+
+  defp call_until_stopped(id, counts) do
+    results = Enum.frequencies(for _ <- 1..50, do: elem(Brama.call(id, fn -> {:ok, 1} end), 0))
+    counts = Map.merge(counts, results, fn _, a, b -> a + b end)
+
+    receive do
+      :stop -> counts
+    after
+      1 -> call_until_stopped(id, counts)
+    end
+  end
+
+  defp stored(id) do
+    {json, _} = brama(["status", id, "--json"])
+    JSON.decode!(json)["circuit"]
+  end
+end

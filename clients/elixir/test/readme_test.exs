@@ -1,0 +1,61 @@
+defmodule Brama.ReadmeTest do
+  use ExUnit.Case
+
+  import Brama.TestNode
+
+  test "a new project installs the client from git, and the first example protects a call" do
+    [example, dependency | _] = examples()
+    assert length(String.split(example, "\n", trim: true)) <= 5
+    app = path("app")
+    File.mkdir_p!("#{app}/lib")
+
+    File.write!("#{app}/mix.exs", """
+    defmodule App.MixProject do
+      use Mix.Project
+      def project, do: [app: :app, version: "1.0.0", deps: [#{String.replace(dependency, "URL", repository())}]]
+    end
+    """)
+
+    File.write!("#{app}/lib/app.ex", """
+    #{example}
+    defmodule PaymentAPI, do: def(charge(_order), do: {:error, :down})
+    """)
+
+    script = """
+    for _ <- 1..5, do: {:error, :down} = Payments.charge(1)
+    {:error, %{state: :open}} = Payments.charge(1)
+    :ok = Brama.close(30_000)
+    """
+
+    run(app, "mix", ["do", "deps.get", "+", "run", "-e", script])
+    {json, _} = brama(["status", "payment_api", "--json"])
+    {_, 0} = brama(["unregister", "payment_api"])
+    assert %{"totals" => %{"failures" => 5, "rejected" => 1}} = JSON.decode!(json)["circuit"]
+  end
+
+  test "the example of plain functions runs" do
+    restart_client(:standalone)
+    example = Enum.find(examples(), &(&1 =~ "Brama.acquire"))
+    Code.eval_string(example, search: fn -> {:ok, []} end)
+    assert {:ok, %{failure_count: 1, max_attempts: 3}} = Brama.status("search")
+  end
+
+  defp examples,
+    do: for([_, code] <- Regex.scan(~r/```elixir\n(.*?)```/s, File.read!("README.md")), do: code)
+
+  # A copy, so that it has changes that are not committed.
+  defp repository do
+    root = path("repository")
+    File.mkdir_p!("#{root}/clients/elixir")
+    for name <- ["mix.exs", "lib"], do: File.cp_r!(name, "#{root}/clients/elixir/#{name}")
+    commit = ~w(-c user.name=test -c user.email=test@localhost commit --no-gpg-sign -m copy)
+    for args <- [~w(init), ~w(add .), commit], do: run(root, "git", args)
+    "file://" <> root
+  end
+
+  defp run(dir, program, args) do
+    env = [{"MIX_BUILD_ROOT", nil}, {"MIX_ENV", "prod"} | variables()]
+    {output, code} = System.cmd(program, args, cd: dir, env: env, stderr_to_stdout: true)
+    assert code == 0, output
+  end
+end

@@ -1,0 +1,74 @@
+defmodule Brama.TestNode do
+  @moduledoc false
+  # A node from `brama init`, with TLS and tokens, and the client's application for a test.
+
+  @patience 30_000
+  # The node ends with its standard input, so also when this VM is killed.
+  @serve ~S("$0" serve --config "$1/node1.toml" > "$1/log" 2>&1 & read _; kill -9 $!; rm -rf "$1")
+
+  @spec start() :: term()
+  def start do
+    dir = Path.join(System.tmp_dir!(), "brama-elixir-" <> Brama.Cluster.random_id())
+    # Below the ports that the system gives to outgoing connections.
+    port = Enum.find(Enum.shuffle(10_000..19_000), &(free?(&1) and free?(&1 + 10)))
+    {_, 0} = System.cmd(program(), ["init", dir, "--host", "127.0.0.1", "--port", "#{port}"])
+    Port.open({:spawn_executable, "/bin/sh"}, args: ["-c", @serve, program(), dir])
+
+    :persistent_term.put(__MODULE__,
+      endpoints: "127.0.0.1:#{port}",
+      ca: "#{dir}/ca.crt",
+      token_file: "#{dir}/admin.token"
+    )
+
+    eventually(fn ->
+      match?({_, 0}, brama(["register", "ready"])) or match?({_, 0}, brama(["status", "ready"]))
+    end)
+  end
+
+  @spec settings() :: keyword()
+  def settings, do: :persistent_term.get(__MODULE__)
+
+  @spec variables() :: [{String.t(), String.t()}]
+  def variables, do: for({key, value} <- settings(), do: {String.upcase("brama_#{key}"), value})
+
+  @doc "A path that is removed with the node."
+  @spec path(String.t()) :: String.t()
+  def path(name), do: Path.join(Path.dirname(settings()[:ca]), name)
+
+  @spec brama([String.t()]) :: {String.t(), integer()}
+  def brama(args),
+    do:
+      System.cmd(program(), args ++ ["--timeout", "30s"],
+        env: variables(),
+        stderr_to_stdout: true
+      )
+
+  @spec restart_client(:standalone | :cluster | :unset, keyword()) ::
+          {:ok, list()} | {:error, term()}
+  def restart_client(mode, config \\ []) do
+    _ = Application.stop(:brama)
+    for {key, _} <- Application.get_all_env(:brama), do: Application.delete_env(:brama, key)
+    patient = [timeout: @patience, acquire_timeout: @patience, unreachable_after: @patience]
+    base = %{standalone: [standalone: true], cluster: settings() ++ patient, unset: []}
+    Application.put_all_env(brama: Keyword.merge(base[mode], config))
+    Application.ensure_all_started(:brama)
+  end
+
+  @spec eventually((-> term()), integer()) :: term()
+  def eventually(condition, until \\ Brama.Clock.deadline(@patience)) do
+    with result when result in [nil, false] <- condition.() do
+      if Brama.Clock.passed?(until), do: raise("the condition did not come true")
+      Process.sleep(20)
+      eventually(condition, until)
+    end
+  end
+
+  defp program, do: System.fetch_env!("BRAMA_BIN")
+
+  defp free?(port) do
+    case :gen_tcp.listen(port, ip: :loopback) do
+      {:ok, socket} -> :gen_tcp.close(socket) == :ok
+      {:error, _} -> false
+    end
+  end
+end
