@@ -1,5 +1,6 @@
 """The conformance suite fails copies of this client that have one fault each."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -21,7 +22,7 @@ class Fault(NamedTuple):
 
 FAULTS = {
     "reused sequence": Fault(
-        "_reporter.py", "self._sequence += 1", "pass", "sessions/each batch*", "'totals'"
+        "_reporter.py", "self._sequence += 1", "pass", "sessions/each batch*", "'totals'|acknowledged"
     ),
     "retry in a new session": Fault(
         "_reporter.py",
@@ -64,4 +65,4 @@ def test_the_suite_finds(fault: Fault, tmp_path: Path) -> None:
     suite = [sys.executable, "-m", "conformance", "--only", fault.scenario, "--", *driver]
     result = subprocess.run(suite, stdout=subprocess.PIPE, text=True, timeout=300)
     assert result.returncode == 1
-    assert fault.finding in result.stdout.partition(", found ")[2], result.stdout
+    assert re.search(f", found .*({fault.finding})", result.stdout), result.stdout

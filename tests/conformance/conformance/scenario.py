@@ -134,6 +134,10 @@ class Run:
 
     def do_use_circuits(self, count: int) -> None:
         names = [{"identifier": self._id, "scope": str(number)} for number in range(1, count + 1)]
+        # One request is much faster than a registration by the client for each.
+        for first in range(0, count, 500):
+            circuits = [{"name": name, "register": {}} for name in names[first : first + 500]]
+            self.do_node("/v1/client/sync", body={"circuits": circuits})
         for name in names:
             self._ask("register", name=name, policy={})
         for name in names:

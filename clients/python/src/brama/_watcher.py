@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
@@ -16,7 +17,8 @@ if TYPE_CHECKING:
 
 MAX_CIRCUITS = 1000
 _NO_QUORUM_SECONDS = 0.5
-_REOPEN_GAP = 0.05
+# A new stream names all circuits again. So a stream lasts at least this long for each of them.
+_SECONDS_PER_CIRCUIT = 0.002
 
 
 class Watcher:
@@ -27,18 +29,29 @@ class Watcher:
         self._runtime = runtime
         self._current: Connection | None = None
         self._interrupted = self._warned = False
-        self._expected_at = self._spread = 0.0
+        self._timer: threading.Timer | None = None
+        self._reopen_at = self._expected_at = self._spread = 0.0
 
     def add(self, gate: Gate) -> None:
         """Needs the lock of the runtime."""
         self.gates.append(gate)
         gate.offline_at = self.offline_at
-        if self._current:
-            self._interrupted = True
-            self._current.interrupt()
+        self._plan_reopening()
+
+    def _plan_reopening(self) -> None:
+        if self._current and not self._timer:
+            self._timer = threading.Timer(self._reopen_at - monotonic(), self._interrupt)
+            self._timer.daemon = True
+            self._timer.start()
+
+    def _interrupt(self) -> None:
+        with self._runtime.lock:
+            if self._current:
+                self._interrupted = True
+                self._current.interrupt()
 
     def step(self, connection: Connection) -> None:
-        began, lost = monotonic(), None
+        lost = None
         try:
             self._follow(connection)
         except ClusterError as error:
@@ -47,13 +60,14 @@ class Watcher:
             lost = ClusterError(f"{connection.node}: invalid message: {error!r}")
         with self._runtime.lock:
             interrupted, self._interrupted, self._current = self._interrupted, False, None
+            if self._timer:
+                self._timer.cancel()
+                self._timer = None
         if lost and not interrupted and not self._runtime.alone:
             self._leave(connection, lost)
-        else:
-            self._runtime.stopped.wait(began + _REOPEN_GAP - monotonic())
 
     def _follow(self, connection: Connection) -> None:
-        """Returns when another stream is needed."""
+        """Follows one stream. Its loss and its interruption raise `ClusterError`."""
         runtime, home = self._runtime, self._runtime.settings.endpoints[0]
         with runtime.lock:
             circuits = [
@@ -85,9 +99,12 @@ class Watcher:
                         connection.failures = 0
                     else:
                         self._current, runtime.node = connection, connection.node
+                        self._reopen_at = now + len(circuits) * _SECONDS_PER_CIRCUIT
                     self._set_offline_at(inf)
-                    if len(circuits) < len(self.gates) or runtime.alone:
+                    if runtime.alone:
                         return
+                    if len(circuits) < len(self.gates):
+                        self._plan_reopening()
                 if self._spread and now >= go_home_at and connection.node != home:
                     self._spread = 0
                     break
