@@ -66,7 +66,7 @@ defmodule Brama.ConformanceDriver do
 
   defp handle(op, command, state), do: {run(op, command), state}
 
-  defp run("features", _), do: %{features: [:http, :standalone, :never_fails]}
+  defp run("features", _), do: %{features: [:http, :standalone, :never_fails, :ages_outcomes]}
   defp run("flush", _), do: Brama.flush(30_000)
 
   defp run("subscribe", command),

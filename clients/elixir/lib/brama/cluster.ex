@@ -10,6 +10,7 @@ defmodule Brama.Cluster do
   @type result :: {:ok, map()} | {:error, Error.t()}
 
   @attempt_timeout 2_000
+  @quiet_failures 6
   @sync "/v1/client/sync"
 
   @spec start_link(term()) :: Supervisor.on_start()
@@ -154,7 +155,7 @@ defmodule Brama.Cluster do
   @doc "Waits after so many failed attempts in a row, and logs what is unlikely to pass by itself."
   @spec back_off(Error.t(), pos_integer()) :: :ok
   def back_off(error, failures) do
-    if get(:offline) or not transient?(error), do: Log.warning(error.message)
+    if failures > @quiet_failures or not transient?(error), do: Log.warning(error.message)
     Process.sleep(pause(error, failures))
   end
 

@@ -16,7 +16,7 @@ defmodule Brama.Circuit.Reports do
     outbox: %Outbox{},
     # Consecutive failures by rule: how many, since when, and how many of them were not picked.
     runs: %{},
-    # The share of picked calls, and the calls before the next pick.
+    # The share of picked successes, and how many precede the next pick.
     picking: {1, 0},
     next_success: false,
     regular: false,
@@ -165,12 +165,18 @@ defmodule Brama.Circuit.Reports do
     if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
   end
 
-  # Successes arrive in bulk. So this draws the gaps between picks, not a number for each call.
   defp pick(%{view: %{report: %{"share" => share}}} = circuit, outcome)
        when share != nil and outcome.kind in [:successes, :failures] do
     circuit = draw(circuit)
     {share, gap} = circuit.reports.picking
-    {picked, gap} = picks(outcome.count, gap, share, 0)
+    factor = max(circuit.view.report["failure_factor"] || 1, 1)
+
+    {picked, gap} =
+      case outcome.kind do
+        :successes -> picks(outcome.count, gap, share, 0)
+        :failures -> {if(:rand.uniform() < share * factor, do: 1, else: 0), gap}
+      end
+
     circuit = put_in(circuit.reports.picking, {share, gap})
     {if(picked > 0, do: request(circuit, :can_wait), else: circuit), %{outcome | picked: picked}}
   end
@@ -182,6 +188,7 @@ defmodule Brama.Circuit.Reports do
     if share == old, do: circuit, else: put_in(circuit.reports.picking, {share, gap(share)})
   end
 
+  # Successes arrive in bulk. So this draws the gaps between picks, not a number for each call.
   defp picks(calls, gap, _share, picked) when calls <= gap, do: {picked, gap - calls}
   defp picks(calls, gap, share, picked), do: picks(calls - gap - 1, gap(share), share, picked + 1)
 

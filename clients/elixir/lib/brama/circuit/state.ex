@@ -267,8 +267,8 @@ defmodule Brama.Circuit.State do
   defp compare_policy(circuit, wire) do
     for {key, value} <- Policy.from_wire(wire), Map.get(circuit.policy, key, value) != value do
       Log.warning(
-        "#{Name.describe(circuit.name)} exists in the cluster and keeps #{key}: #{inspect(value)}. " <>
-          "To change it, use Brama.configure/2 or `brama configure`."
+        "#{Name.describe(circuit.name)} exists in the cluster and keeps #{key}: " <>
+          "#{inspect(value)}. To change it, use Brama.configure/2 or `brama configure`."
       )
     end
   end

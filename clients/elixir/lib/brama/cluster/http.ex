@@ -192,10 +192,11 @@ defmodule Brama.Cluster.HTTP do
     do: %{unreachable(endpoint, :not_a_brama_node) | maybe_applied: true}
 
   defp problem(endpoint, status, json) do
+    detail = Brama.Text.of(json["detail"] || "no details")
+
     %Error{
       reason: json["reason"] || "UNREACHABLE",
-      message:
-        "#{authority(endpoint)} answered #{status}: #{Brama.Text.of(json["detail"] || "no details")}",
+      message: "#{authority(endpoint)} answered #{status}: #{detail}",
       status: status,
       maybe_applied: status >= 500 and json["reason"] not in @not_applied
     }

@@ -49,6 +49,7 @@ defmodule Brama.Cluster.Watcher do
       else: {:noreply, state}
   end
 
+  defp expire(state, :pause), do: state
   defp expire(state, :reopen), do: reopen(state, Cluster.get(:node))
   defp expire(state, :return), do: reopen(state, 0)
 
@@ -61,6 +62,8 @@ defmodule Brama.Cluster.Watcher do
   defp reopen(%{old: old} = state, node) when old == %{} do
     chunks = Enum.chunk_every(Gate.circuits(), @circuits_per_stream)
     streams = Map.new(chunks, &{ViewStream.start_link(&1, node), false})
+    # The more circuits a stream has to name, the longer further changes are gathered.
+    state = start_timer(state, :pause, 2 * Registry.count(Brama.Gates))
     %{state | streams: streams, old: state.streams, stale: false}
   end
 
@@ -92,10 +95,8 @@ defmodule Brama.Cluster.Watcher do
       Cluster.set_offline(false)
     end
 
-    # The more circuits a new stream has to name, the longer changes are gathered.
-    delay = 5 + div(Registry.count(Brama.Gates), 4)
     state = stop_timer(state, :offline)
-    if state.stale, do: start_timer(state, :reopen, delay), else: state
+    if state.stale && !state.timers[:pause], do: start_timer(state, :reopen, 5), else: state
   end
 
   defp start_timer(state, purpose, delay),
