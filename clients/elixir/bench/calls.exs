@@ -3,8 +3,9 @@
 defmodule Bench do
   use Brama.Decorator
 
-  @calls 1_000
-  @rounds 51
+  # Rounds are short, so that other programs interrupt few of them.
+  @calls 50
+  @rounds 301
 
   @decorate circuit_breaker(identifier: "bench")
   def guarded(result), do: result

@@ -90,6 +90,16 @@ defmodule Brama.ClusterTest do
           )
   end
 
+  test "a certificate takes the place of a token", %{id: id} do
+    {_, 0} = brama(["token", "create", id, "--role", "report", "--certificate"])
+    create = ["cert", "client", id, "--ca-key", path("ca.key"), "--out", path(id)]
+    {_, 0} = System.cmd(System.fetch_env!("BRAMA_BIN"), create)
+    [cert, key] = Path.wildcard(path("#{id}/*#{id}.{crt,key}"))
+    restart_client(:cluster, token_file: nil, cert: cert, key: key)
+    Brama.register(id, max_attempts: 8)
+    assert stored(id)["policy"]["max_attempts"] == 8
+  end
+
   test "a name that the cluster refuses is guarded locally" do
     assert capture_log(fn -> Brama.register("a\nb", max_attempts: 1) end) =~ "is not shared"
     Brama.failure("a\nb")

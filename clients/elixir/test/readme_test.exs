@@ -7,12 +7,16 @@ defmodule Brama.ReadmeTest do
     [example, dependency | _] = examples()
     assert length(String.split(example, "\n", trim: true)) <= 5
     app = path("app")
+    dependency = String.replace(dependency, "URL", repository())
     File.mkdir_p!("#{app}/lib")
+    File.mkdir_p!("#{app}/config")
+    patient = "config :brama, acquire_timeout: 30_000, unreachable_after: 30_000"
+    File.write!("#{app}/config/config.exs", "import Config\n" <> patient)
 
     File.write!("#{app}/mix.exs", """
     defmodule App.MixProject do
       use Mix.Project
-      def project, do: [app: :app, version: "1.0.0", deps: [#{String.replace(dependency, "URL", repository())}]]
+      def project, do: [app: :app, version: "1.0.0", deps: [#{dependency}]]
     end
     """)
 

@@ -38,12 +38,15 @@ defmodule Brama.Text do
   def redacted(term) do
     text = of(term, @max_scanned_bytes)
 
-    if String.contains?(text, [":", "%", "=", "\""]) do
+    if suspect?(text) do
       patterns() |> Enum.reduce(whole_words(text), &Regex.replace(&1, &2, "")) |> of()
     else
       of(text)
     end
   end
+
+  defp suspect?(<<byte, rest::binary>>), do: byte in ~c(:%=") or suspect?(rest)
+  defp suspect?(<<>>), do: false
 
   # Only the missing end of a word can show that its beginning is a password.
   defp whole_words(text) when byte_size(text) < @max_scanned_bytes - 3, do: text

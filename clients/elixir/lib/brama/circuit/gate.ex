@@ -37,8 +37,16 @@ defmodule Brama.Circuit.Gate do
     do:
       Registry.select(Brama.Gates, [{{:_, :_, %{every_ms: :"$1"}}, [is_integer: :"$1"], [:"$1"]}])
 
-  @spec publish(t(), Name.t()) :: term()
-  def publish(gate, name), do: Registry.update_value(Brama.Gates, name, fn _ -> gate end)
+  @doc "Replaces the gate if callers see a difference. Only rejected ones read the failure count."
+  @spec publish(t(), t(), Name.t()) :: term()
+  def publish(gate, old, name) do
+    old =
+      if old.admit == :all,
+        do: put_in(old.status.failure_count, gate.status.failure_count),
+        else: old
+
+    if gate != old, do: Registry.update_value(Brama.Gates, name, fn _ -> gate end)
+  end
 
   @spec tracks?(t(), Brama.Call.tracking()) :: boolean()
   def tracks?(gate, tracking),

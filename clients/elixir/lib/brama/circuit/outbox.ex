@@ -20,7 +20,8 @@ defmodule Brama.Circuit.Outbox do
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
   def add(outbox, outcome, view, cutoff) do
     count = length(outbox.items)
-    outbox = add_to_period(outbox, outcome, view, cutoff)
+    periodic? = view.report["rates"] || view.report["every_calls"]
+    outbox = if periodic?, do: add_to_period(outbox, outcome, view, cutoff), else: outbox
     other? = &(&1.generation != outcome.generation or &1.permit_id != nil)
     {newer, older} = Enum.split_while(outbox.items, other?)
     last = if outcome.permit_id == nil, do: List.first(older)

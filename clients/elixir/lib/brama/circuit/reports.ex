@@ -61,7 +61,7 @@ defmodule Brama.Circuit.Reports do
       }
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
-      if gate != old, do: Gate.publish(gate, circuit.name)
+      Gate.publish(gate, old, circuit.name)
       if gate.every_ms != old.every_ms, do: Reporter.reschedule()
       Gate.wake_at(gate, next_urgent_success(circuit))
       %{circuit | gate: gate}
