@@ -26,7 +26,7 @@ class Driver:
         return self._client.circuit(name["identifier"], policy, scope=name.get("scope"))
 
     def features(self) -> Json:
-        return {"features": ["http", "standalone", "never_fails", "fork"]}
+        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork"]}
 
     def create(self, **settings: Any) -> None:
         for key in [key for key in settings if key.endswith("_ms")]:

@@ -47,8 +47,8 @@ FAULTS = {
     ),
     "all failures picked": Fault(
         "_gate.py",
-        "or draw < self._share",
-        "or bool(failure) or draw < self._share",
+        "report.failure_factor if",
+        "inf if",
         "fleet/*alike",
         "'bias'",
     ),

@@ -14,6 +14,9 @@ from pathlib import Path
 from .expect import PATIENCE, Json, until
 from .ports import HOST, reserve
 
+# With the defaults, debug builds on a busy machine lose their leader.
+_ELECTIONS = ("heartbeat_interval=300ms", "election_timeout_min=2s", "election_timeout_max=3s")
+
 
 def clean_environment() -> dict[str, str]:
     return {key: value for key, value in os.environ.items() if not key.startswith("BRAMA_")}
@@ -43,6 +46,7 @@ class Cluster:
             if not secure:
                 config.write_text(config.read_text().partition("[security]")[0])
             serve = [program, "serve", "--config", str(config), "--log-level", "error"]
+            serve += [f"--set=raft.{setting}" for setting in _ELECTIONS if nodes > 1]
             self._running[port] = owner.enter_context(subprocess.Popen(serve, env=environment))
             owner.callback(self._running[port].kill)
         for port in self.ports:

@@ -69,7 +69,7 @@ class Run:
         patience = self._patience if "until" in fields else 0
         expected = fields.pop("until", None) or fields.pop("expect", {})
         assert isinstance(expected, dict)
-        calls = str(fields.pop("calls", ""))
+        calls = str(fields.pop("calls", "")) * int(str(fields.pop("calls_repeat", 1)))
         action = getattr(self, f"do_{op}", partial(self._ask, op))
 
         def answer() -> Json:

@@ -22,8 +22,9 @@ def inspect(requests: list[Json]) -> Json:
             assert batches.setdefault(stamp, items) == items, f"two batches have the sequence {stamp}"
     items = [item for batch in batches.values() for item in batch]
     picked = Counter(successes=0, failures=0)
-    for item in items:
-        picked.update(item.get("consecutive") or {})
+    sampled = [item for item in items if item.get("consecutive") is not None]
+    for item in sampled:
+        picked.update(item["consecutive"])
     successes, failures = picked["successes"], picked["failures"]
     return {
         "batches": len(batches),
@@ -32,6 +33,8 @@ def inspect(requests: list[Json]) -> Json:
         "acquires": sum(bool(request.get("acquire")) for request in requests),
         "empty_samples": sum(map(_has_empty_sample, items)),
         "picked": picked,
-        # In standard deviations, if as many calls have succeeded as failed.
+        "unpicked": sum(item["summary"].get("successes", 0) for item in sampled) - successes,
+        # In standard deviations, if as many calls have succeeded as failed and `failure_factor`
+        # is near 1, as it is with a high `max_attempts`.
         "bias": abs(successes - failures) / max(successes + failures, 1) ** 0.5,
     }

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 CIRCUIT = "payments"
-PAUSE = 0.003
+PAUSE = 0.01
 
 
 class Load(NamedTuple):

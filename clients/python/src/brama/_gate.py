@@ -87,6 +87,9 @@ class Gate:
 
     def admit(self) -> Ticket:
         """Raises `Rejected`. Waits for at most `acquire_timeout`."""
+        with self.runtime.lock:
+            if self._quiet:  # The call only needs timing.
+                return self._start(self._quiet, monotonic())
         deadline = monotonic() + self.runtime.settings.acquire_timeout
         if isinstance(answer := self._decide(deadline), Ticket):
             return answer
@@ -242,7 +245,8 @@ class Gate:
     def _count_result(self, ticket: Ticket, failure: Failure | None, draw: float, now: float) -> None:
         report, reporter = self.report, self.runtime.reporter
         kind: Kind = "failures" if failure else "successes"
-        picked = report.share is None or draw < self._share or bool(ticket.permit)
+        share = self._share * (report.failure_factor if failure else 1)
+        picked = report.share is None or draw < share or bool(ticket.permit)
         item = self._record(ticket, kind, now, failure)
         item.picked.add(kind, int(picked))
         if failure and failure.retry_after_ms and report.retry_after:

@@ -19,6 +19,7 @@ class Reporting:
         self.slow_calls = bool(report.get("slow_calls"))
         self.retry_after = bool(report.get("retry_after"))
         self.share = float(report["share"]) if "share" in report else None
+        self.failure_factor = float(report.get("failure_factor", 0)) or 1
         self.burst = seconds(report, "burst_ms")
         self.every = seconds(report, "every_ms") or inf
         self.every_calls = int(report.get("every_calls", 0)) or inf
