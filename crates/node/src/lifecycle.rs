@@ -164,7 +164,7 @@ impl Node {
             address: client_listen,
             source,
         };
-        let listener = accept::listen(client_listen).await.map_err(listen_error)?;
+        let listener = accept::listen(client_listen).map_err(listen_error)?;
         let client_address = listener.local_addr().map_err(listen_error)?;
         let stats = Arc::new(RequestStats::new(&DESCRIPTORS)?);
         let replica =

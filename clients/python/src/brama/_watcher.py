@@ -119,7 +119,7 @@ class Watcher:
         if monotonic() >= self.offline_at and not self._warned:
             self._warned = True
             log.warning("deciding without the cluster (%s): %s", runtime.settings.on_unreachable, error)
-        runtime.stopped.wait(jitter.random() * self._spread)
+        runtime.stopped.wait(jitter.uniform(0.5, 2) * self._spread)
         self._spread = 0
         runtime.fail_over(connection, error)
 

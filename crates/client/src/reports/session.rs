@@ -187,6 +187,10 @@ impl Reporter {
         items: Vec<Item>,
         can_wait: bool,
     ) -> Result<Acknowledgement, ReportError> {
+        let reconnect_at = self.pool.reconnect_at.lock().take_if(|_| can_wait);
+        if let Some(at) = reconnect_at {
+            tokio::time::sleep_until(at).await;
+        }
         if let Err(earlier) = self.flush().await {
             return Err(ReportError::NotTaken {
                 items,

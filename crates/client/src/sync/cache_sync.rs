@@ -179,15 +179,14 @@ impl WatchPlan {
         (self.node, self.failed, self.pauses) = (node, 0, Box::new(pauses()));
     }
 
-    /// After a failed attempt. Only a whole round over all nodes ends with a pause, of at least
-    /// `min_pause`.
+    /// After a failed attempt. Only a whole round over all nodes ends with more than `min_pause`.
     pub(super) fn try_next_node(&mut self, nodes: usize, min_pause: Duration) {
         self.node = (self.node + 1) % nodes;
         self.failed += 1;
         let pause = if self.failed.is_multiple_of(nodes) {
             self.pauses.next().unwrap_or(REFRESH_DELAY).max(min_pause)
         } else {
-            Duration::ZERO
+            min_pause
         };
         self.open_within(pause);
     }

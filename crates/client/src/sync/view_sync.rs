@@ -237,6 +237,7 @@ impl ViewSync<'_> {
 
     fn on_broken(&mut self, error: &str) {
         let delay = self.random_spread();
+        *self.sync.pool.reconnect_at.lock() = (!delay.is_zero()).then(|| Instant::now() + delay);
         if std::mem::take(&mut self.has_quorum) {
             self.sync.on_broken(self.plan, delay);
         }
@@ -263,7 +264,8 @@ impl ViewSync<'_> {
         self.plan.open_within(delay);
     }
 
+    /// Never at once: the nodes may need their processors for an election.
     fn random_spread(&self) -> Duration {
-        Duration::from_millis(self.pace.spread_ms.into()).mul_f64(random::random())
+        Duration::from_millis(self.pace.spread_ms.into()).mul_f64(random::factor(0.5, 2.0))
     }
 }

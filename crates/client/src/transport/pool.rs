@@ -40,6 +40,8 @@ pub(crate) struct Pool {
     has_fleet_protocol: Arc<AtomicBool>,
     /// See [`Pool::patience`].
     patience_ms: AtomicU32,
+    /// After the loss of a node, reports that can wait do so until this time.
+    pub(crate) reconnect_at: Mutex<Option<tokio::time::Instant>>,
     credentials: Credentials,
 }
 
@@ -91,6 +93,7 @@ impl Pool {
             preferred: AtomicUsize::new(0),
             has_fleet_protocol: Arc::default(),
             patience_ms: AtomicU32::new(0),
+            reconnect_at: Mutex::new(None),
             credentials,
         })
     }

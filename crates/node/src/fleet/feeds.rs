@@ -338,7 +338,10 @@ impl Feeds {
     }
 
     /// Adapts the shares to the rates of calls, and frees the views.
-    pub(super) fn tick(&mut self, now: Instant) {
+    ///
+    /// `is_stalled`: clients wait for answers, and report fewer calls than they make. Higher shares
+    /// would flood this node when it recovers.
+    pub(super) fn tick(&mut self, now: Instant, is_stalled: bool) {
         let sampled = self
             .circuits
             .values()
@@ -348,6 +351,14 @@ impl Feeds {
         for feed in self.circuits.values_mut() {
             feed.view = None;
             let picks = sampling::wanted_picks(feed.streams.len()).min(limit);
+            if let Some(sampling) = feed
+                .context
+                .sampling
+                .filter(|sampling| is_stalled && sampling.share < 1.0)
+            {
+                feed.calls
+                    .add((picks / sampling.share - feed.calls.at(now)).max(0.0), now);
+            }
             if feed
                 .context
                 .sampling

@@ -92,7 +92,10 @@ impl Fleet {
                     continue;
                 }
                 Ok(()) = quorum.changed() => {}
-                _ = ticks.tick() => self.feeds.lock().tick(Instant::now()),
+                _ = ticks.tick() => {
+                    let is_stalled = !self.replica.has_quorum() || self.pace.lock().is_slow(Instant::now());
+                    self.feeds.lock().tick(Instant::now(), is_stalled);
+                }
             }
             let has_quorum = *quorum.borrow_and_update();
             if has_quorum {

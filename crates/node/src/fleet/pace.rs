@@ -35,7 +35,7 @@ const PERMIT_REQUESTS: Budget = Budget {
 };
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
 /// Longer than an election.
-const MAX_QUORUM_GRACE: Duration = Duration::from_millis(2500);
+const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
 /// With fewer reports a second, each is proposed at once.
 const MIN_HELD_RATE: f64 = 40.0;
 /// A report is held this long for each client and each report a second, up to [`MAX_HOLD`].
@@ -97,6 +97,11 @@ impl Pace {
 
     pub(super) fn count_latency(&mut self, took: Duration) {
         self.latency = (self.latency * 63 + took) / 64;
+    }
+
+    /// Whether reports arrive, and take long.
+    pub(super) fn is_slow(&self, now: Instant) -> bool {
+        self.latency > SLOW_REPORT.mul_f64(MAX_SLOWDOWN) && self.reports.at(now) >= 1.0
     }
 
     /// `heartbeat_ms`: what the client wants.

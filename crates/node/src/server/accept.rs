@@ -9,7 +9,7 @@ use brama_tls::{Accepted, NodeTls, Stream as Transport};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Stream, StreamExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The shortest time between two warnings about rejected connections.
 const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Connections that wait to be accepted. Thousands arrive when another node dies.
+const BACKLOG: u32 = 4096;
 /// The longest time until a client has completed the handshake of TLS.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,10 +32,16 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// The error of the operating system; usually the port is in use.
-pub(crate) async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
-    // tokio sets SO_REUSEADDR. On Unix, a new process can then listen while connections of the old
-    // one are still closing.
-    TcpListener::bind(address).await
+pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
+    // A new process can then listen while connections of the old one are still closing.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 /// Accepts connections, without end. Connections beyond `limit` are closed at once, so that the
@@ -96,6 +104,8 @@ async fn encrypt(
 
 impl Acceptor {
     async fn next(&mut self) -> Connection {
+        // A busy node serves its clients and its peers before it takes on more.
+        tokio::task::yield_now().await;
         loop {
             let accepted = tokio::select! {
                 Some(connection) = self.handshakes.next(), if !self.handshakes.is_empty() => match connection {

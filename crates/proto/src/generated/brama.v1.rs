@@ -7152,7 +7152,7 @@ pub struct Pace {
     /// Watch: the longest time until the next message.
     #[prost(uint32, tag = "3")]
     pub heartbeat_ms: u32,
-    /// A client that loses this node waits for a random part of this time before it watches another.
+    /// A client that loses this node waits for 0.5 to 2 times as long before it watches another.
     #[prost(uint32, tag = "4")]
     pub spread_ms: u32,
 }

@@ -37,7 +37,7 @@ defmodule Brama.Cluster.ViewStream do
       HTTP.stream(Cluster.endpoint(state.node), "/v1/client/watch", request, state, &handle/2)
 
     state = set_live(state, false)
-    Process.sleep(round(state.spread * :rand.uniform()))
+    Process.sleep(round(state.spread * (0.5 + 1.5 * :rand.uniform())))
     Cluster.back_off(error, state.failures + 1)
     run(%{state | node: state.node + 1, failures: state.failures + 1, spread: 0})
   end
