@@ -54,6 +54,12 @@ impl CachedCircuit {
         may_begin
     }
 
+    /// Asks for no permit during this time. A whole fleet learns at once that a circuit is
+    /// half-open, and only one of its clients gets the permit.
+    pub(crate) fn delay_permit_requests(&self, delay: Duration) {
+        self.locked.lock().permit_backoff.until = Some(Instant::now() + delay);
+    }
+
     pub(crate) fn end_permit_request(&self) {
         self.permit_requests.fetch_sub(1, Ordering::Relaxed);
     }

@@ -228,6 +228,9 @@ impl ViewSync<'_> {
         match view.status.take() {
             Some(status) => {
                 circuit.update_from_view(&view, from_proto::circuit(status)?, clock);
+                if view.admit() == v1::Admit::Ask && self.sync.pool.is_crowded() {
+                    circuit.delay_permit_requests(self.sync.pool.patience().mul_f64(random::random()));
+                }
                 streams.tags.insert(name, view.tag);
             }
             None => circuit.update_from_missing(&view),

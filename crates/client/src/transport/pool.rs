@@ -132,6 +132,11 @@ impl Pool {
         Duration::from_millis(self.patience_ms.load(Ordering::Relaxed).into())
     }
 
+    /// Whether the node has a hundred clients or more. What all of them do at once can overload it.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.patience() >= Duration::from_millis(200)
+    }
+
     pub(crate) fn set_patience_ms(&self, ms: u32) {
         self.patience_ms.store(ms, Ordering::Relaxed);
     }

@@ -73,7 +73,13 @@ where
         } else {
             left
         };
-        let last = match attempt(pool, node, timeout, request.clone(), &send).await {
+        let result = attempt(pool, node, timeout, request.clone(), &send).await;
+        // That a short deadline has passed says nothing against a crowded node. If all its clients
+        // left it, they would overload the next one.
+        let stays = pool.is_crowded()
+            && left < ATTEMPT_TIMEOUT + pool.patience()
+            && deadline.saturating_duration_since(Instant::now()) <= 4 * DEADLINE_MARGIN;
+        let last = match result {
             Ok(response) => return Ok(response),
             Err(AttemptError::Final(error)) => {
                 return Err(RequestError {
@@ -83,7 +89,9 @@ where
             }
             Err(AttemptError::Unknown(message)) => {
                 may_be_applied = idempotency != Idempotency::ReadOnly;
-                pool.drop_connection(node);
+                if !stays {
+                    pool.drop_connection(node);
+                }
                 let message = format!("{}: {message}", pool.address(node));
                 if !idempotency.is_repeatable() {
                     pool.advance(node);
@@ -101,8 +109,14 @@ where
             Err(AttemptError::NotApplied(unavailable)) => LastError::NotApplied(unavailable),
         };
         tried += 1;
-        node = pool.advance(node);
-        let pause = if tried.is_multiple_of(pool.len()) {
+        // The watch leaves a node that has no leader for long.
+        let waits = pool.is_crowded() && matches!(last, LastError::NotApplied(Unavailable::NoLeader(_)));
+        if !stays && !waits {
+            node = pool.advance(node);
+        }
+        let pause = if stays || waits {
+            MAX_PAUSE
+        } else if tried.is_multiple_of(pool.len()) {
             pauses.next().unwrap_or(MAX_PAUSE)
         } else {
             Duration::ZERO
