@@ -425,6 +425,13 @@ impl Cluster {
         spec::set(&mut file, "log", "format", "json");
         spec::set(&mut file, "log", "level", "info");
         spec::set(&mut file, "events", "progress_interval", "500ms");
+        if !crate::speed::is_judged() {
+            // Requests between nodes have timeouts that follow from these. With the defaults, slow
+            // nodes hold one election after the other.
+            spec::set(&mut file, "raft", "heartbeat_interval", "400ms");
+            spec::set(&mut file, "raft", "election_timeout_min", "1500ms");
+            spec::set(&mut file, "raft", "election_timeout_max", "2s");
+        }
         for (section, key, value) in &self.settings {
             spec::set(&mut file, section, key, value.clone());
         }

@@ -39,6 +39,11 @@ pub async fn decide() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// True unless [`decide`] has decided otherwise.
+pub(crate) fn is_judged() -> bool {
+    IS_JUDGED.load(Ordering::Relaxed)
+}
+
 async fn idle_share() -> anyhow::Result<f64> {
     let before = KernelStats::current()?.total.idle_duration();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -64,7 +69,7 @@ pub(crate) trait Speed {
 
 impl Speed for Findings {
     fn require_speed(&mut self, holds: bool, guarantee: &'static str, what: impl FnOnce() -> String) {
-        if IS_JUDGED.load(Ordering::Relaxed) {
+        if is_judged() {
             self.require(holds, guarantee, what);
         } else if !holds {
             self.not_judged(format!("{guarantee}: {}", what()));
@@ -72,7 +77,7 @@ impl Speed for Findings {
     }
 
     fn missed(&mut self, what: impl Into<String>) {
-        if IS_JUDGED.load(Ordering::Relaxed) {
+        if is_judged() {
             self.inconclusive(what);
         } else {
             self.not_judged(what);

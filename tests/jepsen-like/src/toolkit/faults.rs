@@ -128,7 +128,8 @@ impl Fault {
         if let Some([begins, ends]) = messages {
             let has_noticed = |node: &usize| {
                 let log = cluster.node(*node).log_tail(usize::MAX);
-                log.rfind(ends) >= log.rfind(begins)
+                // A process that was killed has not logged the end of its fault.
+                log.rfind(ends).max(log.rfind(r#""message":"started""#)) >= log.rfind(begins)
             };
             wait(ends, async || nodes.iter().all(has_noticed)).await?;
         }

@@ -47,7 +47,7 @@ const ATTEMPT: Duration = Duration::from_secs(1);
 const ONCE: Duration = Duration::from_secs(2);
 /// How long a report is repeated. This is longer than any fault, so a batch that is still not
 /// acknowledged shows a problem.
-pub const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(20 * crate::speed::SLOWDOWN);
 
 /// Reasons with which a node refuses a request without applying it, but may accept it soon.
 const RETRYABLE: [&str; 5] = ["CONNECT", "NO_LEADER", "NO_ROOM", "OVERLOADED", "STOPPING"];
