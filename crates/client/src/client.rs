@@ -86,6 +86,7 @@ impl Client {
         state.caller = settings.caller.clone();
         state.info = caller::client_info(&settings.caller);
         state.acquire_timeout = clamp(settings.acquire_timeout);
+        state.has_fleet_protocol = pool.has_fleet_protocol.clone();
         let state = Arc::new(state);
         let registry = Arc::new(Registry::new(state.clone()));
         let timeout = clamp(settings.timeout);

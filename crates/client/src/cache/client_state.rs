@@ -29,6 +29,8 @@ pub(crate) struct ClientState {
     pub(crate) info: v1::ClientInfo,
     pub(crate) acquire_timeout: Duration,
     pub(crate) pace: Pace,
+    /// Set by the pool of connections.
+    pub(crate) has_fleet_protocol: Arc<AtomicBool>,
     /// Whether the node must not hold the next batch.
     pub(crate) cannot_wait: AtomicBool,
     pub(crate) connectivity: Connectivity,
@@ -88,6 +90,7 @@ impl ClientState {
             info: v1::ClientInfo::default(),
             acquire_timeout: Duration::from_secs(1),
             pace: Pace::default(),
+            has_fleet_protocol: Arc::default(),
             cannot_wait: AtomicBool::new(false),
             connectivity: Connectivity::new(),
             decides_alone: AtomicBool::new(false),

@@ -3,8 +3,11 @@
 //! The report of these failures takes a round trip. Calls that fail at once would reach the
 //! dependency thousands of times meanwhile. So calls wait for the answer. If it takes longer than
 //! the acquire timeout, the client decides as it does without a cluster.
+//!
+//! Older clusters and the fake one have no holds: tests that were written for them count calls.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use brama_core::Name;
 use brama_core::circuit::StateName;
@@ -47,7 +50,7 @@ impl CachedCircuit {
             Some(ClassRule::MaxAttempts(max)) => (failure.class.clone(), *max),
             _ => (None, details.policy.max_attempts),
         };
-        if max == u32::MAX {
+        if max == u32::MAX || !self.client.has_fleet_protocol.load(Relaxed) {
             return;
         }
         let runs = &mut locked.own_runs;

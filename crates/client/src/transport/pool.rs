@@ -37,7 +37,7 @@ pub(crate) struct Pool {
     nodes: Vec<Node>,
     preferred: AtomicUsize,
     /// What the last new connection has found.
-    has_fleet_protocol: Arc<AtomicBool>,
+    pub(crate) has_fleet_protocol: Arc<AtomicBool>,
     /// See [`Pool::patience`].
     patience_ms: AtomicU32,
     /// After the loss of a node, reports that can wait do so until this time.

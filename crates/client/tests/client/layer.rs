@@ -86,6 +86,10 @@ async fn events(client: &Client, circuit: &Circuit) -> Vec<String> {
             event.count,
             event.reason
         ));
+        // A regular report can bring rejected calls at any time.
+        if event.is_report() && event.count == 0 {
+            shown.pop();
+        }
         if event.revision == newest {
             return shown;
         }

@@ -121,7 +121,15 @@ async fn half_open_admits_the_configured_number_of_probes_in_the_whole_fleet() {
     const CLIENTS: usize = 12;
     const PROBES: u32 = 3;
     let cluster = Cluster::start().await;
-    let clients: Vec<_> = (0..CLIENTS).map(|i| cluster.client(i % 3)).collect();
+    let clients: Vec<_> = (0..CLIENTS)
+        .map(|i| {
+            cluster
+                .settings(i % 3)
+                .acquire_timeout(Duration::from_secs(10))
+                .connect_lazy()
+                .unwrap()
+        })
+        .collect();
     let circuits: Vec<_> = clients.iter().map(|client| client.circuit("shared")).collect();
     let policy = Policy {
         half_open_max_probes: Some(PROBES),

@@ -52,9 +52,11 @@ mod tests {
     #[test]
     fn a_caller_gets_its_rate_and_a_short_burst() {
         let limit = RateLimit::new(100).unwrap();
-        let allowed = (0..1000).filter(|_| limit.count().is_ok()).count();
-        assert!((100..=110).contains(&allowed), "{allowed}");
-        let wait = limit.count().unwrap_err();
+        let (allowed, wait) = (0..)
+            .find_map(|calls| Some((calls, limit.count().err()?)))
+            .unwrap();
+        let earned = limit.created.elapsed().as_millis() / 10;
+        assert!((100..=101 + earned).contains(&allowed), "{allowed}");
         assert!(wait <= Duration::from_millis(10), "{wait:?}");
         std::thread::sleep(wait);
         limit.count().unwrap();

@@ -108,6 +108,7 @@ async fn reflection_lists_the_public_services_only(cluster: &TestCluster) {
             "brama.v1.Cluster",
             "brama.v1.Control",
             "brama.v1.Events",
+            "brama.v1.Fleet",
             "brama.v1.History",
             "brama.v1.Nodes",
             "grpc.health.v1.Health"

@@ -29,10 +29,13 @@ impl RequestJson {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
-        let repaired = route.is_of_fleet().then(|| with_valid_unicode(body));
-        let body = repaired.as_deref().unwrap_or(body);
         check_json_counts(body)?;
-        let parsed = serde_json::from_slice(body);
+        let mut parsed = serde_json::from_slice(body);
+        if parsed.is_err() && route.is_of_fleet() {
+            let repaired = with_valid_unicode(body);
+            check_json_counts(&repaired)?;
+            parsed = serde_json::from_slice(&repaired);
+        }
         let fields =
             match parsed.map_err(|error| bad_request(format!("the body is not valid JSON: {error}")))? {
                 Value::Object(fields) => fields,
