@@ -187,6 +187,10 @@ impl Reporter {
         items: Vec<Item>,
         can_wait: bool,
     ) -> Result<Acknowledgement, ReportError> {
+        let reconnect_at = self.pool.reconnect_at.lock().take_if(|_| can_wait);
+        if let Some(at) = reconnect_at {
+            tokio::time::sleep_until(at).await;
+        }
         if let Err(earlier) = self.flush().await {
             return Err(ReportError::NotTaken {
                 items,
@@ -226,7 +230,13 @@ impl Reporter {
     }
 
     pub(crate) async fn send_pending(&mut self) -> Result<Acknowledgement, ReportError> {
-        let deadline = Instant::now() + self.timeout;
+        // The reports of cached circuits are retried without an end, so a deadline only cuts an
+        // attempt.
+        let patience = self
+            .client
+            .as_ref()
+            .map_or(Duration::ZERO, |_| self.pool.patience());
+        let deadline = Instant::now() + self.timeout + patience;
         loop {
             let session = v1::Session {
                 id: self.id.to_be_bytes().to_vec(),

@@ -60,6 +60,7 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
         views.step().await;
     }
     sync.state.pace.set_report_ms(0);
+    sync.pool.set_patience_ms(0);
     sync.registry
         .all()
         .iter()
@@ -124,7 +125,7 @@ impl ViewSync<'_> {
             },
             circuits: registry.all(),
             tags: current.map(|streams| streams.tags.clone()).unwrap_or_default(),
-            timeout: self.sync.open_timeout(),
+            timeout: self.sync.open_timeout() + 2 * pool.patience(),
         })
         .boxed()
     }
@@ -162,11 +163,15 @@ impl ViewSync<'_> {
     fn on_message(&mut self, message: v1::SyncResponse) {
         let (state, now) = (&self.sync.state, Instant::now());
         self.pace = message.pace.unwrap_or_default();
+        self.sync
+            .pool
+            .set_patience_ms(self.pace.spread_ms.saturating_mul(2));
         let silence_ms = 2 * u64::from(self.pace.heartbeat_ms) + u64::from(self.pace.spread_ms);
         self.silence = Some((now + Duration::from_millis(silence_ms), false));
         if !message.has_quorum {
             if std::mem::take(&mut self.has_quorum) {
-                self.leave_at = Some(now + NO_QUORUM_TIMEOUT + self.random_spread());
+                self.leave_at =
+                    Some(now + NO_QUORUM_TIMEOUT + self.sync.pool.patience() + self.random_spread());
             }
             return;
         }
@@ -223,6 +228,9 @@ impl ViewSync<'_> {
         match view.status.take() {
             Some(status) => {
                 circuit.update_from_view(&view, from_proto::circuit(status)?, clock);
+                if view.admit() == v1::Admit::Ask && self.sync.pool.is_crowded() {
+                    circuit.delay_permit_requests(self.sync.pool.patience().mul_f64(random::random()));
+                }
                 streams.tags.insert(name, view.tag);
             }
             None => circuit.update_from_missing(&view),
@@ -232,6 +240,7 @@ impl ViewSync<'_> {
 
     fn on_broken(&mut self, error: &str) {
         let delay = self.random_spread();
+        *self.sync.pool.reconnect_at.lock() = (!delay.is_zero()).then(|| Instant::now() + delay);
         if std::mem::take(&mut self.has_quorum) {
             self.sync.on_broken(self.plan, delay);
         }
@@ -258,7 +267,8 @@ impl ViewSync<'_> {
         self.plan.open_within(delay);
     }
 
+    /// Never at once: the nodes may need their processors for an election.
     fn random_spread(&self) -> Duration {
-        Duration::from_millis(self.pace.spread_ms.into()).mul_f64(random::random())
+        Duration::from_millis(self.pace.spread_ms.into()).mul_f64(random::factor(0.5, 2.0))
     }
 }

@@ -92,7 +92,10 @@ impl Fleet {
                     continue;
                 }
                 Ok(()) = quorum.changed() => {}
-                _ = ticks.tick() => self.feeds.lock().tick(Instant::now()),
+                _ = ticks.tick() => {
+                    let is_stalled = !self.replica.has_quorum() || self.pace.lock().is_slow(Instant::now());
+                    self.feeds.lock().tick(Instant::now(), is_stalled);
+                }
             }
             let has_quorum = *quorum.borrow_and_update();
             if has_quorum {
@@ -106,12 +109,21 @@ impl Fleet {
     }
 
     /// Proposes a batch, together with others if it can wait.
-    pub(crate) async fn report(&self, mut batch: ReportBatch, options: BatchOptions) -> Answer {
+    pub(crate) async fn report(
+        &self,
+        instance: &str,
+        mut batch: ReportBatch,
+        options: BatchOptions,
+    ) -> Answer {
         let began = Instant::now();
-        self.feeds.lock().count_calls(&mut batch.items, began);
+        let max_share = self.pace().max_share;
+        let calls = self
+            .feeds
+            .lock()
+            .count_calls(instance, &mut batch.items, max_share, began);
         let priority = Priority::of(&batch, options.can_wait);
         let hold = if options.can_wait {
-            self.pace.lock().count_report(&batch, began)
+            self.pace.lock().count_report(&batch, calls, began)
         } else {
             Duration::ZERO
         };
