@@ -362,27 +362,28 @@ fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
 mod tests {
     use super::*;
 
-    fn pool(endpoints: &[String], first: usize) -> Result<Pool, Error> {
-        Pool::new(endpoints, first, Credentials::default())
+    fn pool(endpoints: &[String]) -> Result<Pool, Error> {
+        Pool::new(endpoints, Credentials::default())
     }
 
     #[test]
     fn invalid_addresses_are_refused() {
         for good in ["127.0.0.1:7401", "http://brama-1:7401", "[::1]:7401", " a:1"] {
-            assert!(pool(&[good.to_owned()], 0).is_ok(), "{good}");
+            assert!(pool(&[good.to_owned()]).is_ok(), "{good}");
         }
         for bad in ["", "127.0.0.1", "https://x:1", "a b:1", "host:99999"] {
-            assert!(pool(&[bad.to_owned()], 0).is_err(), "{bad}");
+            assert!(pool(&[bad.to_owned()]).is_err(), "{bad}");
         }
-        assert!(pool(&[], 0).is_err());
-        let tls = pool(&["https://x:1".to_owned()], 0).unwrap_err();
+        assert!(pool(&[]).is_err());
+        let tls = pool(&["https://x:1".to_owned()]).unwrap_err();
         assert!(tls.to_string().contains("no TLS"), "{tls}");
     }
 
     #[test]
     fn requests_that_fail_together_change_the_preferred_node_once() {
         let three: Vec<String> = (1..=3).map(|n| format!("127.0.0.1:{n}")).collect();
-        let pool = pool(&three, 2).unwrap();
+        let pool = pool(&three).unwrap();
+        assert_eq!([pool.advance(0), pool.advance(1)], [1, 2]);
         assert_eq!(pool.preferred(), 2);
         assert_eq!(pool.advance(2), 0);
         assert_eq!(pool.advance(2), 0);
