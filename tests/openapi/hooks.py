@@ -53,7 +53,8 @@ def before_call(
                 message.pop("clear", None)
             # The figures of a report belong together.
             if "summary" in message or "outcomes" in message:
-                for name in ("classes", "permit_id", "sample", "order", "results"):
+                details = ("classes", "sample", "order", "results", "consecutive")
+                for name in ("permit_id", *details):
                     message.pop(name, None)
             if isinstance(summary := message.get("summary"), dict):
                 message["summary"] = {"ignored": summary.get("ignored", 0)}

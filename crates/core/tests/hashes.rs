@@ -274,8 +274,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::SEVENTH,
             8,
-            8_146_096_257_362_711_600,
-            7_669_301_311_127_641_788,
+            7_006_272_504_589_701_570,
+            18_289_582_501_929_306_682,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

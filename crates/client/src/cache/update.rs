@@ -223,6 +223,15 @@ impl CachedCircuit {
         self.set_packed_state(PackedState::new(Tag::Degraded, state.generation(), false));
     }
 
+    /// The cached details decide again, if there are any.
+    pub(crate) fn leave_degraded_mode(&self) {
+        let mut locked = self.lock_to_change();
+        let details = self.details.load();
+        if details.state.is_some() {
+            self.set_details(&mut locked, CircuitDetails::clone(&details));
+        }
+    }
+
     /// The cluster has not sent the state in time: the client decides alone, unless the state has
     /// arrived meanwhile.
     pub(crate) fn stop_waiting(&self) {

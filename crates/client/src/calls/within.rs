@@ -89,6 +89,10 @@ impl Circuit {
 ///
 /// # Errors
 /// [`Elapsed`].
+#[cfg_attr(
+    not(feature = "macros"),
+    allow(unreachable_pub, reason = "only the attribute exports it")
+)]
 pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
     let result = tokio::time::timeout(limit, work).await;
     result.map_err(|_| Elapsed { limit })

@@ -179,10 +179,12 @@ impl WatchPlan {
         (self.node, self.failed, self.pauses) = (node, 0, Box::new(pauses()));
     }
 
-    /// After a failed attempt. Only a whole round over all nodes ends with more than `min_pause`.
+    /// After a failed attempt. Only a whole round over all nodes ends with a pause of its own.
+    /// `min_pause` follows each attempt, twice and then four times as long.
     pub(super) fn try_next_node(&mut self, nodes: usize, min_pause: Duration) {
         self.node = (self.node + 1) % nodes;
         self.failed += 1;
+        let min_pause = min_pause * (1 << self.failed.min(2));
         let pause = if self.failed.is_multiple_of(nodes) {
             self.pauses.next().unwrap_or(REFRESH_DELAY).max(min_pause)
         } else {

@@ -175,9 +175,9 @@ impl ViewSync<'_> {
             }
             return;
         }
-        if state.connectivity.is_degraded() {
+        if state.connectivity.is_degraded() && !self.resume() {
             // Only the views of all circuits end degraded mode.
-            return self.plan.open_within(Duration::ZERO);
+            return self.plan.open_within(self.random_spread());
         }
         (self.has_quorum, self.leave_at) = (true, None);
         let header = message.header.unwrap_or_default();
@@ -206,6 +206,33 @@ impl ViewSync<'_> {
             self.return_at
                 .unwrap_or_else(|| now + RETURN_WITHIN.mul_f64(random::factor(1.0 / 6.0, 1.0)))
         });
+    }
+
+    /// Ends degraded mode with the cached views, if the node is crowded. It sends what has changed.
+    /// New streams of all its clients would cost it the quorum again.
+    fn resume(&mut self) -> bool {
+        let CacheSync {
+            pool,
+            registry,
+            state,
+            ..
+        } = self.sync;
+        let Some(streams) = self
+            .streams
+            .as_ref()
+            .filter(|streams| pool.is_crowded() && streams.tags.len() == registry.len())
+        else {
+            return false;
+        };
+        self.plan.on_opened(streams.node);
+        pool.use_only(streams.node);
+        (self.opening, self.plan.open_at) = (None, None);
+        state.connectivity.enter_connected();
+        registry
+            .all()
+            .iter()
+            .for_each(|circuit| circuit.leave_degraded_mode());
+        true
     }
 
     fn on_view(&mut self, mut view: v1::CircuitView, clock: &ClusterClock) -> Result<(), Error> {
