@@ -32,13 +32,13 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "Open circuits do not become half-open" }
-      # A disk is almost full, full, or not responding. See operations.md.
+      # A disk is almost full, full, or not responding. See docs/failures.md.
       - alert: BramaDisk
         expr: brama_disk_state{state!="ok"} == 1
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}" }
-      # Two nodes have different states, because of faulty hardware or a bug. See operations.md.
+      # Two nodes have different states, because of faulty hardware or a bug. See docs/failures.md.
       - alert: BramaNodesDiffer
         expr: increase(brama_agreement_differences_total[1h]) > 0
         labels: { severity: critical }

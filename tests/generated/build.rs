@@ -5,13 +5,14 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use tonic_prost_build::manual;
 
-const PUBLIC: [&str; 9] = [
+const PUBLIC: [&str; 10] = [
     "brama/v1/types.proto",
     "brama/v1/circuits.proto",
     "brama/v1/events.proto",
     "brama/v1/cluster.proto",
     "brama/v1/control.proto",
     "brama/v1/access.proto",
+    "brama/v1/backup.proto",
     "brama/v1/history.proto",
     "brama/v1/fleet.proto",
     "brama/v1/errors.proto",

@@ -27,16 +27,21 @@ pub(crate) fn run(args: ConfigArgs) -> CommandResult {
     }
     fault_build::prepare().map_err(CommandError::usage)?;
     process::prepare(config.limits.max_connections);
-    let runtime = runtime()
-        .map_err(|error| CommandError::new(ExitCode::General, format!("cannot start threads: {error}")))?;
-    let result = runtime.block_on(serve(config));
-    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    let no_threads = |error| CommandError::new(ExitCode::General, format!("cannot start threads: {error}"));
+    let (runtime, consensus) = (
+        runtime().map_err(no_threads)?,
+        consensus_runtime().map_err(no_threads)?,
+    );
+    let result = runtime.block_on(serve(config, consensus.handle().clone()));
+    for runtime in [runtime, consensus] {
+        runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    }
     result
 }
 
 /// Starts one worker thread less than the machine has cores, unless `TOKIO_WORKER_THREADS` is set.
-/// The last core is left to the thread that writes the log. One more worker would only take work
-/// from the others, which adds a sixth to the latency of a report on two cores.
+/// The last core is left to consensus and its log. One more worker would only take work from the
+/// others, which adds a sixth to the latency of a report on two cores.
 fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
@@ -46,10 +51,20 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     builder.enable_all().build()
 }
 
-async fn serve(config: Config) -> CommandResult {
+/// See [`Node::start_on`]. It has one thread: consensus applies one entry after the other.
+fn consensus_runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder
+        .worker_threads(1)
+        .thread_name("consensus")
+        .enable_all()
+        .build()
+}
+
+async fn serve(config: Config, consensus: tokio::runtime::Handle) -> CommandResult {
     // Created before the node starts, so that no signal is lost.
     let mut signals = Signals::new()?;
-    let starting = Node::start_with(config.clone(), unicode::visible_form);
+    let starting = Node::start_on(config.clone(), unicode::visible_form, consensus);
     let node = tokio::select! {
         node = starting => node.map_err(|error| CommandError::new(ExitCode::General, with_causes(&error)))?,
         () = signals.stop_requested(async || {}) => return Ok(()),

@@ -38,6 +38,7 @@ pub mod relevance;
 mod renamed;
 pub mod reply;
 pub mod report;
+mod restore;
 mod rules;
 pub mod selector;
 pub mod session;

@@ -33,7 +33,7 @@ pub(crate) struct AuditFiles {
 
 /// The size of a day's file up to which this event is added. So bulk commands leave space for
 /// changes of rights.
-fn size_limit(event: &Event) -> u64 {
+fn size_limit(event: &v1::Event) -> u64 {
     if event.name.is_some() { 48 * MIB } else { 64 * MIB }
 }
 
@@ -65,6 +65,19 @@ impl AuditFiles {
 
     /// Adds events of one day durably. Returns how many had no space.
     pub(crate) fn append(&self, day: Day, events: &[Arc<Event>]) -> Result<u64, StoreError> {
+        let named = events.iter().map(|event| v1::Event {
+            name: event.name.as_ref().map(Into::into),
+            ..stored_event(event)
+        });
+        self.append_stored(day, named)
+    }
+
+    /// As [`AuditFiles::append`], for events from [`AuditFiles::read`].
+    pub(crate) fn append_stored(
+        &self,
+        day: Day,
+        events: impl Iterator<Item = v1::Event>,
+    ) -> Result<u64, StoreError> {
         let path = self.path(day);
         let write = || -> io::Result<u64> {
             fs::create_dir_all(&self.folder)?;
@@ -72,15 +85,11 @@ impl AuditFiles {
             let size = file.metadata()?.len();
             let (mut lines, mut left_out) = (String::new(), 0);
             for event in events {
-                if size + lines.len() as u64 >= size_limit(event) {
+                if size + lines.len() as u64 >= size_limit(&event) {
                     left_out += 1;
                     continue;
                 }
-                let named = v1::Event {
-                    name: event.name.as_ref().map(Into::into),
-                    ..stored_event(event)
-                };
-                let bytes = named.encode_to_vec();
+                let bytes = event.encode_to_vec();
                 // First, because a crash can have cut the last line.
                 lines.push('\n');
                 STANDARD.encode_string([&self.hash(&bytes), &bytes[..]].concat(), &mut lines);

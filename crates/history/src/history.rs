@@ -8,6 +8,7 @@
 //! | [`auditing`] | records and finds the changes that people made |
 //! | [`maintenance`] | keeps the limits, and finds damage |
 //! | [`exchange`] | copies minutes from and to other nodes |
+//! | [`backup`] | exports and imports all of it |
 //! | [`reading`] | answers questions about a circuit |
 //! | [`answers`] | the last answers |
 //!
@@ -16,6 +17,7 @@
 
 mod answers;
 mod auditing;
+mod backup;
 mod days;
 mod exchange;
 mod maintenance;
@@ -34,6 +36,7 @@ use parking_lot::Mutex;
 use brama_core::command::ClusterId;
 
 use self::answers::Answers;
+pub use self::backup::{Import, Part};
 use self::days::{Slot, SlotState};
 pub use self::exchange::Copying;
 pub use self::reading::StoredHistory;

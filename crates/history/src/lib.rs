@@ -39,7 +39,7 @@ mod timeline;
 pub mod trial;
 
 pub use audit::{AuditPage, AuditQuery};
-pub use history::{Copying, Counters, History, StoredHistory, Usage};
+pub use history::{Copying, Counters, History, Import, Part, StoredHistory, Usage};
 pub use minute::{CircuitMinute, CircuitRecord, MinuteRecord, circuit_key, circuit_name};
 pub use outcomes::{LateOutcomes, Outcomes};
 pub use recorder::Recorder;

@@ -175,3 +175,24 @@ impl Health {
             .then(|| "this node is stopping".into())
     }
 }
+
+/// Logs the ways out when a member has had no majority for 20 election timeouts, and then every
+/// ten minutes. Runs until it is dropped.
+pub(crate) async fn advise_without_majority(replica: Replica, election_timeout: Duration) {
+    let patience = 20 * election_timeout;
+    let mut due = tokio::time::Instant::now() + patience;
+    loop {
+        tokio::time::sleep(election_timeout).await;
+        let now = tokio::time::Instant::now();
+        if replica.has_quorum() || replica.status().members.is_empty() {
+            due = now + patience;
+        } else if now >= due {
+            due = now + Duration::from_secs(600);
+            tracing::warn!(
+                "this node still has no majority: start the other nodes with their data. If that data is lost, stop this \
+                 node and create a new cluster from its data with `brama recover`, or from a backup with `brama restore` \
+                 (docs/lost-majority.md)"
+            );
+        }
+    }
+}

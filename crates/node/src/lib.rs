@@ -8,6 +8,8 @@
 
 mod access;
 pub mod api;
+mod background;
+pub mod backup;
 pub mod config;
 mod errors;
 mod events;

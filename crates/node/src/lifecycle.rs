@@ -18,11 +18,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
@@ -38,11 +40,12 @@ use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName};
+use crate::backup::Schedule;
 use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
-use crate::health::Health;
+use crate::health::{Health, advise_without_majority};
 use crate::history::NodeHistory;
 use crate::metrics::{Metrics, Sources};
 use crate::security::{Security, SecurityError};
@@ -57,9 +60,10 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(50);
 const CLOSE_HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The services that `grpc.health.v1` reports: the node as a whole, and each service by name. A
 /// client that watches the health of the service it calls connects only if that service is listed.
-const HEALTH_NAMES: [&str; 9] = [
+const HEALTH_NAMES: [&str; 10] = [
     "",
     "brama.v1.Access",
+    "brama.v1.Backups",
     "brama.v1.Circuits",
     "brama.v1.Cluster",
     "brama.v1.Control",
@@ -144,17 +148,39 @@ impl Node {
     /// # Errors
     /// [`StartError`].
     pub async fn start_with(config: Config, normalize: NormalizeName) -> Result<Self, StartError> {
-        Self::start_boxed(config, normalize).await
+        Self::start_on(config, normalize, Handle::current()).await
+    }
+
+    /// As [`Node::start_with`], with consensus on another runtime, which must outlive the node.
+    /// Thousands of clients can keep a runtime busy for longer than an election timeout. On its
+    /// own one, consensus does not wait behind them.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_on(
+        config: Config,
+        normalize: NormalizeName,
+        consensus: Handle,
+    ) -> Result<Self, StartError> {
+        Self::start_boxed(config, normalize, consensus).await
     }
 
     /// Rust compiles an `async fn` in each crate that awaits it, with all that it starts. Behind a
     /// box, the node is compiled once, here.
     #[inline(never)]
-    fn start_boxed(config: Config, normalize: NormalizeName) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::start_parts(config, normalize))
+    fn start_boxed(
+        config: Config,
+        normalize: NormalizeName,
+        consensus: Handle,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::start_parts(config, normalize, consensus))
     }
 
-    async fn start_parts(config: Config, normalize: NormalizeName) -> Result<Self, StartError> {
+    async fn start_parts(
+        config: Config,
+        normalize: NormalizeName,
+        consensus: Handle,
+    ) -> Result<Self, StartError> {
         if let Some(why) = fault_build::broken_on_purpose() {
             tracing::error!("{why}");
         }
@@ -167,8 +193,9 @@ impl Node {
         let listener = accept::listen(client_listen).map_err(listen_error)?;
         let client_address = listener.local_addr().map_err(listen_error)?;
         let stats = Arc::new(RequestStats::new(&DESCRIPTORS)?);
-        let replica =
-            Replica::start(replica_options(&config, Arc::new(SystemClock::new()), &security)).await?;
+        let options = replica_options(&config, Arc::new(SystemClock::new()), &security);
+        let replica = AbortOnDropHandle::new(consensus.spawn(Replica::start(options))).await;
+        let replica = replica.map_err(|panic| brama_raft::StartError::Consensus(panic.to_string()))??;
 
         let health = HealthReporter::new();
         set_status(&health, ServingStatus::NotServing).await;
@@ -206,8 +233,10 @@ impl Node {
                 return Err(error);
             }
         };
+        let backups = Schedule::new(&config.backup);
         let sources = Sources {
             replica: replica.clone(),
+            backups: backups.clone(),
             health: checks.clone(),
             requests: stats.clone(),
             subscribers: subscribers.clone(),
@@ -232,6 +261,7 @@ impl Node {
             security.clone(),
             access.clone(),
         );
+        let backups = backups.run(replica.clone(), api.backups());
         let health_service = HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let guard = Guard::new(&config);
         match grpc::services(api, health_service, guard.clone()) {
@@ -265,6 +295,11 @@ impl Node {
         let certificates = security.follow_files(node.stop_monitors.clone());
         node.monitors.spawn(certificates);
         node.monitors.spawn(history.run(node.stop_monitors.clone()));
+        let advice = advise_without_majority(replica.clone(), config.raft.election_timeout_max);
+        for task in [backups.boxed(), advice.boxed()] {
+            node.monitors
+                .spawn(node.stop_monitors.clone().run_until_cancelled_owned(task));
+        }
         let compare = warn_of_ignored_settings(replica, config);
         node.monitors
             .spawn(node.stop_monitors.clone().run_until_cancelled_owned(compare));

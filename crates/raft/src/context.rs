@@ -12,6 +12,8 @@ pub(crate) struct NodeContext {
     pub(crate) options: Options,
     /// Identifies this node's data directory.
     pub(crate) incarnation: Incarnation,
+    /// Whether the data directory had a restored state at the start.
+    pub(crate) is_restored: bool,
     /// Random for each process. Two processes with the same data directory differ in it.
     pub(crate) process_id: u128,
     /// Cancelled when the node stops accepting proposals.
@@ -23,10 +25,16 @@ pub(crate) struct NodeContext {
 }
 
 impl NodeContext {
-    pub(crate) fn new(options: Options, incarnation: Incarnation, stop: CancellationToken) -> Self {
+    pub(crate) fn new(
+        options: Options,
+        incarnation: Incarnation,
+        is_restored: bool,
+        stop: CancellationToken,
+    ) -> Self {
         Self {
             options,
             incarnation,
+            is_restored,
             process_id: rand::random(),
             closing: CancellationToken::new(),
             stop,

@@ -38,6 +38,7 @@ pub mod types;
 
 pub use consensus::token_check::TokenId;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
+pub use membership::old_members::running_members;
 pub use network::history_service::{HistoryHandler, HistoryStream};
 pub use options::{Options, Origin, TimeSource, Timing};
 pub use replica::Replica;
@@ -46,6 +47,6 @@ pub use stats::{NodeStats, SnapshotStats};
 #[doc(hidden)]
 pub use stats::{NodeStats as Figures, SnapshotStats as SnapshotFigures};
 pub use status::{Agreement, Applied, ClusterStatus, Compared, DiskState, Leadership, MemberStatus, Role};
-pub use storage::data_dir::DataDirError;
+pub use storage::data_dir::{DataDirError, NewDataDir, StoppedNode};
 pub use storage::log_store::errors::LogError;
 pub use storage::state_store::SnapshotFileError;

@@ -53,6 +53,7 @@ tests! {
     a_node_stops_after_a_failed_fsync_and_comes_back: "fsync-error --times 1 --seed 1",
     a_slow_disk_stops_neither_writes_nor_timers: "slow-disk --seconds 4 --seed 1",
     a_voter_without_its_data_is_rejected_and_gives_no_vote: "wiped-voter --seed 1",
+    a_cluster_is_recovered_from_its_last_node: "lost-majority",
     a_damaged_file_is_reported_or_loses_nothing: "damage --short --seed 1",
     clients_obey_a_mode_of_many_circuits_in_time: "modes --circuits 500 --times 1",
     many_clients_agree_on_a_circuit: "fleet --clients 60 --processes 2 --times 5",

@@ -24,8 +24,8 @@ named! {
     CreateTokenResponse Event GetConfigResponse ListTokensResponse ManualResponse MembershipResponse
     OutcomeResponse PreviewBulkResponse Profile PutProfileResponse ReadHistoryResponse RegisterResponse
     RemoveProfileResponse ReportResponse RevokeTokenResponse SetModeResponse StatusResponse
-    SubscribeResponse TransferLeaderResponse TryPolicyResponse UnregisterResponse UpgradeResponse
-    WatchResponse
+    SubscribeResponse Token TransferLeaderResponse TryPolicyResponse UnregisterResponse UpgradeResponse
+    WatchResponse EffectivePolicy
 }
 
 /// Prints a message as one line of JSON.
@@ -37,11 +37,28 @@ pub(super) fn print_json<M: Named>(message: &M) -> CommandResult {
 pub(super) fn print_json_lines<'a, M: Named + 'a>(
     messages: impl IntoIterator<Item = &'a M>,
 ) -> CommandResult {
+    print_between("", "\n", messages)
+}
+
+/// As [`print_json_lines`], with each message as the only field of an object.
+pub(super) fn print_wrapped<'a, M: Named + 'a>(
+    field: &str,
+    messages: impl IntoIterator<Item = &'a M>,
+) -> CommandResult {
+    print_between(&format!("{{\"{field}\":"), "}\n", messages)
+}
+
+fn print_between<'a, M: Named + 'a>(
+    before: &str,
+    after: &str,
+    messages: impl IntoIterator<Item = &'a M>,
+) -> CommandResult {
     let mut lines = Vec::new();
     for message in messages {
+        lines.extend(before.as_bytes());
         let written = json::write_message(M::NAME, message, &mut lines);
         written.map_err(|error| CommandError::new(ExitCode::General, format!("internal error: {error}")))?;
-        lines.push(b'\n');
+        lines.extend(after.as_bytes());
     }
     let mut out = std::io::stdout().lock();
     out.write_all(&lines)?;

@@ -3,6 +3,7 @@
 mod admission;
 mod args;
 mod audit;
+mod backup;
 mod bulk;
 mod caller;
 mod circuits;
@@ -80,6 +81,14 @@ pub(crate) enum ClientCommand {
     /// Show and change the nodes of a cluster
     #[command(subcommand)]
     Cluster(cluster::Cluster),
+    /// Write the state of the cluster to a file, while it runs
+    Backup(backup::Create),
+    /// Prepare a new cluster from a backup; run it for one node, whose data directory is empty
+    Restore(backup::Restore),
+    /// Prepare a new cluster from the data of one stopped node, after a majority is lost
+    Recover(backup::Recover),
+    /// Verify a backup or the data directory of a stopped node, and list its content
+    Inspect(backup::Inspect),
     /// Decide who may do what
     #[command(subcommand)]
     Token(tokens::Token),
@@ -118,6 +127,10 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Events(args) => events::events(args).await,
             ClientCommand::Top(args) => top::top(args).await,
             ClientCommand::Cluster(command) => cluster::run(command).await,
+            ClientCommand::Backup(args) => backup::create(args).await,
+            ClientCommand::Restore(args) => backup::restore(args),
+            ClientCommand::Recover(args) => backup::recover(args).await,
+            ClientCommand::Inspect(args) => backup::inspect(&args),
             ClientCommand::Token(command) => tokens::run(command).await,
         }
     })

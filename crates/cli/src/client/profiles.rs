@@ -289,6 +289,10 @@ async fn list(args: &ListProfiles) -> CommandResult {
     if args.connection.json {
         return print_json_lines(&response.profiles);
     }
+    print_table(&response)
+}
+
+pub(super) fn print_table(response: &v1::ListProfilesResponse) -> CommandResult {
     let mut out = std::io::stdout().lock();
     if response.profiles.is_empty() {
         return Ok(writeln!(out, "no profiles")?);

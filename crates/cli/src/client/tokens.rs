@@ -193,8 +193,12 @@ async fn list(connection: &Connection) -> CommandResult {
     if connection.json {
         return print_json(&response);
     }
+    print_table(&response.tokens)
+}
+
+pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {
     let mut table = format::table(["TOKEN", "ROLE", "SCOPES", "CALLS/S", "EXPIRES", "CREATED"]);
-    for token in &response.tokens {
+    for token in tokens {
         let time = |time: &Option<_>| {
             let time = time.as_ref().map(system_time);
             time.map_or("-".to_owned(), |time| {

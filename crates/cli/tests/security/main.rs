@@ -1,8 +1,10 @@
 //! Encryption, access control, proxies and limits, with real processes.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod backups;
 mod bounded;
 mod certificates;
+mod operations;
 mod procedures;
 mod proxies;
 mod site;

@@ -69,8 +69,8 @@ fn the_client_port_gets_a_public_certificate() {
 #[test]
 fn a_node_is_added_to_a_secured_cluster() {
     let mut site = Site::started();
-    let [certificate, promote] = blocks("operations.md", "Add a node", "sh");
-    let [config] = blocks("operations.md", "Add a node", "toml");
+    let [certificate, promote] = blocks("replace-node.md", "Add a node", "sh");
+    let [config] = blocks("replace-node.md", "Add a node", "toml");
     site.write("node4.toml", &config);
     site.remove_security(4);
     site.serve(4);

@@ -15,7 +15,7 @@ use crate::time::{Day, HOURS, minute_of};
 
 /// Minutes that are copied from another node.
 pub struct Copying {
-    day: Day,
+    pub(super) day: Day,
     copy: MinuteCopy,
 }
 

@@ -74,6 +74,7 @@ const METHODS: &[(&str, Role, bool)] = &[
     ("brama.v1.Events.Watch", Role::Observe, true),
     ("brama.v1.Fleet.Sync", Role::Report, true),
     ("brama.v1.Fleet.Watch", Role::Observe, true),
+    ("brama.v1.Backups.Create", Role::Admin, false),
     ("brama.v1.Cluster.Status", Role::Observe, true),
     ("brama.v1.Cluster.AddLearner", Role::Admin, false),
     ("brama.v1.Cluster.Promote", Role::Admin, false),

@@ -24,16 +24,18 @@ pub(super) fn guard(
     revoked: CancellationToken,
     time_left: Option<Duration>,
 ) -> Response<Body> {
-    let is_grpc = is_grpc(response.headers());
-    if !is_grpc && !has_type(response.headers(), "text/event-stream") {
-        return response;
-    }
+    let kind = match response.headers() {
+        headers if is_grpc(headers) => Kind::Grpc,
+        headers if has_type(headers, "text/event-stream") => Kind::Events,
+        headers if has_type(headers, "application/octet-stream") => Kind::File,
+        _ => return response,
+    };
     let revoked = revoked.cancelled_owned();
     let end = Some(match time_left {
         Some(time_left) => tokio::time::timeout(time_left, revoked).map(drop).boxed(),
         None => revoked.boxed(),
     });
-    response.map(|body| Body::new(GuardedBody { body, end, is_grpc }))
+    response.map(|body| Body::new(GuardedBody { body, end, kind }))
 }
 
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
@@ -49,20 +51,32 @@ struct GuardedBody {
     body: Body,
     /// Completes when the rights end. `None`: they have ended.
     end: Option<BoxFuture<'static, ()>>,
-    /// Otherwise each frame is a server-sent event.
-    is_grpc: bool,
+    kind: Kind,
+}
+
+enum Kind {
+    Grpc,
+    /// Each frame is a server-sent event.
+    Events,
+    /// It has no place for an error, so the response is aborted.
+    File,
 }
 
 impl GuardedBody {
     fn last_frame(&self) -> Result<Frame<Bytes>, Status> {
         let status = errors::rights_ended();
-        if !self.is_grpc {
-            let event = format!("event: problem\ndata: {}\n\n", Problem::from(status).json());
-            return Ok(Frame::data(event.into()));
+        match self.kind {
+            Kind::Grpc => {
+                let mut trailers = HeaderMap::new();
+                status.add_header(&mut trailers)?;
+                Ok(Frame::trailers(trailers))
+            }
+            Kind::Events => {
+                let event = format!("event: problem\ndata: {}\n\n", Problem::from(status).json());
+                Ok(Frame::data(event.into()))
+            }
+            Kind::File => Err(status),
         }
-        let mut trailers = HeaderMap::new();
-        status.add_header(&mut trailers)?;
-        Ok(Frame::trailers(trailers))
     }
 }
 

@@ -27,6 +27,7 @@ pub use self::similar_names::NormalizeName as Appearance;
 pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
 use crate::access::{self, AccessControl};
+use crate::backup;
 use crate::config::{Config, OriginConfig};
 use crate::errors;
 use crate::events::notifier::EventNotifier;
@@ -43,6 +44,7 @@ const MAX_CATCH_UP: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub struct Api {
     replica: Replica,
+    backups: backup::Source,
     cluster_name: Arc<str>,
     /// The cluster's id as text. Set once this node belongs to a cluster; it never changes.
     cluster_id: Arc<OnceLock<String>>,
@@ -89,6 +91,7 @@ impl Api {
             OriginConfig::Join(_) => OnceLock::new(),
         };
         Self {
+            backups: backup::Source::new(replica.clone(), history.clone(), &config.cluster.name),
             similar_names: SimilarNames::new(replica.clone(), normalize),
             joined: Arc::new(joined),
             replica,
@@ -106,6 +109,11 @@ impl Api {
             security,
             access,
         }
+    }
+
+    /// Regular backups share the limit of those that callers request.
+    pub(crate) fn backups(&self) -> backup::Source {
+        self.backups.clone()
     }
 
     /// The header of a response that shows the state at `revision`.

@@ -97,6 +97,10 @@ const AFTER_POLICY: &[(&str, Kind)] = &[
     ("security.trusted_proxies", List),
     ("history.keep", Text),
     ("history.max_bytes", Number),
+    ("backup.dir", Text),
+    ("backup.every", Text),
+    ("backup.keep", Number),
+    ("backup.history", Switch),
 ];
 
 /// The prefix of all environment variables.

@@ -15,6 +15,7 @@
 //! creates the cluster writes `[defaults]` and the replicated part of `[limits]` to the log. After
 //! that, nodes use the replicated values and only warn if their own configuration differs.
 
+mod backup;
 mod defaults;
 mod error;
 mod keys;
@@ -34,6 +35,7 @@ use std::time::Duration;
 use brama_core::limits::Limits;
 use brama_core::policy::{GlobalOptions, Policy};
 
+pub use backup::BackupConfig;
 pub use error::ConfigError;
 pub use layers::{Loaded, Override, Sources, load};
 pub use security::{SecurityConfig, SecurityMode};
@@ -52,6 +54,8 @@ pub struct Config {
     pub limits: LimitsConfig,
     /// `[defaults]`
     pub defaults: DefaultsConfig,
+    /// `[backup]`
+    pub backup: BackupConfig,
     /// `[log]`
     pub log: LogConfig,
     /// `[events]`

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::de::{self, Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
+use super::backup::RawBackup;
 use super::defaults::RawDefaults;
 use super::raw_options::RawDurationOrOff;
 use super::security::RawSecurity;
@@ -20,6 +21,7 @@ pub(super) struct Raw {
     pub(super) raft: RawRaft,
     pub(super) limits: RawLimits,
     pub(super) defaults: RawDefaults,
+    pub(super) backup: RawBackup,
     pub(super) log: RawLog,
     pub(super) events: RawEvents,
     pub(super) http: RawHttp,

@@ -41,6 +41,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         raft,
         limits,
         defaults,
+        backup,
         log,
         events,
         http,
@@ -118,6 +119,10 @@ fn value(config: &Config, key: &str) -> Option<String> {
             let ranges = security.trusted_proxies.iter().map(ToString::to_string);
             ranges.collect::<Vec<_>>().join(",")
         }),
+        "backup.dir" => backup.dir.as_ref().map(|dir| dir.display().to_string()),
+        "backup.every" => Some(text(backup.every)),
+        "backup.keep" => Some(backup.keep.to_string()),
+        "backup.history" => Some(backup.history.to_string()),
         "history.keep" => Some(history.keep.map_or_else(|| OFF.to_owned(), text)),
         "history.max_bytes" => Some(history.max_bytes.to_string()),
         _ => {

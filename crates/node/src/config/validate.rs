@@ -38,7 +38,9 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
     if !between.contains(&progress) {
         return Err(validator.invalid("events.progress_interval", "must be between 100ms and 5m"));
     }
+    let history = validator.history(&raw.history)?;
     Ok(Config {
+        backup: validator.backup(raw.backup, &history)?,
         node,
         cluster,
         raft: validator.raft(&raw.raft)?,
@@ -50,7 +52,7 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
         },
         http: validator.http(raw.http)?,
         security,
-        history: validator.history(&raw.history)?,
+        history,
     })
 }
 

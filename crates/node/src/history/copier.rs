@@ -14,9 +14,9 @@ use tonic::Code;
 use brama_history::{Day, History, StoreError};
 use brama_proto::internal as pb;
 
-use super::background;
 use super::peers::{day_minutes, headers_of, records_of};
 use super::{HistoryState, Shared};
+use crate::background;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long another node may take to answer, and for each part of an hour.

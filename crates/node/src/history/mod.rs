@@ -7,12 +7,10 @@
 //! | [`peers`] | lets other nodes copy |
 //! | [`reader`] | reads a circuit or the audit, here or on another node |
 //! | [`question`] | what a reader asks |
-//! | [`background`] | threads with a low priority |
 //!
 //! A node works without its history. So nothing here fails the node, and when the disk is almost
 //! full, history ends first.
 
-mod background;
 mod copier;
 mod peers;
 mod question;
@@ -34,10 +32,11 @@ use brama_history::{History, Usage};
 use brama_raft::Replica;
 
 pub(crate) use self::reader::{ReadProblem, part_of};
+use crate::background;
 use crate::config::{Config, HistoryConfig};
 
 /// The folder in the data directory.
-const FOLDER: &str = "history";
+pub(crate) const FOLDER: &str = "history";
 /// Questions that are answered at the same time. Others wait.
 const MAX_READERS: usize = 4;
 /// Policies that are tried at the same time. Others wait.
@@ -158,6 +157,11 @@ impl NodeHistory {
 
     pub(crate) fn state(&self) -> HistoryState {
         *self.shared.state.lock()
+    }
+
+    /// `None`: it is turned off, or not open yet.
+    pub(crate) fn files(&self) -> Option<Arc<History>> {
+        self.shared.history.get().cloned()
     }
 
     /// What the files use, some seconds ago.

@@ -23,8 +23,6 @@ const MAX_REQUESTS: usize = 2;
 const MAX_WAITING: usize = 4;
 /// The approximate size of a response.
 const RESPONSE_BYTES: usize = 256 * 1024;
-/// Events of a circuit in one message. Each can have some kilobytes.
-const MESSAGE_EVENTS: usize = 200;
 
 /// Answers the requests of other nodes. It must not hold the replica, which holds this.
 pub(super) struct PeerHistory {
@@ -94,7 +92,7 @@ impl history_server::History for PeerHistory {
             };
             let (mut size, mut is_open) = (0, true);
             history.read_hour(day, hour, &mut |records| {
-                for circuit in parts(records).map(records_message) {
+                for circuit in records.into_parts().map(records_message) {
                     size += circuit.encoded_len();
                     response.circuits.push(circuit);
                     if size >= RESPONSE_BYTES && is_open {
@@ -144,18 +142,6 @@ fn header_message(header: MinuteHeader) -> pb::MinuteHeader {
         last: header.last,
         hash: header.hash,
     }
-}
-
-/// Splits records, so that no message is large.
-fn parts(records: CircuitRecords) -> impl Iterator<Item = CircuitRecords> {
-    let (mut cells, mut events) = (Some(records.cells), records.events.into_iter());
-    std::iter::from_fn(move || {
-        (cells.is_some() || events.len() > 0).then(|| CircuitRecords {
-            key: records.key.clone(),
-            cells: cells.take().unwrap_or_default(),
-            events: events.by_ref().take(MESSAGE_EVENTS).collect(),
-        })
-    })
 }
 
 fn records_message(records: CircuitRecords) -> pb::CircuitRecords {
@@ -243,7 +229,7 @@ fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHis
     let circuit = stored
         .circuit
         .into_iter()
-        .flat_map(parts)
+        .flat_map(CircuitRecords::into_parts)
         .map(|records| pb::CircuitHistoryResponse {
             circuit: Some(records_message(records)),
             ..Default::default()
@@ -251,7 +237,7 @@ fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHis
     let cluster = stored
         .cluster
         .into_iter()
-        .flat_map(parts)
+        .flat_map(CircuitRecords::into_parts)
         .map(|records| pb::CircuitHistoryResponse {
             cluster: Some(records_message(records)),
             ..Default::default()

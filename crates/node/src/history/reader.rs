@@ -12,7 +12,8 @@ use brama_history::{AuditPage, AuditQuery, Gap, StoredHistory, Timeline, minute_
 
 use super::peers::add_response;
 use super::question::Question;
-use super::{HistoryState, NodeHistory, background};
+use super::{HistoryState, NodeHistory};
+use crate::background;
 
 /// How long an answer waits for the files to open, and for the newest events.
 const MAX_CATCH_UP: Duration = Duration::from_secs(3);

@@ -14,10 +14,12 @@
 //! | [`security`] | [`Security`] |
 //! | [`access`] | [`AccessControl`] |
 //! | [`history`] | [`NodeHistory`] |
+//! | [`backup`] | [`Schedule`] |
 //! | [`process`] | `/proc`, the runtime |
 //! | [`health`] | [`crate::health`] |
 
 mod access;
+mod backup;
 mod circuits;
 mod clients;
 mod encoder;
@@ -42,6 +44,7 @@ use brama_raft::Replica;
 use self::encoder::{Encoder, MetricGroup};
 use self::process::Process;
 use crate::access::AccessControl;
+use crate::backup::Schedule;
 use crate::config::Config;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
@@ -81,6 +84,7 @@ pub(crate) struct Metrics {
 /// Where the metrics come from.
 pub(crate) struct Sources {
     pub(crate) replica: Replica,
+    pub(crate) backups: Arc<Schedule>,
     pub(crate) health: Arc<Health>,
     pub(crate) requests: Arc<RequestStats>,
     pub(crate) subscribers: SubscriberLimit,
@@ -96,6 +100,7 @@ impl Metrics {
     pub(crate) fn new(config: &Config, sources: Sources) -> Self {
         let Sources {
             replica,
+            backups,
             health,
             requests,
             subscribers,
@@ -118,6 +123,7 @@ impl Metrics {
         add.group("raft", move |encoder| raft::write(encoder, &source));
         let source = replica.clone();
         add.group("storage", move |encoder| storage::write(encoder, &source));
+        add.group("backup", move |encoder| backup::write(encoder, &backups));
         add.group("access", move |encoder| access::write(encoder, access.as_deref()));
         add.group("history", move |encoder| history::write(encoder, &history));
         add.group("clients", move |encoder| {

@@ -23,6 +23,9 @@ pub struct HelloResponse {
     /// The members of the node's cluster. While it is not part of one: those in its configuration.
     #[prost(message, repeated, tag = "7")]
     pub members: ::prost::alloc::vec::Vec<ListedMember>,
+    /// The node has a restored state, and creates its cluster when all members respond.
+    #[prost(bool, tag = "8")]
+    pub is_restored: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListedMember {
@@ -30,6 +33,9 @@ pub struct ListedMember {
     pub node_id: u64,
     #[prost(string, tag = "2")]
     pub peer_address: ::prost::alloc::string::String,
+    /// Empty for members in the configuration, and before version 0.7.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub incarnation: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Vote {

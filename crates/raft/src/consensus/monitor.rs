@@ -14,6 +14,7 @@ use super::leader::LeaderWatch;
 use super::quorum::Quorum;
 use crate::context::NodeContext;
 use crate::membership::REMOVED;
+use crate::membership::bootstrap::NO_LEADER;
 use crate::membership::change_logger::ChangeLogger;
 use crate::stats::LeaderStats;
 use crate::storage::state_store::{MembershipStatus, SharedState};
@@ -62,7 +63,10 @@ impl ConsensusMonitor {
                     newest_candidacy = vote.term;
                     stats.elections.fetch_add(1, Ordering::Relaxed);
                 }
-                let leader_now = metrics.current_leader.map(|id| (id, metrics.current_term));
+                let leader_now = metrics
+                    .current_leader
+                    .filter(|id| *id != NO_LEADER)
+                    .map(|id| (id, metrics.current_term));
                 if let Some((leader, term)) = leader_now
                     && leader_now != newest_leader
                 {

@@ -10,9 +10,13 @@
 //! lists, some nodes would create one cluster and some another. The other members compare their
 //! list with that of the creator, and log why they wait.
 //!
+//! **Restoring a cluster.** A node with a restored state creates the cluster, whatever its id. It
+//! begins with a snapshot instead of a log, and sends that to the others: see [`restore`].
+//!
 //! **Joining a cluster.** The node asks a running node to add it as a learner until that succeeds.
 
 mod problem;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +27,13 @@ use brama_proto::internal as pb;
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::problem::{Problem, ProblemLog};
+pub(crate) use self::restore::NO_LEADER;
 use super::handshake::{PeerInfo, handshake};
 use crate::context::NodeContext;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::options::Origin;
 use crate::storage::data_dir::{DataDirHandle, WriteError};
+use crate::storage::state_store::SharedState;
 use crate::types::{Member, RaftHandle};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -43,23 +49,24 @@ pub(crate) struct Bootstrap {
     pub(crate) raft: RaftHandle,
     pub(crate) peers: Peers,
     pub(crate) data_dir: DataDirHandle,
+    pub(crate) state: SharedState,
 }
 
 impl Bootstrap {
     /// Creates or joins a cluster, unless this node is a member of one. Returns when it is, or when
     /// the node stops.
     pub(crate) async fn run(self) {
-        match self.raft.is_initialized().await {
-            Ok(false) => {}
-            Ok(true) | Err(_) => return,
+        if self.is_done().await {
+            return;
         }
         let mut problems = ProblemLog::default();
         let mut attempts = 0_u32;
         loop {
             attempts = attempts.wrapping_add(1);
             let outcome = match &self.node.options.origin {
+                origin if self.node.is_restored => self.restore_cluster(origin).await.map(|()| true),
                 Origin::Bootstrap { members, .. } if self.is_creator(members) => {
-                    self.create_cluster(members).await
+                    self.create_cluster(members).await.map(|()| true)
                 }
                 Origin::Bootstrap { members, .. } if attempts.is_multiple_of(CHECK_CREATOR_EVERY) => {
                     self.check_creator(members).await.map(|()| false)
@@ -83,10 +90,15 @@ impl Bootstrap {
                 () = self.node.stop.cancelled() => return,
                 () = tokio::time::sleep(pause) => {}
             }
-            if self.raft.is_initialized().await.unwrap_or(true) {
+            if self.is_done().await {
                 return;
             }
         }
+    }
+
+    /// A restored node is done when it has removed its restored state.
+    async fn is_done(&self) -> bool {
+        !self.node.is_restored && self.raft.is_initialized().await.unwrap_or(true)
     }
 
     /// The member with the lowest id creates the cluster.
@@ -126,7 +138,7 @@ impl Bootstrap {
             return Ok(());
         }
         let theirs = format_members(peer.members.iter());
-        match peer.cluster {
+        match peer.cluster.filter(|_| !peer.is_restored) {
             Some(_) if peer.members.contains_key(&me) => Ok(()),
             Some(cluster) => Err(Problem::Rejected(format!(
                 "node {id} already belongs to cluster {cluster}, whose members {theirs} do not include node {me}. To add this node \
@@ -146,38 +158,56 @@ impl Bootstrap {
         }
     }
 
-    /// Returns false if the node failed, because it lost its data.
-    async fn create_cluster(&self, members: &[(u64, String)]) -> Result<bool, Problem> {
-        let me = self.node.id();
+    /// Asks all members for their identities. `check`: whether a member can begin a new cluster.
+    async fn first_members(
+        &self,
+        members: &[(u64, String)],
+        check: impl Fn(u64, &PeerInfo) -> Result<(), Problem>,
+    ) -> Result<BTreeMap<u64, Member>, Problem> {
         let mut nodes = BTreeMap::new();
         for (id, address) in members {
-            if *id == me {
-                let member = Member {
-                    peer_address: address.clone(),
-                    client_address: self.node.options.client_address.clone(),
-                    incarnation: self.node.incarnation,
-                };
-                nodes.insert(me, member);
-                continue;
-            }
-            let peer = handshake(&self.peers, address)
-                .await
-                .map_err(|problem| Problem::Waiting(format!("waiting for member {id}: {problem}")))?;
-            self.check_lists(members, *id, address, &peer)?;
-            if let Some(cluster) = peer.cluster
-                && self.peers.cluster() != Some(cluster)
-            {
-                let evidence = format!("member {id} already belongs to cluster {cluster}");
-                self.node.fail(lost_data_advice(me, &evidence));
-                return Ok(false);
-            }
+            let (client_address, incarnation) = if *id == self.node.id() {
+                (self.node.options.client_address.clone(), self.node.incarnation)
+            } else {
+                let peer = handshake(&self.peers, address)
+                    .await
+                    .map_err(|problem| Problem::Waiting(format!("waiting for member {id}: {problem}")))?;
+                self.check_lists(members, *id, address, &peer)?;
+                check(*id, &peer)?;
+                (peer.client_address, peer.incarnation)
+            };
             let member = Member {
                 peer_address: address.clone(),
-                client_address: peer.client_address,
-                incarnation: peer.incarnation,
+                client_address,
+                incarnation,
             };
             nodes.insert(*id, member);
         }
+        Ok(nodes)
+    }
+
+    /// Fails the node if a member has a cluster that does not know this data directory.
+    fn check_new(&self, id: u64, peer: &PeerInfo) -> Result<(), Problem> {
+        let Some(cluster) = peer.cluster else {
+            return Ok(());
+        };
+        if peer.is_restored || peer.incarnations.contains(&self.node.incarnation) {
+            return Err(Problem::Waiting(format!(
+                "waiting for node {id} to create the cluster from its restored state"
+            )));
+        }
+        if self.peers.cluster() == Some(cluster) {
+            return Ok(());
+        }
+        let evidence = format!("member {id} already belongs to cluster {cluster}");
+        self.node.fail(lost_data_advice(self.node.id(), &evidence));
+        Err(Problem::Waiting(evidence))
+    }
+
+    async fn create_cluster(&self, members: &[(u64, String)]) -> Result<(), Problem> {
+        let nodes = self
+            .first_members(members, |id, peer| self.check_new(id, peer))
+            .await?;
         // The id is written first. If the process ends before the log begins, the next start uses
         // it again.
         let cluster = self.peers.cluster().unwrap_or_else(|| ClusterId(rand::random()));
@@ -186,8 +216,7 @@ impl Bootstrap {
         self.raft
             .initialize(nodes)
             .await
-            .map_err(|error| Problem::Rejected(error.to_string()))?;
-        Ok(true)
+            .map_err(|error| Problem::Rejected(error.to_string()))
     }
 
     async fn adopt(&self, cluster: ClusterId) -> Result<(), Problem> {
@@ -284,7 +313,8 @@ pub(crate) async fn adopt_cluster(
 pub(crate) fn lost_data_advice(node_id: u64, evidence: &str) -> String {
     format!(
         "{evidence}, but this node's data directory is new. A member that lost its data must not come back under its old id, \
-         because it could vote twice: remove it (`brama cluster remove {node_id}`), give it a new id, and let it join (`cluster.join`)"
+         because it could vote twice: remove it (`brama cluster remove {node_id}`), give it a new id, and let it join (`cluster.join`). \
+         If a majority has lost its data, use `brama recover` or `brama restore` instead (docs/lost-majority.md)"
     )
 }
 

@@ -27,6 +27,10 @@ pub(crate) struct PeerInfo {
     /// The members of its cluster, or of the one that it would create. Brama 0.1 does not send
     /// them.
     pub(crate) members: BTreeMap<u64, String>,
+    /// The data directories of the members of its cluster. Brama 0.6 does not send them.
+    pub(crate) incarnations: Vec<Incarnation>,
+    /// It creates a cluster from a restored state.
+    pub(crate) is_restored: bool,
 }
 
 impl PeerInfo {
@@ -69,6 +73,13 @@ async fn request_info(client: &mut PeerClient<Channel>) -> Result<PeerInfo, Stri
         client_address: response.client_address,
         newest_feature_level: FeatureLevel::from_number(response.newest_feature_level),
         process_id: id(&response.process_id).ok(),
+        is_restored: response.is_restored,
+        incarnations: response
+            .members
+            .iter()
+            .flat_map(|member| id(&member.incarnation))
+            .map(Incarnation)
+            .collect(),
         members: response
             .members
             .into_iter()

@@ -8,6 +8,7 @@ pub(crate) mod change_logger;
 pub(crate) mod changes;
 pub(crate) mod feature_level;
 pub(crate) mod handshake;
+pub(crate) mod old_members;
 pub(crate) mod peer_discovery;
 
 /// Why a removed node cannot continue.

@@ -191,19 +191,26 @@ fn newest_membership(raft: &RaftHandle) -> StoredMembership {
     (*metrics.membership_config).clone()
 }
 
-/// The members of this node's cluster, or those in its configuration if it belongs to none.
-pub(crate) fn listed_members(node: &NodeContext, raft: &RaftHandle) -> Vec<pb::ListedMember> {
-    let member = |node_id, peer_address: &String| pb::ListedMember {
+/// The members of this node's cluster, or those in its configuration if it belongs to none. Also
+/// returns whether it belongs to one.
+pub(crate) fn listed_members(node: &NodeContext, raft: &RaftHandle) -> (Vec<pb::ListedMember>, bool) {
+    let member = |node_id, peer_address: &String, incarnation: &[u8]| pb::ListedMember {
         node_id,
         peer_address: peer_address.clone(),
+        incarnation: incarnation.to_vec().into(),
     };
     let membership = newest_membership(raft);
     let members = membership.membership().nodes();
-    let members: Vec<_> = members.map(|(id, of)| member(*id, &of.peer_address)).collect();
-    match &node.options.origin {
-        Origin::Bootstrap { members: listed, .. } if members.is_empty() => {
-            listed.iter().map(|(id, address)| member(*id, address)).collect()
-        }
+    let members: Vec<_> = members
+        .map(|(id, of)| member(*id, &of.peer_address, &of.incarnation.0.to_be_bytes()))
+        .collect();
+    let has_cluster = !members.is_empty();
+    let members = match &node.options.origin {
+        Origin::Bootstrap { members: listed, .. } if !has_cluster => listed
+            .iter()
+            .map(|(id, address)| member(*id, address, &[]))
+            .collect(),
         _ => members,
-    }
+    };
+    (members, has_cluster)
 }

@@ -91,6 +91,7 @@ impl Peer for PeerService {
         self.verifier.check_certificate(&request, None)?;
         let node = &self.node;
         let cluster = self.verifier.peers.cluster();
+        let (members, has_cluster) = listed_members(node, &self.raft);
         Ok(Response::new(pb::HelloResponse {
             node_id: node.id(),
             incarnation: node.incarnation.0.to_be_bytes().to_vec().into(),
@@ -101,7 +102,8 @@ impl Peer for PeerService {
             client_address: node.options.client_address.clone(),
             newest_feature_level: node.options.newest_feature_level.number(),
             process_id: node.process_id.to_be_bytes().to_vec().into(),
-            members: listed_members(node, &self.raft),
+            members,
+            is_restored: node.is_restored && !has_cluster,
         }))
     }
 

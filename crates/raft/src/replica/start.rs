@@ -75,7 +75,7 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         source,
     })?;
 
-    let (data_dir, log_store, state_store) = open_storage(&options, &clock, &stop).await?;
+    let (data_dir, log_store, state_store, is_restored) = open_storage(&options, &clock, &stop).await?;
     let identity = data_dir.identity();
     let snapshot_folder = data_dir.snapshots_path();
     let state = state_store.shared();
@@ -98,7 +98,12 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
     let (forwarder, forward_requests) = Forwarder::new();
     let (read_index, waiting_reads) = ReadIndexQueue::new();
     let (publish_leadership, leadership) = watch::channel(Leadership::default());
-    let node = Arc::new(NodeContext::new(options, identity.incarnation, stop.clone()));
+    let node = Arc::new(NodeContext::new(
+        options,
+        identity.incarnation,
+        is_restored,
+        stop.clone(),
+    ));
     let data_dir = DataDirHandle::new(data_dir, environment);
     let leader = LeaderWatch::new(leadership.clone());
     let quarantine = Arc::new(Quarantine::new(node.clone(), raft.clone(), data_dir.clone()));
@@ -288,6 +293,7 @@ impl Parts {
             raft: self.raft.clone(),
             peers: self.peers.clone(),
             data_dir: self.data_dir.clone(),
+            state: self.state.clone(),
         };
         self.node
             .tasks
@@ -324,12 +330,13 @@ impl Parts {
     }
 }
 
-/// Opens the data directory, and checks that its parts belong together.
+/// Opens the data directory, and checks that its parts belong together. Also returns whether it has
+/// a restored state.
 async fn open_storage(
     options: &Options,
     clock: &ClusterClock,
     stop: &CancellationToken,
-) -> Result<(DataDir, LogStore, StateStore), StartError> {
+) -> Result<(DataDir, LogStore, StateStore, bool), StartError> {
     let (path, node_id, cluster_name) = (
         options.data_dir.clone(),
         options.node_id,
@@ -345,7 +352,8 @@ async fn open_storage(
         let state_store = StateStore::open(snapshots, clock.clone(), state_hashes, stop, environment)?;
         state_store.check(log_store.purged(), identity.cluster_id)?;
         clock.set_stored_offset(clock_offset::stored_us(&data_dir)?);
-        Ok::<_, StartError>((data_dir, log_store, state_store))
+        let is_restored = data_dir.is_restored()?;
+        Ok::<_, StartError>((data_dir, log_store, state_store, is_restored))
     };
     options
         .environment

@@ -7,6 +7,7 @@
 //! <dir>/log/            see `log_store`
 //! <dir>/snapshots/      see `state_store`
 //! <dir>/clock.json      difference between cluster time and the wall clock: see `cluster_clock`
+//! <dir>/restored.state  the state with which this node creates its cluster: see `restored`
 //! <dir>/out-of-service.txt   exists if the data must not be used again: see `quarantine`
 //! ```
 //! A node must remember its votes and acknowledgements. So an incomplete directory is never treated
@@ -21,6 +22,8 @@ mod clock_file;
 mod durable_dir;
 mod handle;
 mod out_of_service;
+mod restored;
+mod stopped;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
@@ -33,6 +36,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use brama_core::command::ClusterId;
 
 pub(crate) use self::handle::{DataDirHandle, WriteError};
+pub use self::restored::NewDataDir;
+pub use self::stopped::StoppedNode;
 use crate::storage::log_store::{self, LogIdentity, errors::LogError};
 use crate::types::Incarnation;
 
@@ -156,6 +161,34 @@ pub enum DataDirError {
         /// The reason.
         why: String,
     },
+    /// A restore needs an empty directory.
+    #[error("{} already has data ({}): move it away, or set another node.data_dir", .path.display(), .found.display())]
+    NotEmpty {
+        /// The directory.
+        path: PathBuf,
+        /// The name of one of its files.
+        found: PathBuf,
+    },
+    /// A restore was interrupted.
+    #[error("{} has a part of a restored state: empty the directory, and run `brama restore` or `brama recover` again", .path.display())]
+    RestoreUnfinished {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// The restored state cannot be read.
+    #[error("cannot read {}: {source}. Empty the directory, and run `brama restore` or `brama recover` again", .path.display())]
+    DamagedRestore {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: brama_core::snapshot::SnapshotError,
+    },
+    /// There is no state to read.
+    #[error("{} has no data of a cluster: give the node.data_dir of a node that was a member", .path.display())]
+    NoState {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The operating system returned an error.
     #[error("could not {action} {}: {source}", .path.display())]
     Io {
@@ -185,6 +218,7 @@ impl DataDir {
         durable_dir::create(path, sync_folder)?;
         let lock = lock(path)?;
         out_of_service::check(path)?;
+        restored::check_finished(path)?;
         let identity = match read_identity(&path.join(IDENTITY_FILE))? {
             Some(identity) => {
                 check_owner(path, &identity, node_id, cluster_name)?;
@@ -265,19 +299,24 @@ impl DataDir {
 }
 
 fn lock(path: &Path) -> Result<File, DataDirError> {
-    let file_path = path.join("lock");
+    let file_path = path.join(LOCK_FILE);
     let file = File::options()
         .create(true)
         .truncate(false)
         .write(true)
         .open(&file_path);
     let file = file.map_err(failed("open", &file_path))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
+    check_locked(path, file.try_lock())?;
+    Ok(file)
+}
+
+fn check_locked(path: &Path, attempt: Result<(), fs::TryLockError>) -> Result<(), DataDirError> {
+    match attempt {
+        Ok(()) => Ok(()),
         Err(fs::TryLockError::WouldBlock) => Err(DataDirError::Locked {
             path: path.to_path_buf(),
         }),
-        Err(fs::TryLockError::Error(source)) => Err(failed("lock", &file_path)(source)),
+        Err(fs::TryLockError::Error(source)) => Err(failed("lock", &path.join(LOCK_FILE))(source)),
     }
 }
 
@@ -494,6 +533,7 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) -> DataDirErr
 }
 
 const IDENTITY_FILE: &str = "identity.json";
+const LOCK_FILE: &str = "lock";
 const LOG_FOLDER: &str = "log";
 const NEW_LOG_FOLDER: &str = "log.new";
 const SNAPSHOTS_FOLDER: &str = "snapshots";

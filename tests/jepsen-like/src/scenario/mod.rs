@@ -38,6 +38,7 @@ mod lagging;
 mod leader_churn;
 mod lifecycle;
 mod lossy_power;
+mod lost_majority;
 mod many_due;
 mod membership;
 mod modes;
@@ -108,6 +109,7 @@ scenarios! {
     Sigterm(sigterm) needs Nothing,
     Membership(membership) needs Nothing,
     WipedVoter(wiped_voter) needs Nothing,
+    LostMajority(lost_majority) needs Nothing,
     Damage(damage) needs Nothing,
     Modes(modes) needs Nothing,
     Fleet(fleet) needs Nothing,

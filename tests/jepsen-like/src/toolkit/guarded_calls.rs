@@ -91,7 +91,7 @@ impl GuardedCalls {
     /// its timeout. Returns the number of missing outcomes, which the clients must have admitted.
     pub(crate) async fn finish(self, tolerance: Micros, findings: &mut Findings) -> Result<u64> {
         self.callers.stop().await;
-        let (mut dropped, mut acknowledged, mut missing) = (0, 0, 0);
+        let (mut dropped, mut acknowledged) = (0, 0);
         for client in &self.clients {
             client.flush().await?;
             let stats = client.report_stats();
@@ -109,7 +109,33 @@ impl GuardedCalls {
         findings.require(results.undecided == 0, "G11", || {
             format!("{} calls could not be decided", results.undecided)
         });
-        for (number, made) in results.outcomes.into_iter().enumerate() {
+        let missing = self.count_missing(findings).await?;
+        findings.require(missing <= dropped, "G3", || {
+            format!("{missing} outcomes are missing, but the clients dropped only {dropped}")
+        });
+        findings.checked(
+            "G3",
+            format!("{acknowledged} outcomes counted once, {dropped} dropped"),
+        );
+        findings.checked("G11", "decisions continued, and memory did not grow");
+        Ok(missing)
+    }
+
+    /// Ends the calls after the cluster may have lost acknowledged outcomes. None may count twice.
+    pub(crate) async fn finish_after_loss(self, findings: &mut Findings) -> Result<()> {
+        self.callers.stop().await;
+        for client in &self.clients {
+            client.flush().await?;
+        }
+        let missing = self.count_missing(findings).await?;
+        findings.figure("outcomes of clients that were lost", missing.to_string());
+        Ok(())
+    }
+
+    /// Compares the totals with the calls. The cluster must not have more.
+    async fn count_missing(&self, findings: &mut Findings) -> Result<u64> {
+        let (outcomes, mut missing) = (self.results.lock().outcomes, 0);
+        for (number, made) in outcomes.into_iter().enumerate() {
             let circuit = self.clients[0].circuit(format!("closed-{number}"));
             let totals = circuit.status().await?.totals;
             for (made, counted) in made.into_iter().zip([totals.successes, totals.failures]) {
@@ -119,14 +145,6 @@ impl GuardedCalls {
                 missing += made.saturating_sub(counted);
             }
         }
-        findings.require(missing <= dropped, "G3", || {
-            format!("{missing} outcomes are missing, but the clients dropped only {dropped}")
-        });
-        findings.checked(
-            "G3",
-            format!("{acknowledged} outcomes counted once, {dropped} dropped"),
-        );
-        findings.checked("G11", "decisions continued, and memory did not grow");
         Ok(missing)
     }
 }

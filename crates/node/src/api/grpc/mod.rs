@@ -2,6 +2,7 @@
 //! deadlines.
 
 mod access;
+mod backup;
 mod circuits;
 mod cluster;
 mod control;
@@ -31,6 +32,7 @@ use brama_proto::convert::{self, within};
 use brama_proto::encoded::events_server::EventsServer;
 use brama_proto::v1;
 use brama_proto::v1::access_server::AccessServer;
+use brama_proto::v1::backups_server::BackupsServer;
 use brama_proto::v1::circuits_server::CircuitsServer;
 use brama_proto::v1::cluster_server::ClusterServer;
 use brama_proto::v1::control_server::ControlServer;
@@ -77,6 +79,7 @@ pub(crate) fn services(
     let replica = api.replica.clone();
     let services = Routes::new(EventsServer::new(api.clone()))
         .add_service(ClusterServer::new(api.clone()))
+        .add_service(BackupsServer::new(api.clone()))
         .add_service(ControlServer::new(api.clone()))
         .add_service(AccessServer::new(api.clone()))
         .add_service(fleet.clone())

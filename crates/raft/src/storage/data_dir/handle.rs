@@ -37,13 +37,13 @@ impl DataDirHandle {
     ///
     /// # Errors
     /// [`WriteError`].
-    pub(crate) async fn write<W>(&self, work: W) -> Result<(), WriteError>
+    pub(crate) async fn write<T, W>(&self, work: W) -> Result<T, WriteError>
     where
-        W: FnOnce(&DataDir) -> Result<(), DataDirError> + Send + 'static,
+        T: Send + 'static,
+        W: FnOnce(&DataDir) -> Result<T, DataDirError> + Send + 'static,
     {
         let data_dir = self.data_dir.lock().clone().ok_or(WriteError::Closed)?;
-        self.environment.blocking(move || work(&data_dir)).await??;
-        Ok(())
+        Ok(self.environment.blocking(move || work(&data_dir)).await??)
     }
 
     /// Releases the lock, once no write uses the directory any more.

@@ -23,6 +23,14 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::storage::log_store::codec::log_id;
 use crate::types::{LeaderId, LogId, Vote};
 
+/// What may happen to the files of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// They stay as they are.
+    Read,
+    Write,
+}
+
 /// Version of the encoded metadata.
 pub(super) const METADATA_VERSION: u8 = 1;
 
@@ -139,8 +147,11 @@ impl DurableMark {
     }
 
     /// Opens the file and returns its number. `None` if the file is damaged.
-    pub(super) fn open(path: &Path) -> io::Result<(Self, Option<u64>)> {
-        let file = File::options().read(true).write(true).open(path)?;
+    pub(super) fn open(path: &Path, access: Access) -> io::Result<(Self, Option<u64>)> {
+        let file = File::options()
+            .read(true)
+            .write(access == Access::Write)
+            .open(path)?;
         let length = file.metadata()?.len();
         let mut bytes = [0; MARK_BYTES];
         if length != MARK_BYTES as u64 {

@@ -29,6 +29,7 @@ mod entry_cache;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod metadata;
+mod read_only;
 mod reader;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,7 @@ use self::disk::Disk;
 use self::entry_cache::EntryCache;
 use self::errors::LogError;
 use self::metadata::LogMetadata;
+pub(crate) use self::read_only::ReadOnlyLog;
 pub(crate) use self::reader::LogReader;
 use self::stats::FlushStats;
 use self::writer::{FreeSpace, MIN_RETRY_PAUSE, WriteRequest};

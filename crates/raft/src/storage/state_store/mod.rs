@@ -6,6 +6,7 @@
 //! synced and renamed, and then the folder is synced. Only after that openraft learns of the
 //! snapshot and purges the log that it covers.
 
+mod applied_state;
 mod shared_state;
 mod snapshot_builder;
 mod snapshot_file;
@@ -29,14 +30,14 @@ use tokio_util::sync::CancellationToken;
 use brama_core::Machine;
 use brama_core::command::ClusterId;
 
-use crate::consistency::{HashHistory, StateHashes};
+use crate::consistency::StateHashes;
 use crate::environment::Environment;
 use crate::failpoints::{self, Point};
 use crate::status::Applied;
 use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Answers, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
-use shared_state::AppliedState;
+pub(crate) use applied_state::AppliedState;
 pub(crate) use shared_state::{MembershipStatus, SharedState};
 use snapshot_builder::{ApplyStats, SnapshotBuilder, wait_for_space};
 pub use snapshot_file::SnapshotFileError;
@@ -83,30 +84,10 @@ impl StateStore {
         stop: CancellationToken,
         environment: Arc<dyn Environment>,
     ) -> Result<Self, SnapshotFileError> {
-        let mut state = AppliedState {
-            machine: Machine::new(),
-            last_applied: None,
-            membership: StoredMembership::default(),
-            ever_members: BTreeSet::new(),
-            history: HashHistory::default(),
-        };
-        let mut current = None;
-        if let Some(file) = snapshot_file::newest(&folder)? {
-            let (head, frozen) = file.load()?;
-            file.check_name(head.meta.last_log_id)?;
-            state = AppliedState {
-                machine: Machine::thaw(frozen),
-                last_applied: head.meta.last_log_id,
-                membership: head.meta.last_membership.clone(),
-                ever_members: head.ever_members,
-                history: HashHistory::default(),
-            };
-            if let Some(log_id) = state.last_applied {
-                state.advance_to(log_id);
-            }
-            clock.advance_to(state.machine.time());
-            current = Some((head.meta, file));
-        }
+        let file = snapshot_file::newest(&folder)?;
+        let state = AppliedState::load(file.as_ref())?;
+        clock.advance_to(state.machine.time());
+        let current = file.map(|file| (state.meta(), file));
         let (applied, _) = watch::channel(Applied::default());
         let shared = SharedState {
             state: Arc::new(RwLock::new(state)),
@@ -144,23 +125,11 @@ impl StateStore {
         purged: Option<LogId>,
         cluster: Option<ClusterId>,
     ) -> Result<(), SnapshotFileError> {
-        let state = self.shared.state.read();
-        if purged > state.last_applied {
-            return Err(SnapshotFileError::Missing {
-                path: self.folder.clone(),
-                purged: purged.map_or(0, |purged| purged.index),
-                found: state.last_applied.map(|last| last.index),
-            });
-        }
-        let found = state.machine.cluster_id();
-        if let (Some((_, file)), Some(cluster), Some(found)) = (&self.current, cluster, found)
-            && cluster != found
-        {
-            return Err(file.damaged(format!(
-                "it belongs to cluster {found}, but this node belongs to {cluster}"
-            )));
-        }
-        Ok(())
+        let file = self.current.as_ref().map(|(_, file)| file);
+        self.shared
+            .state
+            .read()
+            .check(&self.folder, file, purged, cluster)
     }
 
     pub(crate) fn shared(&self) -> SharedState {
@@ -222,10 +191,7 @@ impl StateStore {
                 self.shared.stats.entry_commands.observe(commands);
             }
             EntryPayload::Membership(membership) => {
-                let mut state = self.shared.state.write();
-                state.ever_members.extend(membership.nodes().map(|(id, _)| *id));
-                state.membership = StoredMembership::new(Some(entry.log_id), membership);
-                state.advance_to(entry.log_id);
+                self.shared.state.write().set_membership(entry.log_id, membership);
             }
         }
         let took = started.elapsed();

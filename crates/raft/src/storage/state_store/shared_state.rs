@@ -1,6 +1,5 @@
 //! The applied state, as its readers see it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -10,11 +9,11 @@ use tokio::sync::watch;
 
 use brama_core::{FeatureLevel, Machine};
 
-use super::SnapshotHead;
-use crate::consistency::{HashHistory, StateHashes};
+use super::{AppliedState, SnapshotHead};
+use crate::consistency::StateHashes;
 use crate::stats::StateStats;
 use crate::status::Applied;
-use crate::types::{LogId, Member, SnapshotMeta, StoredMembership};
+use crate::types::{Member, StoredMembership};
 
 /// Size of the log that triggers a snapshot before the number of entries does. The log must also be
 /// longer than the last snapshot. An entry can contain thousands of commands, and a restart has to
@@ -45,22 +44,6 @@ pub(crate) enum MembershipStatus {
     Removed,
     /// It was never a member, as far as the applied entries show.
     Unknown,
-}
-
-pub(super) struct AppliedState {
-    pub(super) machine: Machine,
-    pub(super) last_applied: Option<LogId>,
-    pub(super) membership: StoredMembership,
-    pub(super) ever_members: BTreeSet<u64>,
-    pub(super) history: HashHistory,
-}
-
-impl AppliedState {
-    /// Call when an entry was applied.
-    pub(super) fn advance_to(&mut self, log_id: LogId) {
-        self.last_applied = Some(log_id);
-        self.history.record(log_id.index, self.machine.state_hash());
-    }
 }
 
 impl SharedState {
@@ -140,10 +123,7 @@ impl SharedState {
     pub(super) fn freeze(&self) -> (SnapshotHead, brama_core::snapshot::Frozen) {
         let state = self.state.read();
         let head = SnapshotHead {
-            meta: SnapshotMeta {
-                last_log_id: state.last_applied,
-                last_membership: state.membership.clone(),
-            },
+            meta: state.meta(),
             ever_members: state.ever_members.clone(),
         };
         (head, state.machine.freeze())

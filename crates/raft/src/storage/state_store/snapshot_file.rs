@@ -109,27 +109,30 @@ pub(crate) struct SnapshotFile {
 /// Opens the newest snapshot in `folder`, and deletes incomplete ones of earlier processes.
 pub(crate) fn newest(folder: &Path) -> Result<Option<SnapshotFile>, SnapshotFileError> {
     fs::create_dir_all(folder).map_err(io_error("create", folder))?;
-    let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
-        let path = entry.map_err(io_error("list", folder))?.path();
-        let name = path
-            .file_name()
-            .map(|name| name.to_string_lossy().into_owned())
-            .unwrap_or_default();
-        if name.ends_with(TEMPORARY) {
-            fs::remove_file(&path).map_err(io_error("remove", &path))?;
-        } else if name.ends_with(SUFFIX) {
-            names.push(name);
-        }
+    for path in files(folder, TEMPORARY)? {
+        fs::remove_file(&path).map_err(io_error("remove", &path))?;
     }
     // The process that renamed the newest snapshot may have been killed before it could sync the
     // folder. From now on the log that it covers can be purged.
     sync_folder(folder)?;
-    names.sort();
-    names
-        .pop()
-        .map(|name| SnapshotFile::open(folder.join(name)))
-        .transpose()
+    find_newest(folder)
+}
+
+/// Opens the newest snapshot in `folder`, and changes nothing.
+pub(super) fn find_newest(folder: &Path) -> Result<Option<SnapshotFile>, SnapshotFileError> {
+    let newest = files(folder, SUFFIX)?.into_iter().max();
+    newest.map(SnapshotFile::open).transpose()
+}
+
+fn files(folder: &Path, suffix: &str) -> Result<Vec<PathBuf>, SnapshotFileError> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
+        let entry = entry.map_err(io_error("list", folder))?;
+        if entry.file_name().to_string_lossy().ends_with(suffix) {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths)
 }
 
 impl SnapshotFile {
@@ -143,14 +146,20 @@ impl SnapshotFile {
         state: &Frozen,
     ) -> Result<Self, SnapshotFileError> {
         failpoints::pass(Point::SnapshotBefore);
+        let file = Self::write_temporary(folder, head, state)?;
+        let path = file.path.clone();
+        file.publish(folder, head.meta.last_log_id)
+            .inspect_err(|_| discard(&path))
+    }
+
+    /// Writes a snapshot that counts only after [`SnapshotFile::publish`].
+    pub(crate) fn write_temporary(
+        folder: &Path,
+        head: &SnapshotHead,
+        state: &Frozen,
+    ) -> Result<Self, SnapshotFileError> {
         let path = folder.join(format!("build-{:032x}{TEMPORARY}", rand::random::<u128>()));
-        let kept =
-            Self::write_to(&path, head, state).and_then(|file| file.publish(folder, head.meta.last_log_id));
-        if kept.is_err() {
-            // An incomplete snapshot uses space. If this fails, the next start deletes it.
-            let _ = fs::remove_file(&path);
-        }
-        kept
+        Self::write_to(&path, head, state).inspect_err(|_| discard(&path))
     }
 
     fn write_to(path: &Path, head: &SnapshotHead, state: &Frozen) -> Result<Self, SnapshotFileError> {
@@ -174,22 +183,16 @@ impl SnapshotFile {
     /// Gives a complete temporary file its final name, and deletes older snapshots. Both are
     /// durable then.
     pub(crate) fn publish(self, folder: &Path, last: Option<LogId>) -> Result<Self, SnapshotFileError> {
-        let name = name(last);
-        let path = folder.join(&name);
+        let path = folder.join(name(last));
         if path != self.path {
             failpoints::pass(Point::RenameBefore);
             fs::rename(&self.path, &path).map_err(io_error("rename", &self.path))?;
             sync_folder(folder)?;
             failpoints::pass(Point::RenameAfter);
         }
-        for entry in fs::read_dir(folder).map_err(io_error("list", folder))? {
-            let other = entry.map_err(io_error("list", folder))?.path();
-            let other_name = other
-                .file_name()
-                .map(|name| name.to_string_lossy().into_owned())
-                .unwrap_or_default();
+        for other in files(folder, SUFFIX)? {
             // A snapshot with a higher index was installed while this one was built.
-            if other_name.ends_with(SUFFIX) && other_name < name {
+            if other < path {
                 match fs::remove_file(&other) {
                     // A snapshot can be built while one is installed. Both delete older ones.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -384,11 +387,15 @@ impl IncomingSnapshot {
 
 impl Drop for IncomingSnapshot {
     fn drop(&mut self) {
-        // An incomplete snapshot is useless. If this fails, the next start deletes it.
         if !self.finished {
-            let _ = fs::remove_file(&self.path);
+            discard(&self.path);
         }
     }
+}
+
+/// Deletes an incomplete snapshot. If this fails, the next start deletes it.
+fn discard(path: &Path) {
+    let _ = fs::remove_file(path);
 }
 
 /// The name of a snapshot that covers the log up to this entry.

@@ -76,6 +76,9 @@ impl Calls {
         }
         let message = self.message(route, request).await?;
         let response = self.call(route, &message).await?;
+        if route.is_file() {
+            return Ok(stream::respond_with_file(response.into_body()));
+        }
         if route.is_stream() {
             return Ok(stream::respond(route, response.into_body()));
         }
@@ -113,7 +116,7 @@ impl Calls {
             }
         }
         json.add_query(route, parts.uri.query().unwrap_or_default())?;
-        if route.is_stream() {
+        if route.is_stream() && !route.is_file() {
             json.resume(route, &parts.headers);
         }
         if route.method.input().get_field_by_name(VOCABULARY).is_some() {

@@ -57,7 +57,9 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         }));
     }
     let output = schemas.message(&method.output());
-    let mut ok = if route.is_stream() {
+    let mut ok = if route.is_file() {
+        json!({ "content": { "application/octet-stream": {} } })
+    } else if route.is_stream() {
         if method.input().get_field_by_name("after").is_some() {
             parameters.push(json!({
                 "name": "Last-Event-ID", "in": "header", "schema": { "type": "string" },
@@ -69,6 +71,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         json!({ "content": { "application/json": { "schema": output } } })
     };
     ok["description"] = match route.is_stream() {
+        true if route.is_file() => "The file. An error aborts the response.".to_owned(),
         true => format!(
             "Server-sent events. The data of each are a {} as JSON.",
             method.output().name()

@@ -235,6 +235,11 @@ impl Route {
         self.method.is_server_streaming()
     }
 
+    /// Whether that stream is a file: the `data` of all its messages.
+    pub(super) fn is_file(&self) -> bool {
+        self.method.output().name() == "BackupChunk"
+    }
+
     /// Whether the request is a report, which can be made exactly-once.
     pub(super) fn is_report(&self) -> bool {
         let mut fields = self.body.iter().flat_map(|body| &body.fields);

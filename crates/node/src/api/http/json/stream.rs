@@ -1,4 +1,4 @@
-//! Sends a stream of messages as server-sent events.
+//! Sends a stream of messages as server-sent events, or as a file.
 //!
 //! ```text
 //! id: CURSOR               a browser sends it back as Last-Event-ID when it reconnects
@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::HeaderName;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse as _, Response};
 use bytes::{Buf as _, BytesMut};
+use futures::{Stream, StreamExt as _};
 use http_body_util::BodyExt as _;
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -31,16 +33,17 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// Responds with the messages in the body of a gRPC response.
 pub(super) fn respond(route: &Route, body: Body) -> Response {
-    let messages = Messages {
-        message_type: route.output,
-        has_events: !route.is_of_fleet(),
-        body,
-        received: BytesMut::new(),
-        has_ended: false,
-    };
-    let events = futures::stream::unfold(messages, |mut messages| async move {
-        let event = messages.next().await?;
-        Some((Ok::<_, Infallible>(event), messages))
+    let (message_type, has_events) = (route.output, !route.is_of_fleet());
+    let events = messages(body).scan((), move |(), message| {
+        let event = match message {
+            Ok(message) => event(message_type, has_events, &message),
+            Err(status) => Some(
+                Event::default()
+                    .event("problem")
+                    .data(Problem::from(status).json().to_string()),
+            ),
+        };
+        std::future::ready(event.map(Ok::<_, Infallible>))
     });
     // nginx would collect events until its buffer is full.
     let unbuffered = [(HeaderName::from_static("x-accel-buffering"), "no")];
@@ -48,10 +51,34 @@ pub(super) fn respond(route: &Route, body: Body) -> Response {
     (unbuffered, events).into_response()
 }
 
+/// Responds with the data in a stream of [`v1::BackupChunk`]. An error aborts the response.
+pub(super) fn respond_with_file(body: Body) -> Response {
+    let data = messages(body).map(|message| {
+        let chunk = v1::BackupChunk::decode(message?);
+        chunk
+            .map(|chunk| chunk.data)
+            .map_err(|error| Status::internal(error.to_string()))
+    });
+    let headers = [
+        (CONTENT_TYPE, "application/octet-stream"),
+        (CACHE_CONTROL, "no-store"),
+    ];
+    (headers, Body::from_stream(data)).into_response()
+}
+
+/// The messages in the body of a gRPC response. An error is the last item.
+fn messages(body: Body) -> impl Stream<Item = Result<BytesMut, Status>> {
+    let messages = Messages {
+        body,
+        received: BytesMut::new(),
+        has_ended: false,
+    };
+    futures::stream::unfold(messages, async |mut messages| {
+        Some((messages.next().await?, messages))
+    })
+}
+
 struct Messages {
-    message_type: &'static MessageType,
-    /// Whether the messages have a cursor and a kind.
-    has_events: bool,
     body: Body,
     /// Bytes that are not a whole message yet.
     received: BytesMut,
@@ -59,10 +86,10 @@ struct Messages {
 }
 
 impl Messages {
-    async fn next(&mut self) -> Option<Event> {
+    async fn next(&mut self) -> Option<Result<BytesMut, Status>> {
         loop {
             if let Some(message) = self.take_message() {
-                return self.event(&message);
+                return Some(Ok(message));
             }
             if self.has_ended {
                 return None;
@@ -73,10 +100,7 @@ impl Messages {
                 Err(frame) => {
                     self.has_ended = true;
                     let status = frame.trailers_ref().and_then(Status::from_header_map)?;
-                    return (status.code() != Code::Ok).then(|| {
-                        let problem = Problem::from(status).json();
-                        Event::default().event("problem").data(problem.to_string())
-                    });
+                    return (status.code() != Code::Ok).then_some(Err(status));
                 }
             }
         }
@@ -91,25 +115,26 @@ impl Messages {
         self.received.advance(PREFIX_BYTES);
         Some(self.received.split_to(length))
     }
+}
 
-    /// `None` ends the stream: the message is not one of this protocol, which would be a bug.
-    fn event(&self, message: &[u8]) -> Option<Event> {
-        let mut json = Vec::with_capacity(2 * message.len());
-        self.message_type.write(message, &mut json).ok()?;
-        let mut event = Event::default().data(String::from_utf8(json).ok()?);
-        if !self.has_events {
-            return Some(event);
-        }
-        // Each message of a stream of events can be read as this type.
-        let kind = v1::WatchResponse::decode(message).ok()?;
-        if !kind.cursor.is_empty() {
-            event = event.id(kind.cursor);
-        }
-        Some(match kind.message? {
-            Message::Event(_) => event,
-            Message::Progress(_) => event.event("progress"),
-            Message::Snapshot(_) => event.event("snapshot"),
-            Message::Synced(_) => event.event("synced"),
-        })
+/// `has_events`: the message has a cursor and a kind.
+/// `None` ends the stream: the message is not one of this protocol, which would be a bug.
+fn event(message_type: &MessageType, has_events: bool, message: &[u8]) -> Option<Event> {
+    let mut json = Vec::with_capacity(2 * message.len());
+    message_type.write(message, &mut json).ok()?;
+    let mut event = Event::default().data(String::from_utf8(json).ok()?);
+    if !has_events {
+        return Some(event);
     }
+    // Each message of a stream of events can be read as this type.
+    let kind = v1::WatchResponse::decode(message).ok()?;
+    if !kind.cursor.is_empty() {
+        event = event.id(kind.cursor);
+    }
+    Some(match kind.message? {
+        Message::Event(_) => event,
+        Message::Progress(_) => event.event("progress"),
+        Message::Snapshot(_) => event.event("snapshot"),
+        Message::Synced(_) => event.event("synced"),
+    })
 }

@@ -27,7 +27,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::operations::{self, Operation};
-use super::{SyncData, sync_folder};
+use super::{Access, SyncData, sync_folder};
 use crate::storage::log_store::errors::LogError;
 
 const MAGIC: &[u8; 8] = b"BRAMAJN2";
@@ -129,10 +129,10 @@ impl JournalFile {
     }
 
     /// Opens the file, and returns the identity of its log. `None` if the header is damaged.
-    pub(super) fn open(folder: &Path, slot: u32) -> io::Result<Option<(Self, Identity)>> {
+    pub(super) fn open(folder: &Path, slot: u32, access: Access) -> io::Result<Option<(Self, Identity)>> {
         let file = File::options()
             .read(true)
-            .write(true)
+            .write(access == Access::Write)
             .open(folder.join(name(slot)))?;
         let bytes = file.metadata()?.len();
         let mut header = [0; FILE_HEADER];
@@ -414,7 +414,7 @@ mod tests {
 
     /// `before`, `after` and operations of all groups in the file.
     fn found(dir: &TempDir) -> Vec<(u64, u64, Vec<u8>)> {
-        let (mut file, identity) = JournalFile::open(dir.path(), 0).unwrap().unwrap();
+        let (mut file, identity) = JournalFile::open(dir.path(), 0, Access::Write).unwrap().unwrap();
         let content = fs::read(dir.path().join(name(0))).unwrap();
         let groups = file.groups(&content, &identity);
         groups
@@ -497,7 +497,10 @@ mod tests {
         let (dir, _) = file(5);
         for at in 0..FILE_HEADER as u64 {
             flip(&dir, at);
-            assert!(JournalFile::open(dir.path(), 0).unwrap().is_none(), "byte {at}");
+            assert!(
+                JournalFile::open(dir.path(), 0, Access::Write).unwrap().is_none(),
+                "byte {at}"
+            );
             flip(&dir, at);
         }
         let path = dir.path().join(name(0));
@@ -507,15 +510,15 @@ mod tests {
             .unwrap()
             .set_len(39)
             .unwrap();
-        assert!(JournalFile::open(dir.path(), 0).unwrap().is_none());
+        assert!(JournalFile::open(dir.path(), 0, Access::Write).unwrap().is_none());
     }
 
     #[test]
     fn a_file_with_the_last_generation_is_rejected() {
         let (dir, _) = file(u64::MAX - 1);
-        assert!(JournalFile::open(dir.path(), 0).unwrap().is_some());
+        assert!(JournalFile::open(dir.path(), 0, Access::Write).unwrap().is_some());
         let (dir, _) = file(u64::MAX);
-        assert!(JournalFile::open(dir.path(), 0).unwrap().is_none());
+        assert!(JournalFile::open(dir.path(), 0, Access::Write).unwrap().is_none());
     }
 
     /// A release has written these bytes, so they never change.
@@ -550,7 +553,7 @@ mod tests {
         newer[32..].copy_from_slice(&checksum);
         write(&newer);
         assert_eq!(found(), Some(3));
-        assert!(JournalFile::open(dir.path(), 0).unwrap().is_none());
+        assert!(JournalFile::open(dir.path(), 0, Access::Write).unwrap().is_none());
     }
 
     #[test]

@@ -40,7 +40,7 @@ use self::rotation::JournalFiles;
 use crate::failpoints::{self, Point};
 use crate::storage::log_store::codec::{self, DecodeError};
 use crate::storage::log_store::errors::LogError;
-use crate::storage::log_store::metadata::{DurableMark, LogMetadata, METADATA_VERSION};
+use crate::storage::log_store::metadata::{Access, DurableMark, LogMetadata, METADATA_VERSION};
 use crate::types::Entry;
 
 /// Makes a file durable. Tests replace it. A [`File`] uses `fdatasync`.
@@ -94,15 +94,25 @@ impl Disk {
         expected: Option<&Identity>,
         file_bytes: u64,
     ) -> Result<(Self, LogMetadata), LogError> {
+        Self::open_for(Access::Write, folder, expected, file_bytes)
+    }
+
+    /// As [`Disk::open`]. With [`Access::Read`], all writes fail.
+    pub(super) fn open_for(
+        access: Access,
+        folder: &Path,
+        expected: Option<&Identity>,
+        file_bytes: u64,
+    ) -> Result<(Self, LogMetadata), LogError> {
         let mark_path = folder.join(MARK_FILE);
         if mark_path.metadata().map_or(0, |found| found.len()) == 0 {
             return Err(LogError::Missing { path: mark_path });
         }
         let (mark, durable) =
-            DurableMark::open(&mark_path).map_err(|e| LogError::io("open", &mark_path, e))?;
+            DurableMark::open(&mark_path, access).map_err(|e| LogError::io("open", &mark_path, e))?;
         let durable = durable.ok_or_else(|| damaged(&mark_path, "it differs from what was written"))?;
 
-        let (found, identity) = rotation::find(folder, expected)?;
+        let (found, identity) = rotation::find(folder, expected, access)?;
         let mut replay = Replay::default();
         let mut newest = None;
         let mut files = Vec::new();
@@ -128,10 +138,12 @@ impl Disk {
         // other nodes rely on it, so it is synced. If a sync had failed, the kernel treats the
         // newest group as written, and would not write it again. So that group is written once
         // more.
-        if let Some(newest) = newest {
-            newest.rewrite().map_err(|e| LogError::io("write", folder, e))?;
+        if access == Access::Write {
+            if let Some(newest) = newest {
+                newest.rewrite().map_err(|e| LogError::io("write", folder, e))?;
+            }
+            sync_files(folder)?;
         }
-        sync_files(folder)?;
         let files = JournalFiles::new(folder, identity, file_bytes, files, metadata.seq);
         let disk = Self {
             folder: folder.to_path_buf(),

@@ -14,9 +14,9 @@ use parking_lot::RwLock;
 
 #[cfg(test)]
 use super::SyncData;
-use super::damaged;
 use super::index::EntryIndex;
 use super::journal::{self, Identity, JournalFile};
+use super::{Access, damaged};
 use crate::failpoints::{self, Point};
 use crate::storage::log_store::errors::LogError;
 
@@ -62,6 +62,7 @@ enum Spare {
 pub(super) fn find(
     folder: &Path,
     expected: Option<&Identity>,
+    access: Access,
 ) -> Result<(Vec<JournalFile>, Identity), LogError> {
     let failed = |error| LogError::io("list", folder, error);
     let mut slots = Vec::new();
@@ -70,7 +71,7 @@ pub(super) fn find(
         let name = name.to_string_lossy();
         if let Some(slot) = journal::slot(&name) {
             slots.push(slot);
-        } else if name.ends_with(journal::UNFINISHED) {
+        } else if name.ends_with(journal::UNFINISHED) && access == Access::Write {
             // The process ended while it created this file.
             let path = folder.join(&*name);
             fs::remove_file(&path).map_err(|e| LogError::io("remove", path, e))?;
@@ -87,7 +88,7 @@ pub(super) fn find(
         if path.metadata().map_or(0, |found| found.len()) == 0 {
             return Err(LogError::Missing { path });
         }
-        let opened = JournalFile::open(folder, *slot).map_err(|e| LogError::io("open", &path, e))?;
+        let opened = JournalFile::open(folder, *slot, access).map_err(|e| LogError::io("open", &path, e))?;
         let Some((file, of)) = opened else {
             return Err(match JournalFile::newer_format(folder, *slot) {
                 Ok(Some(found)) => LogError::NewerFormat {

@@ -57,7 +57,11 @@ fn the_bytes_of_the_log_never_change() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().join("mark");
     DurableMark::create(&path).unwrap();
-    DurableMark::open(&path).unwrap().0.write(300).unwrap();
+    DurableMark::open(&path, super::super::metadata::Access::Write)
+        .unwrap()
+        .0
+        .write(300)
+        .unwrap();
     let mark = std::fs::read(&path).unwrap();
     let found = [blank, normal, membership, bytes, mark].map(hex::encode);
     let pinned = [

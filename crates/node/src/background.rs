@@ -1,5 +1,5 @@
-//! Threads that get processor time only when the node does not need it: a busy minute takes
-//! a second to write, and reports must not wait for that.
+//! Threads that get processor time only when the node does not need it: a busy minute of history
+//! or a backup takes a second to write, and reports must not wait for that.
 
 use std::io;
 use std::thread::{Builder, JoinHandle};
@@ -10,23 +10,23 @@ use std::thread::{Builder, JoinHandle};
 const NICENESS: i32 = 10;
 
 /// Starts a thread with a low priority.
-pub(super) fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
-    Builder::new().name("history".into()).spawn(move || {
+    Builder::new().name("background".into()).spawn(move || {
         // On other systems, this would concern the whole process.
         #[cfg(target_os = "linux")]
         if let Err(error) = rustix::process::setpriority_process(None, NICENESS) {
-            tracing::debug!(%error, "history has the same priority as the node");
+            tracing::debug!(%error, "background work has the same priority as the node");
         }
         work()
     })
 }
 
 /// Runs work on such a thread, and waits for its result. The work is finished even if nobody waits.
-pub(super) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
     let thread = spawn(work).map_err(|error| error.to_string())?;
     let joined = tokio::task::spawn_blocking(move || thread.join()).await;
     let joined = joined.map_err(|error| error.to_string())?;
-    joined.map_err(|_| "a thread for history has panicked".to_owned())
+    joined.map_err(|_| "a background thread has panicked".to_owned())
 }

@@ -1,0 +1,153 @@
+//! The commands `restore` and `recover`.
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use brama_core::snapshot::Frozen;
+use brama_core::{ClusterTime, FeatureLevel};
+use brama_node::backup::{self, BackupError, NewCluster, StoppedNode};
+use brama_node::config::Config;
+use clap::Args;
+use serde_json::json;
+
+use super::inspect::{Summary, read_node};
+use super::{failed, progress_bar, time_text};
+use crate::config::ConfigArgs;
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+
+/// `brama restore ..`
+#[derive(Args, Debug)]
+pub(crate) struct Restore {
+    /// The backup
+    file: PathBuf,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// `brama recover ..`
+#[derive(Args, Debug)]
+pub(crate) struct Recover {
+    /// The data directory of the surviving node; nothing in it is changed
+    #[arg(value_name = "DATA_DIR")]
+    source: PathBuf,
+    /// Continue although a member of the old cluster responds, or the node is out of service
+    #[arg(long)]
+    force: bool,
+    /// Leave out the history and the audit
+    #[arg(long)]
+    no_history: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args, Debug)]
+struct Target {
+    /// Print the summary as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten, next_help_heading = "The node that creates the new cluster")]
+    node: ConfigArgs,
+}
+
+pub(crate) fn restore(args: Restore) -> CommandResult {
+    let config = args.target.node.load()?.config;
+    let (backup, cluster) =
+        backup::restore(&args.file, &config, &mut progress_bar("restoring")).map_err(failed)?;
+    let summary = Summary::of_backup(&args.file, &backup);
+    let time = ClusterTime::from_micros(backup.origin.time_us);
+    explain(summary, &backup.state, time, &cluster, &config, args.target.json)
+}
+
+pub(crate) async fn recover(args: Recover) -> CommandResult {
+    let config = args.target.node.load()?.config;
+    let node = read_node(&args.source)?;
+    if !args.force {
+        check_survivor(&node, &config).await?;
+    }
+    let recovered = backup::recover(
+        &args.source,
+        &node,
+        !args.no_history,
+        &config,
+        &mut progress_bar("recovering"),
+    );
+    let cluster = recovered.map_err(|error| match error {
+        BackupError::History(_) => failed(error).with_hint("--no-history leaves it out"),
+        error => failed(error),
+    })?;
+    let summary = Summary::of_node(&args.source, &node);
+    explain(
+        summary,
+        &node.state,
+        node.state.reader().time(),
+        &cluster,
+        &config,
+        args.target.json,
+    )?;
+    if node.unconfirmed_entries > 0 {
+        eprint_line(
+            "note: the state includes the unconfirmed log entries; their callers may have got no response",
+        );
+    }
+    Ok(())
+}
+
+async fn check_survivor(node: &StoppedNode, config: &Config) -> CommandResult {
+    let refused = |text| CommandError::new(ExitCode::General, text);
+    if let Some(why) = &node.out_of_service {
+        return Err(refused(format!("this node is out of service: {why}"))
+            .with_hint("use another node or a backup; --force uses this data anyway"));
+    }
+    let running = backup::running_members(node, config).await.map_err(failed)?;
+    if running.is_empty() {
+        return Ok(());
+    }
+    let running: Vec<_> = running
+        .iter()
+        .map(|(id, address)| format!("node {id} at {address}"))
+        .collect();
+    Err(refused(format!("the old cluster still responds: {}", running.join(", "))).with_hint(
+        "if it has a majority, replace the lost node instead. Otherwise stop all old nodes, and recover from the one for \
+         which `brama inspect` shows the highest revision. --force skips this check",
+    ))
+}
+
+/// Says what was done, what is lost, and what to do next. `time`: up to when the state is complete.
+fn explain(
+    mut summary: Summary,
+    state: &Frozen,
+    time: ClusterTime,
+    cluster: &NewCluster,
+    config: &Config,
+    as_json: bool,
+) -> CommandResult {
+    summary.set("history_minutes", json!(cluster.history_minutes));
+    summary.set("new_cluster_id", json!(cluster.id.to_string()));
+    summary.print(as_json)?;
+    let (machine, node) = (state.reader(), &config.node);
+    if !as_json {
+        let mut out = std::io::stdout().lock();
+        writeln!(
+            out,
+            "\nNode {} creates the new cluster from {}.",
+            node.id,
+            node.data_dir.display()
+        )?;
+        writeln!(
+            out,
+            "Start it, and start all other nodes of cluster.members with empty data directories."
+        )?;
+        if machine.feature_level() < FeatureLevel::NEWEST {
+            writeln!(out, "Then raise the feature level with `brama cluster upgrade`.")?;
+        }
+        writeln!(out)?;
+    }
+    let (revision, time) = (machine.revision(), time_text(time));
+    eprint_line(&format!(
+        "warning: reports and changes after revision {revision} ({time}) are lost, also if they were acknowledged"
+    ));
+    eprint_line(
+        "warning: tokens that were revoked since then are valid again: check `brama token list`, and revoke them again",
+    );
+    Ok(())
+}

@@ -1,0 +1,38 @@
+//! The service `brama.v1.Backups`.
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use tonic::{Request, Response, Status};
+
+use brama_proto::v1;
+use brama_proto::v1::backups_server::Backups;
+use v1::consistency::Level;
+
+use super::open;
+use crate::access;
+use crate::api::Api;
+
+#[tonic::async_trait]
+impl Backups for Api {
+    type CreateStream = BoxStream<'static, Result<v1::BackupChunk, Status>>;
+
+    async fn create(
+        &self,
+        request: Request<v1::BackupRequest>,
+    ) -> Result<Response<Self::CreateStream>, Status> {
+        let (request, deadline) = open(request)?;
+        self.ensure_consistency(request.consistency, Level::Linearizable(true), deadline)
+            .await?;
+        let chunks = self.backups.begin(request.with_history)?;
+        let caller = access::current().map(|caller| caller.to_string());
+        tracing::info!(caller, with_history = request.with_history, "sending a backup");
+        let stopping = self.end_streams.clone();
+        let checked = chunks.map(move |chunk| match stopping.is_cancelled() {
+            true => Err(Status::unavailable(
+                "the node is stopping: make the backup on another one",
+            )),
+            false => chunk,
+        });
+        Ok(Response::new(checked.boxed()))
+    }
+}

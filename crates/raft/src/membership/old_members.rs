@@ -1,0 +1,33 @@
+//! Looks for running members of a cluster that an operator wants to replace.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::net::TcpStream;
+
+use super::handshake::handshake;
+use crate::environment::Environment;
+use crate::network::peers::Peers;
+use crate::storage::data_dir::StoppedNode;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The ids and peer addresses of the members of this node's cluster that may be running.
+///
+/// A process that accepts a connection and does not say who it is counts, too: it may be paused,
+/// or need other certificates than those of `environment`.
+pub async fn running_members(node: &StoppedNode, environment: Arc<dyn Environment>) -> Vec<(u64, String)> {
+    let peers = &Peers::new(node.node_id, None, environment);
+    let checks = node.members.iter().map(|(id, address)| async move {
+        tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+            .await
+            .ok()?
+            .ok()?;
+        let is_other = handshake(peers, address)
+            .await
+            .is_ok_and(|peer| peer.cluster != Some(node.cluster_id));
+        (!is_other).then(|| (*id, address.clone()))
+    });
+    join_all(checks).await.into_iter().flatten().collect()
+}

@@ -1,0 +1,165 @@
+//! `restored.state`: the state with which a node creates its cluster, instead of an empty one.
+//!
+//! A restore creates the file under another name first, and renames it last. A node does not start
+//! while that name exists, so an interrupted restore never creates an empty cluster. The node
+//! removes the file when the state is in a snapshot: see `membership::bootstrap`.
+
+use std::fs::{self, File};
+use std::io::{BufReader, BufWriter, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+use brama_core::ClusterTime;
+use brama_core::command::ClusterId;
+use brama_core::snapshot::Frozen;
+
+use super::{
+    DataDir, DataDirError, Identity, LOCK_FILE, complete, create, durable_dir, exists, failed, lock,
+    sync_folder, write_identity,
+};
+
+const FILE: &str = "restored.state";
+const DRAFT: &str = "restored.state.new";
+/// A new file system has it.
+const LOST_AND_FOUND: &str = "lost+found";
+const BUFFER_BYTES: usize = 1024 * 1024;
+
+/// The data directory of the first node of a restored cluster. If it is dropped before
+/// [`NewDataDir::finish`], it is empty again. All methods block.
+#[derive(Debug)]
+pub struct NewDataDir {
+    path: PathBuf,
+    cluster: ClusterId,
+    is_finished: bool,
+    _lock: File,
+}
+
+impl NewDataDir {
+    /// Creates the directory if necessary, and chooses a new cluster id.
+    ///
+    /// # Errors
+    /// When the directory is not empty, or cannot be written.
+    pub fn create(path: &Path, node_id: u64, cluster_name: &str) -> Result<Self, DataDirError> {
+        durable_dir::create(path, sync_folder)?;
+        // Before the lock, which is a file. After it, because another process may have been faster.
+        check_empty(path)?;
+        let lock = lock(path)?;
+        check_empty(path)?;
+        let new = Self {
+            path: path.to_owned(),
+            cluster: ClusterId(rand::random()),
+            is_finished: false,
+            _lock: lock,
+        };
+        let draft = path.join(DRAFT);
+        File::create(&draft).map_err(failed("create", &draft))?;
+        sync_folder(path)?;
+        let identity = Identity {
+            cluster_id: Some(new.cluster),
+            ..create(path, node_id, cluster_name)?
+        };
+        write_identity(path, &identity)?;
+        complete(path)?;
+        Ok(new)
+    }
+
+    /// The id of the new cluster.
+    pub fn cluster_id(&self) -> ClusterId {
+        self.cluster
+    }
+
+    /// Stores the state durably. A node can start with the directory then. `now`: the wall clock.
+    ///
+    /// # Errors
+    /// When the state cannot be written.
+    pub fn finish(mut self, state: Frozen, now: ClusterTime) -> Result<(), DataDirError> {
+        let (state, draft) = (state.restored(self.cluster, now), self.path.join(DRAFT));
+        let write = || {
+            let mut out = BufWriter::with_capacity(BUFFER_BYTES, File::create(&draft)?);
+            state.write_to(&mut out)?;
+            out.flush()?;
+            out.get_ref().sync_all()
+        };
+        write().map_err(failed("write", &draft))?;
+        fs::rename(&draft, self.path.join(FILE)).map_err(failed("rename", &draft))?;
+        sync_folder(&self.path)?;
+        self.is_finished = true;
+        Ok(())
+    }
+}
+
+impl Drop for NewDataDir {
+    fn drop(&mut self) {
+        if self.is_finished {
+            return;
+        }
+        let mut paths = content(&self.path).unwrap_or_default();
+        paths.sort_by_key(|path| path.ends_with(DRAFT) || path.ends_with(FILE));
+        // The draft is last. After an error it stays, and keeps a node from starting.
+        let _ = paths.into_iter().try_for_each(|path| match path.is_dir() {
+            true => fs::remove_dir_all(path),
+            false => fs::remove_file(path),
+        });
+    }
+}
+
+impl DataDir {
+    /// Whether a restored state waits for its cluster. Blocks.
+    pub(crate) fn is_restored(&self) -> Result<bool, DataDirError> {
+        exists(&self.path.join(FILE))
+    }
+
+    /// Reads that state. Blocks.
+    pub(crate) fn restored_state(&self) -> Result<Option<Frozen>, DataDirError> {
+        read(&self.path)
+    }
+
+    /// Removes that state. Call when a snapshot has it. Blocks.
+    pub(crate) fn remove_restored_state(&self) -> Result<(), DataDirError> {
+        let path = self.path.join(FILE);
+        fs::remove_file(&path).map_err(failed("remove", &path))
+    }
+}
+
+pub(super) fn read(folder: &Path) -> Result<Option<Frozen>, DataDirError> {
+    let path = folder.join(FILE);
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(failed("open", &path))?,
+    };
+    let state = Frozen::read_from(&mut BufReader::with_capacity(BUFFER_BYTES, file));
+    state
+        .map(Some)
+        .map_err(|source| DataDirError::DamagedRestore { path, source })
+}
+
+pub(super) fn check_finished(folder: &Path) -> Result<(), DataDirError> {
+    match exists(&folder.join(DRAFT))? {
+        true => Err(DataDirError::RestoreUnfinished {
+            path: folder.to_owned(),
+        }),
+        false => Ok(()),
+    }
+}
+
+fn check_empty(folder: &Path) -> Result<(), DataDirError> {
+    check_finished(folder)?;
+    match content(folder)?.iter().min().and_then(|path| path.file_name()) {
+        Some(found) => Err(DataDirError::NotEmpty {
+            path: folder.to_owned(),
+            found: found.into(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// The files and folders that are data.
+fn content(folder: &Path) -> Result<Vec<PathBuf>, DataDirError> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder).map_err(failed("list", folder))? {
+        let path = entry.map_err(failed("list", folder))?.path();
+        if !path.ends_with(LOCK_FILE) && !path.ends_with(LOST_AND_FOUND) {
+            paths.push(path);
+        }
+    }
+    Ok(paths)
+}
