@@ -27,7 +27,7 @@ fn a_failed_backup_or_restore_leaves_everything_as_it_was() {
     site.says("brama backup data", 1, "not a regular file");
     site.says("brama backup missing/folder", 1, "cannot create missing/folder");
     site.end("node1", "TERM");
-    site.says("brama backup good.backup", 6, "no node");
+    site.says("brama backup good.backup", 6, "cannot reach any node");
     site.sh("cmp good.backup copy; test -z \"$(find . -name '*.partial')\"; mv data old");
 
     site.sh("head -c -1 copy > cut; cp copy changed; printf x | dd of=changed bs=1 seek=2000 conv=notrunc");

@@ -10,7 +10,7 @@ use crate::support::eventually;
 const ALL: [usize; 3] = [1, 2, 3];
 /// Something of each kind.
 const FILL: &str = "brama configure --max-attempts 7
-    brama profile put slow --select scope=shop --expiry 1h
+    brama profile set slow --bind scope=shop --expiry 1h
     brama register pay --scope shop --metadata team=a
     brama report pay --scope shop --success 5 --failure 7
     brama register 'żółć/€' --failure-rate-threshold 50% --window '10 calls'
@@ -79,15 +79,13 @@ fn a_backup_is_restored() {
     let [restore, review] = blocks("backup.md", "Restore", "sh");
     ALL.iter().for_each(|id| site.end(&format!("node{id}"), "KILL"));
     site.says(&restore, 1, "already has data");
-    site.sh("mv data/node1 old1; mv data/node2 old2");
+    site.sh("mv data/node1 old1; mv data/node3 old3");
     site.says(&restore, 0, "tokens that were revoked since then are valid again");
-    site.serve(3);
-    site.wait_for_log("node3", "started");
+    site.serve(2);
     site.serve(1);
-    site.wait_for_log("node1", "waiting for member 2");
-    // A node with the old data is not made a member. It would make an empty one exit.
-    site.end("node3", "KILL");
-    site.sh("mv data/node3 old3");
+    site.wait_for_log("node1", "node 2 still has the data of cluster");
+    site.end("node2", "KILL");
+    site.sh("mv data/node2 old2");
     site.start(&[2, 3]);
 
     assert!(site.sh(&review).out.contains("checkout"));
@@ -101,16 +99,17 @@ fn a_backup_is_restored() {
     );
     site.until("brama audit | grep checkout");
     site.sh("brama success pay --scope shop --token-file checkout.token");
-    site.restart(1);
-    site.sh(
-        "brama status pay --scope shop --endpoints db1.internal:7401; test ! -e data/node1/restored.state",
-    );
 
+    // An old node returns.
     site.end("node3", "KILL");
     site.sh("rm -r data/node3; mv old3 data/node3");
     site.serve(3);
-    site.wait_for_log("node1", "node 3 has another data directory");
-    site.sh("brama register served --if-exists keep --endpoints db1.internal:7401");
+    site.wait_for_log("node3", "started");
+    site.restart(1);
+    site.wait_for_log("node1", "another node (node 3 of cluster");
+    site.sh(
+        "brama status pay --scope shop --endpoints db1.internal:7401; test ! -e data/node1/restored.state",
+    );
 }
 
 #[test]

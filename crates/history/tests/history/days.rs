@@ -322,3 +322,34 @@ fn a_day_that_was_set_aside_and_never_read_returns() {
     assert_equal(&timelines(&cluster, &node), &expected, "returned");
     assert!(!aside.exists());
 }
+
+#[test]
+fn an_exported_history_continues_in_another_cluster() {
+    let [old_folder, new_folder] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (mut cluster, old) = (cluster(), open(old_folder.path()));
+    let mut backup = None;
+    run(&mut cluster, |cluster, step| {
+        cluster.record(&old);
+        if step == 100 {
+            backup = Some((cluster.machine.freeze(), cluster.now, timelines(cluster, &old)));
+        }
+    });
+    // The history is ahead of the state.
+    let (state, now, expected) = backup.unwrap();
+    (cluster.machine, cluster.now) = (brama_core::Machine::thaw(state), now);
+    let new_id = brama_core::command::ClusterId(8);
+    let mut import = History::open(new_folder.path(), new_id).unwrap().import();
+    let exported = old.export(cluster.machine.revision(), &mut |part, _| {
+        import
+            .add(brama_history::Part::decode(&part.encode()).unwrap())
+            .unwrap();
+        true
+    });
+    exported.unwrap();
+    assert!(import.finish().unwrap() >= 16);
+
+    let new = History::open(new_folder.path(), new_id).unwrap();
+    cluster.record(&new);
+    assert_equal(&timelines(&cluster, &new), &expected, "imported");
+    assert_eq!(new.counters().damaged.load(Relaxed), 0);
+}

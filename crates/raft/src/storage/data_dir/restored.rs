@@ -93,6 +93,7 @@ impl Drop for NewDataDir {
             return;
         }
         let mut paths = content(&self.path).unwrap_or_default();
+        paths.push(self.path.join(LOCK_FILE));
         paths.sort_by_key(|path| path.ends_with(DRAFT) || path.ends_with(FILE));
         // The draft is last. After an error it stays, and keeps a node from starting.
         let _ = paths.into_iter().try_for_each(|path| match path.is_dir() {
