@@ -175,7 +175,7 @@ fn a_node_writes_backups_regularly_and_keeps_the_newest() {
     let mut site = Site::init(1);
     let [section] = blocks("backup.md", "Back up regularly", "toml");
     site.edit_config(1, |text| {
-        format!("{text}{}", section.replace("1h", "1s").replace("24", "2"))
+        format!("{text}{}", section.replace("/var/backups/brama", "backups").replace("1h", "1s").replace("24", "2"))
     });
     site.sh("mkdir backups; touch backups/brama-00000000-node1-20200101T000000Z.backup");
     site.start(&[1]);
