@@ -265,7 +265,7 @@ impl Client {
     /// Whether the cluster is reachable, since when, and how old the cached states are.
     pub fn health(&self) -> Health {
         let state = &self.parts.state;
-        state.connectivity.health(state.known_revision())
+        state.connectivity.health(|| state.known_revision())
     }
 
     /// Changes of the [`Client::health`] mode from now on. A slow reader misses the oldest ones.

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, ReentrantMutex};
 use tokio::sync::broadcast;
 
 /// Events that are kept for a slow reader of
@@ -74,6 +74,9 @@ pub enum HealthEvent {
 /// The mode of a client.
 #[derive(Debug)]
 pub(crate) struct Connectivity {
+    /// Held while the mode and the circuits change, so that nobody reads a mode that calls do not
+    /// obey yet. Reentrant, because the program's log or metrics may read the health meanwhile.
+    changing: ReentrantMutex<()>,
     state: Mutex<State>,
     is_degraded: AtomicBool,
     has_stopped: AtomicBool,
@@ -100,6 +103,7 @@ impl Connectivity {
             last_contact: None,
         };
         Self {
+            changing: ReentrantMutex::new(()),
             state: Mutex::new(state),
             is_degraded: AtomicBool::new(false),
             has_stopped: AtomicBool::new(false),
@@ -128,8 +132,10 @@ impl Connectivity {
         }
     }
 
-    pub(crate) fn health(&self, revision: u64) -> Health {
+    pub(crate) fn health(&self, revision: impl FnOnce() -> u64) -> Health {
         self.log_if_stopped();
+        let _unchanged = self.changing.lock();
+        let revision = revision();
         let state = self.state.lock();
         Health {
             mode: state.mode,
@@ -149,32 +155,35 @@ impl Connectivity {
         self.state.lock().last_contact = Some(Instant::now());
     }
 
-    pub(crate) fn enter_connected(&self) {
+    /// Programs see the new mode only after `update_circuits`.
+    pub(crate) fn enter_connected(&self, update_circuits: impl FnOnce()) {
+        let _changing = self.changing.lock();
         self.on_contact();
-        if let Some(after) = self.enter(Mode::Connected) {
+        let was_degraded_for = self.enter(Mode::Connected);
+        update_circuits();
+        if let Some(after) = was_degraded_for {
             tracing::info!(?after, "the cluster is reachable again");
             let _ = self.events.send(HealthEvent::Recovered { after });
         }
     }
 
-    pub(crate) fn enter_degraded(&self) {
-        if !self.is_degraded() {
+    /// Programs see the new mode only after `update_circuits`.
+    pub(crate) fn enter_degraded(&self, update_circuits: impl FnOnce()) {
+        let _changing = self.changing.lock();
+        let is_new = !self.is_degraded();
+        if is_new && !self.has_stopped() {
             tracing::warn!("the cluster is unreachable; the client decides alone");
-            self.degrade();
+        }
+        self.enter(Mode::Degraded);
+        update_circuits();
+        if is_new {
+            let _ = self.events.send(HealthEvent::Degraded);
         }
     }
 
-    /// The client's tasks have ended.
+    /// The client's tasks have ended. The caller enters degraded mode.
     pub(crate) fn stop(&self) {
         self.has_stopped.store(true, Ordering::Release);
-        if !self.is_degraded() {
-            self.degrade();
-        }
-    }
-
-    fn degrade(&self) {
-        self.enter(Mode::Degraded);
-        let _ = self.events.send(HealthEvent::Degraded);
     }
 
     /// Returns how long the client was degraded, if this ends degraded mode.
@@ -190,5 +199,39 @@ impl Connectivity {
         #[cfg(feature = "metrics")]
         crate::metrics::set_degraded(mode == Mode::Degraded);
         (before == Mode::Degraded).then_some(lasted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mode_is_announced_after_the_circuits_are_updated() {
+        let connectivity = Connectivity::new();
+        let mut events = connectivity.events();
+        for mode in [Mode::Degraded, Mode::Connected] {
+            let is_updated = AtomicBool::new(false);
+            let update = || {
+                // The other thread has time to read the mode too early.
+                std::thread::sleep(Duration::from_millis(50));
+                assert!(events.is_empty());
+                assert_eq!(connectivity.health(|| 0).mode, mode, "a log may read it");
+                is_updated.store(true, Ordering::SeqCst);
+            };
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    while connectivity.health(|| 0).mode != mode {
+                        std::thread::yield_now();
+                    }
+                    assert!(is_updated.load(Ordering::SeqCst), "{mode:?}");
+                });
+                match mode {
+                    Mode::Degraded => connectivity.enter_degraded(update),
+                    _ => connectivity.enter_connected(update),
+                }
+            });
+            events.try_recv().expect("an event");
+        }
     }
 }

@@ -62,10 +62,16 @@ impl Drop for StopGuard {
         }
         self.pool.drop_all_connections();
         self.state.connectivity.stop();
-        for circuit in self.registry.all() {
+        enter_degraded_mode(&self.state, &self.registry);
+    }
+}
+
+fn enter_degraded_mode(state: &ClientState, registry: &Registry) {
+    state.connectivity.enter_degraded(|| {
+        for circuit in registry.all() {
             circuit.enter_degraded_mode();
         }
-    }
+    });
 }
 
 impl CacheSync {
@@ -150,11 +156,7 @@ impl CacheSync {
     }
 
     pub(super) fn enter_degraded_mode(&self) {
-        self.state.connectivity.enter_degraded();
-        self.registry
-            .all()
-            .iter()
-            .for_each(|circuit| circuit.enter_degraded_mode());
+        enter_degraded_mode(&self.state, &self.registry);
     }
 
     /// A dead node is noticed after two pings or heartbeats.

@@ -152,8 +152,8 @@ impl ViewSync<'_> {
         if let Some(header) = first.first().and_then(|message| message.header.as_ref()) {
             self.sync.check_cluster(&header.cluster_id);
         }
-        self.sync.state.connectivity.enter_connected();
-        first.into_iter().for_each(|message| self.on_message(message));
+        let connectivity = &self.sync.state.connectivity;
+        connectivity.enter_connected(|| first.into_iter().for_each(|message| self.on_message(message)));
         if let Some(streams) = self.streams.as_mut().filter(|_| !is_complete) {
             streams.tags.clear();
             self.plan.open_within(REFRESH_DELAY);
@@ -227,11 +227,11 @@ impl ViewSync<'_> {
         self.plan.on_opened(streams.node);
         pool.use_only(streams.node);
         (self.opening, self.plan.open_at) = (None, None);
-        state.connectivity.enter_connected();
-        registry
-            .all()
-            .iter()
-            .for_each(|circuit| circuit.leave_degraded_mode());
+        state.connectivity.enter_connected(|| {
+            for circuit in registry.all() {
+                circuit.leave_degraded_mode();
+            }
+        });
         true
     }
 

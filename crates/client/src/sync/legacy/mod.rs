@@ -139,26 +139,27 @@ impl SyncLoop<'_> {
         if let Some(defaults) = opened.defaults {
             state.set_defaults(defaults);
         }
-        state.connectivity.enter_connected();
-        for status in &opened.circuits {
-            if let Some(circuit) = registry.get(&status.name) {
-                circuit.update_from_status(status, &clock);
+        state.connectivity.enter_connected(|| {
+            for status in &opened.circuits {
+                if let Some(circuit) = registry.get(&status.name) {
+                    circuit.update_from_status(status, &clock);
+                }
             }
-        }
-        let registered: hashbrown::HashSet<&CircuitName, rustc_hash::FxBuildHasher> =
-            opened.circuits.iter().map(|status| &status.name).collect();
-        for name in &opened.unregistered {
-            if let Some(circuit) = registry.get(name) {
-                circuit.on_unregistered_before(opened.revision);
+            let registered: hashbrown::HashSet<&CircuitName, rustc_hash::FxBuildHasher> =
+                opened.circuits.iter().map(|status| &status.name).collect();
+            for name in &opened.unregistered {
+                if let Some(circuit) = registry.get(name) {
+                    circuit.on_unregistered_before(opened.revision);
+                }
             }
-        }
-        for circuit in &opened.requested {
-            if !registered.contains(circuit.name()) {
-                circuit.update_not_registered(opened.revision);
+            for circuit in &opened.requested {
+                if !registered.contains(circuit.name()) {
+                    circuit.update_not_registered(opened.revision);
+                }
             }
-        }
-        state.advance_revision(opened.revision);
-        state.advance_policies(opened.revision);
+            state.advance_revision(opened.revision);
+            state.advance_policies(opened.revision);
+        });
         if registry.len() == opened.requested.len() {
             self.cursor_before_new = None;
         }
