@@ -8,7 +8,7 @@ use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
 use brama_core::policy::{Expiry, Policy};
 use brama_core::reply::Reply;
 use brama_core::{Command, Summary};
-use brama_raft::{AdminError, ProposeError, ReadError, Replica, Role};
+use brama_raft::{AdminError, ProposeError, ReadError, Replica, Role, TimeSource};
 
 use crate::common::{Cluster, name, register, soon};
 
@@ -434,6 +434,22 @@ async fn timers_ignore_jumps_of_the_wall_clocks() {
     cluster.stop().await;
 }
 
+/// All nodes are down for ten seconds, in which their wall clocks also jump.
+///
+/// Cluster time may continue some milliseconds late, which is longer than a real restart takes.
+async fn time_continues_after_a_restart(cluster: &mut Cluster, jumps_ms: [i64; 3]) {
+    let before = cluster.replica(0).now();
+    for i in 0..3 {
+        cluster.down(i).await;
+    }
+    for (clock, jump_ms) in cluster.clocks.iter().zip(jumps_ms) {
+        clock.jump(10_000 + jump_ms);
+    }
+    cluster.up_all().await;
+    let passed = cluster.replica(cluster.leader().await).now().since(before);
+    assert!((9..60).contains(&passed.as_secs()), "time advanced by {passed:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn one_wrong_wall_clock_ends_no_timer_early_after_a_restart_of_the_cluster() {
     let mut cluster = Cluster::start().await;
@@ -453,22 +469,7 @@ async fn one_wrong_wall_clock_ends_no_timer_early_after_a_restart_of_the_cluster
         .await
         .unwrap();
     cluster.replica(0).linearize(soon()).await.unwrap();
-    let before = cluster.replica(0).now();
-    for i in 0..3 {
-        cluster.down(i).await;
-    }
-    cluster.clocks[1].jump(86_400_000);
-    for i in 0..3 {
-        cluster.up(i).await.unwrap();
-    }
-    let leader = cluster.leader().await;
-    let now = cluster.replica(leader).now();
-    assert!(now >= before, "{now} is before {before}");
-    assert!(
-        now.since(before) < Duration::from_secs(60),
-        "time advanced by {:?}",
-        now.since(before)
-    );
+    time_continues_after_a_restart(&mut cluster, [0, 86_400_000, 0]).await;
     cluster.stop().await;
 }
 
@@ -479,32 +480,27 @@ async fn a_restarted_cluster_continues_its_time_if_all_wall_clocks_are_ahead() {
     for clock in &cluster.clocks {
         clock.jump(3_600_000);
     }
-    let noted = |cluster: &Cluster| {
-        (0..3).all(|i| {
-            let text = std::fs::read_to_string(cluster.data_dir(i).join("clock.json")).unwrap_or_default();
-            // One hour in microseconds, with a tolerance of some milliseconds.
-            text.contains("-359999") || text.contains("-360000")
+    // A follower's clock is behind by the delay of an entry, so each node has its own difference.
+    let is_stored = |i: usize| {
+        let text = std::fs::read_to_string(cluster.data_dir(i).join("clock.json")).unwrap_or_default();
+        let file: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let now = cluster.replica(i).now().as_micros() as i64;
+        let ahead = now - cluster.clocks[i].wall().as_micros() as i64;
+        // A node tolerates 10 ms, and these wall clocks count whole milliseconds.
+        let stored = file["ahead_of_wall_us"].as_i64();
+        stored.is_some_and(|stored| {
+            stored.abs_diff(ahead) <= 12_000 && stored.abs_diff(-3_600_000_000) < 1_000_000
         })
     };
     let deadline = soon();
-    while !noted(&cluster) {
+    while !(0..3).all(is_stored) {
         assert!(
             tokio::time::Instant::now() < deadline,
             "the difference is not stored"
         );
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let before = cluster.replica(0).now();
-    for i in 0..3 {
-        cluster.down(i).await;
-    }
-    for i in 0..3 {
-        cluster.up(i).await.unwrap();
-    }
-    let now = cluster.replica(cluster.leader().await).now();
-    assert!(now >= before, "{now} is before {before}");
-    let passed = now.since(before);
-    assert!(passed < Duration::from_secs(60), "time advanced by {passed:?}");
+    time_continues_after_a_restart(&mut cluster, [0; 3]).await;
     cluster.stop().await;
 }
 
