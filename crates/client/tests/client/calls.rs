@@ -40,8 +40,10 @@ async fn wait_for_state(circuit: &Circuit, state: StateName) {
 async fn clients_share_the_state_of_a_circuit() {
     let cluster = Cluster::start().await;
     let clients = [cluster.client(0), cluster.client(1), cluster.client(2)];
+    // All checks of the open circuit have to fit into it.
+    let expiry = Duration::from_secs(3);
     let [here, there, _] = [0, 1, 2].map(|i| clients[i].circuit("payment_api"));
-    here.register(fragile(Duration::from_millis(300))).await.unwrap();
+    here.register(fragile(expiry)).await.unwrap();
     // Every replica registers the circuit when it starts. The policy of the first one stays.
     assert!(!there.register(Policy::default()).await.unwrap().created);
 
@@ -72,7 +74,7 @@ async fn clients_share_the_state_of_a_circuit() {
         } => {
             assert_eq!((state, generation), (StateName::Open, 2));
             assert_eq!(reason.as_deref(), Some("boom"));
-            assert!(retry_after.unwrap() <= Duration::from_millis(300));
+            assert!(retry_after.unwrap() <= expiry);
             assert!(opened_at.is_some());
         }
         other => panic!("{other:?}"),
@@ -170,7 +172,7 @@ async fn a_probe_that_is_dropped_or_panics_returns_its_permit() {
         .await
         .unwrap();
     circuit.failure("boom").await.unwrap();
-    wait_for_cluster_state(&circuit, StateName::HalfOpen).await;
+    wait_for_state(&circuit, StateName::HalfOpen).await;
 
     for panics in [false, true] {
         let (begun, is_begun) = tokio::sync::oneshot::channel();

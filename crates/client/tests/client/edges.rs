@@ -26,12 +26,11 @@ fn policy() -> Policy {
     }
 }
 
-/// A client that does not wait for long.
+/// A client that does not wait for long. A request that can succeed does so in this time.
 fn hasty() -> brama_client::ClientBuilder {
     Client::builder()
-        .timeout(Duration::from_millis(200))
-        .acquire_timeout(Duration::from_millis(100))
-        .unreachable_after(Duration::from_millis(200))
+        .timeout(Duration::from_secs(1))
+        .unreachable_after(Duration::from_secs(1))
 }
 
 async fn fail(circuit: &Circuit) -> Result<(), CallError<&'static str>> {

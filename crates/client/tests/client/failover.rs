@@ -71,9 +71,10 @@ async fn a_lost_response_to_a_request_that_is_not_idempotent_is_an_unknown_outco
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_quorum_requests_fail_in_time_and_outcomes_are_kept() {
     let mut cluster = Cluster::start().await;
-    let client = cluster.client(0).with_timeout(Duration::from_millis(800));
+    let client = cluster.client(0);
+    client.circuit("payment_api").register(patient()).await.unwrap();
+    let client = client.with_timeout(Duration::from_millis(800));
     let circuit = client.circuit("payment_api");
-    circuit.register(patient()).await.unwrap();
     cluster.down(1).await;
     cluster.down(2).await;
 

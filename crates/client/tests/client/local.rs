@@ -180,6 +180,7 @@ async fn circuits_are_up_to_date_from_their_first_use() {
     let (client, admin) = (cluster.client(0), cluster.client(1));
     let first = client.circuit("first");
     admin.circuit("first").register(patient()).await.unwrap();
+    wait_for_state(&first, StateName::Closed).await;
     first.try_acquire().await.unwrap().success();
     // The state of each new circuit is known at its first call, also if it is not registered.
     for n in 0..20 {
@@ -345,8 +346,12 @@ async fn without_any_node_the_client_decides_as_configured() {
                 _ => assert_eq!(rejected, 8),
             }
             assert!(asked.elapsed() < Duration::from_secs(2));
-            tokio::time::sleep(Duration::from_millis(400)).await;
-            assert_eq!(client.health().mode, Mode::Degraded);
+            within("the client is degraded", async {
+                while client.health().mode != Mode::Degraded {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            })
+            .await;
         }
     }
 }

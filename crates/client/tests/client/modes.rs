@@ -493,8 +493,8 @@ async fn modes_change_while_the_client_is_disconnected() {
     let lasts = Duration::from_secs(4);
     there(&ended).set_mode(mode, None, None).await.unwrap();
     there(&holds).set_mode(mode, None, None).await.unwrap();
-    there(&ends).set_mode(mode, Some(lasts), None).await.unwrap();
     let began = Instant::now();
+    there(&ends).set_mode(mode, Some(lasts), None).await.unwrap();
     until("the client obeys", || {
         [&ended, &ends, &holds].into_iter().all(rejects)
     })
@@ -563,8 +563,9 @@ fn a_mode_ends_although_the_leader_is_killed() {
     let client = runtime.block_on(settings.connect()).unwrap();
     let circuit = client.circuit("bank");
     let lasts = Duration::from_secs(3);
+    runtime.block_on(circuit.register(Policy::new())).unwrap();
+    let asked = Instant::now();
     runtime.block_on(async {
-        circuit.register(Policy::new()).await.unwrap();
         let mode = CircuitMode::ForcedOpen;
         circuit.set_mode(mode, Some(lasts), None).await.unwrap();
         until("the client obeys", || rejects(&circuit)).await;
@@ -574,7 +575,7 @@ fn a_mode_ends_although_the_leader_is_killed() {
     runtime.block_on(until("the mode ends", || passes(&circuit)));
     let lasted = began.elapsed();
     assert!(
-        lasted > lasts - Duration::from_secs(1) && lasted < lasts + Duration::from_secs(2),
+        asked.elapsed() >= lasts - Duration::from_millis(100) && lasted < lasts + Duration::from_secs(2),
         "{lasted:?}"
     );
 }

@@ -21,8 +21,7 @@ struct Test {
 impl Test {
     async fn start(policy: Policy) -> Self {
         let cluster = FakeCluster::start().await.unwrap();
-        let settings = Client::builder().unreachable_after(Duration::from_millis(100));
-        let client = cluster.client_with(settings).unwrap();
+        let client = cluster.client().unwrap();
         let circuit = client.circuit("bank");
         circuit.register(policy.expiry(EXPIRY)).await.unwrap();
         Self {

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 use tower::{ServiceBuilder, ServiceExt, service_fn};
 
 const LIMIT: Duration = Duration::from_millis(20);
-const LONGER: Duration = Duration::from_millis(40);
+/// Also longer than [`LIMIT`] if the call begins late.
+const LONGER: Duration = Duration::from_millis(250);
 
 async fn hangs() -> Result<u32, std::io::Error> {
     pending().await

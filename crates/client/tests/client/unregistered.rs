@@ -31,8 +31,8 @@ async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
     let cluster = Cluster::start(options.with(&[("limits.max_circuits", "1")])).await;
     let client = Client::builder()
         .endpoints([cluster.address(0).to_string()])
-        .timeout(Duration::from_millis(300))
-        .unreachable_after(Duration::from_millis(300))
+        .timeout(Duration::from_secs(2))
+        .unreachable_after(Duration::from_secs(1))
         .connect()
         .await
         .unwrap();

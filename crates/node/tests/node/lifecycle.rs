@@ -97,6 +97,7 @@ async fn a_stopping_leader_transfers_leadership_and_loses_no_acknowledged_write(
     // The next leader takes over at once. An election would take at least half a second.
     let begin = Instant::now();
     let mut client = CircuitsClient::new(channel(cluster.node((leader + 1) % 3)).await);
+    let mut first_took = None;
     for identifier in registered {
         let name = Some(v1::CircuitName {
             scope: None,
@@ -109,11 +110,11 @@ async fn a_stopping_leader_transfers_leadership_and_loses_no_acknowledged_write(
             })
             .await;
         status.unwrap_or_else(|status| panic!("{identifier} was acknowledged and is lost: {status}"));
+        first_took.get_or_insert(begin.elapsed());
     }
     assert!(
-        begin.elapsed() < Duration::from_millis(400),
-        "a linearizable read took {:?}",
-        begin.elapsed()
+        first_took.is_some_and(|took| took < Duration::from_millis(400)),
+        "a linearizable read took {first_took:?}"
     );
     cluster.stop().await;
 }

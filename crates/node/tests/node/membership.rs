@@ -17,6 +17,8 @@ async fn a_node_joins_becomes_leader_and_is_removed() {
     // Every node lists the members.
     let mut leaders = BTreeSet::new();
     for i in 0..3 {
+        // After this read, the node has the circuit.
+        cluster.revision(i).await;
         let status = status(&cluster, i).await;
         assert_eq!(ids(&status.members), [1, 2, 3]);
         assert!(status.members.iter().all(|member| member.voter));
