@@ -9,10 +9,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 
-/// The first port. The data in `tests/released` needs fixed ports below it.
-const FIRST: u16 = 24_000;
+/// The first port. The last one is below the default ports (7401), and below those of
+/// `brama dev --free-ports` (from 10,000), which knows nothing of the reservations.
+const FIRST: u16 = 2_000;
 /// The number of ports.
-const COUNT: u16 = 8_000;
+const COUNT: u16 = 5_000;
 
 /// A port that no other test uses until this is dropped.
 #[derive(Debug)]
