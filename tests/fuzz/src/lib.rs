@@ -4,7 +4,8 @@
 //! decoded again, and must stay the same. Random bytes would mostly fail because of their
 //! checksums, so most targets can correct them first ([`Input::is_sealed`]).
 //!
-//! `scripts/fuzz` runs the targets with libFuzzer. The tests of this crate only run the seeds.
+//! `scripts/fuzz` runs the targets with libFuzzer. The tests of this crate run the seeds, and
+//! random changes of them without the guidance of coverage.
 
 mod commands;
 mod configuration;
@@ -133,6 +134,45 @@ mod tests {
                     seed.len()
                 );
                 (target.run)(&seed);
+            }
+        }
+    }
+
+    /// Makes one to four changes. The same `number` gives the same input.
+    fn changed(seeds: &[Vec<u8>], number: u64) -> Vec<u8> {
+        let mut draws = 0_u64;
+        let mut below = |limit: usize| {
+            draws += 1;
+            xxhash_rust::xxh3::xxh3_64_with_seed(&draws.to_le_bytes(), number) as usize % limit
+        };
+        let mut input = seeds[below(seeds.len())].clone();
+        for _ in 0..=below(4) {
+            let at = below(input.len() + 1);
+            let end = input.len().min(at + 1 + below(8));
+            let other = &seeds[below(seeds.len())];
+            let (removed, inserted) = match below(6) {
+                0 => (at..input.len(), Vec::new()),
+                1 => (at..end, Vec::new()),
+                2 => (at..end, vec![[0, 0x7f, 0x80, 0xff][below(4)]; end - at]),
+                3 => (
+                    at..at,
+                    other[below(other.len() + 1)..].iter().take(16).copied().collect(),
+                ),
+                _ => (at..input.len().min(at + 1), vec![below(256) as u8]),
+            };
+            input.splice(removed, inserted);
+        }
+        input
+    }
+
+    #[test]
+    fn changed_seeds_hold() {
+        for target in &TARGETS {
+            let seeds = (target.seeds)();
+            for number in 0..2000 {
+                let input = changed(&seeds, number);
+                let result = std::panic::catch_unwind(|| (target.run)(&input));
+                assert!(result.is_ok(), "{}: {}", target.name, hex::encode(input));
             }
         }
     }
