@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use tonic_prost_build::manual;
 
-const PUBLIC: [&str; 9] = [
+const PUBLIC: [&str; 11] = [
     "brama/v1/types.proto",
     "brama/v1/circuits.proto",
     "brama/v1/events.proto",
@@ -13,6 +13,8 @@ const PUBLIC: [&str; 9] = [
     "brama/v1/control.proto",
     "brama/v1/access.proto",
     "brama/v1/history.proto",
+    "brama/v1/monitor.proto",
+    "brama/v1/webhooks.proto",
     "brama/v1/fleet.proto",
     "brama/v1/errors.proto",
 ];
@@ -35,6 +37,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".brama.v1.Event.results")
         .boxed(".brama.v1.SyncResponse.defaults")
         .boxed(".brama.v1.Event.policy_change")
+        .boxed(".brama.v1.Event.incident")
+        .boxed(".brama.v1.Circuit.incident")
         .server_mod_attribute("brama.v1", "#[cfg(feature = \"server\")]")
         .type_attribute("brama.v1.AccessRole", "#[non_exhaustive]")
         .type_attribute("brama.v1.Admit", "#[non_exhaustive]")
@@ -44,6 +48,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute("brama.v1.PolicySource", "#[non_exhaustive]")
         .type_attribute("brama.v1.RuleKind", "#[non_exhaustive]")
         .type_attribute("brama.v1.Verdict", "#[non_exhaustive]")
+        .type_attribute("brama.v1.WebhookFormat", "#[non_exhaustive]")
         .out_dir(&out)
         .compile_fds(all)?;
     generate_encoded_events(&out);

@@ -80,6 +80,7 @@ pub use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
 /// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
+pub use brama_core::incident::{Incident, Trigger};
 pub use brama_core::mode::Mode as CircuitMode;
 pub use brama_core::mode::{ModeStatus, ReplacedMode, UnderlyingState};
 pub use brama_core::policy::{

@@ -56,6 +56,7 @@ commands! {
     CreateToken = "create_token",
     RevokeToken = "revoke_token",
     RecordAction = "record_action",
+    Webhook = "webhook",
 }
 
 /// Results of report items.

@@ -23,6 +23,7 @@
 
 pub(crate) mod controls;
 mod counting;
+mod incidents;
 mod policy_changes;
 pub(crate) mod policy_source;
 mod rule_input;

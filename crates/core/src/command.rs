@@ -20,6 +20,7 @@ use crate::policy::{AddedOption, Expiry, GlobalOptions, Policy, PolicyOption};
 use crate::profile::Profile;
 use crate::report::{ReportDetails, Summary};
 use crate::time::ClusterTime;
+use crate::webhook::WebhookCommand;
 
 /// The content of a log entry: commands that waited at the same time, and the cluster time at which
 /// they are applied.
@@ -122,6 +123,8 @@ pub enum Command {
     RevokeToken(Box<RevokeToken>),
     /// Records what an administrator does outside of the replicated state.
     RecordAction(Box<RecordAction>),
+    /// Changes a webhook, or records a step of a delivery.
+    Webhook(Box<WebhookCommand>),
 }
 
 impl Command {
@@ -130,6 +133,7 @@ impl Command {
         let own = match self {
             Self::Bootstrap(first) => first.feature_level.max(first.needs()),
             Self::CreateToken(_) | Self::RevokeToken(_) | Self::RecordAction(_) => FeatureLevel::FIFTH,
+            Self::Webhook(_) => FeatureLevel::SEVENTH,
             Self::RaiseFeatureLevel { level } => *level,
             Self::Configure(configure) if configure.if_revision.is_some() => {
                 FeatureLevel::FOURTH.max(configure.global.needs())
@@ -187,6 +191,7 @@ impl Command {
             Self::CreateToken(create) => Some(&mut create.caller),
             Self::RevokeToken(revoke) => Some(&mut revoke.caller),
             Self::RecordAction(record) => Some(&mut record.caller),
+            Self::Webhook(webhook) => Some(&mut webhook.caller),
             Self::Bootstrap(_)
             | Self::Report(_)
             | Self::Acquire { .. }

@@ -78,6 +78,7 @@ impl FeatureLevel {
     /// - A longer `retry_after` extends an opening, and a changed ramp applies at once.
     /// - Circuits remember which options `Configure` has set, and which modes a timed one replaced.
     /// - Events have the values of changed options. Rejected and ignored calls have an event.
+    /// - [`Incident`](crate::incident::Incident)s and [`Webhook`](crate::webhook::Webhook)s.
     pub const SEVENTH: Self = Self(7);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::SEVENTH;
@@ -157,6 +158,8 @@ features! {
     has_fleet_protocol: SEVENTH,
     /// Events that are not reports are kept after they have left the event log.
     keeps_older_changes: SEVENTH,
+    /// Circuits and events have incidents.
+    has_incidents: SEVENTH,
 }
 
 impl Default for FeatureLevel {

@@ -21,6 +21,7 @@ pub mod event_log;
 pub mod feature_level;
 pub mod idempotency_key;
 pub mod ids;
+pub mod incident;
 pub mod limits;
 pub mod machine;
 pub mod metadata;
@@ -47,6 +48,7 @@ pub mod state;
 mod tables;
 pub mod time;
 mod validation;
+pub mod webhook;
 
 pub use command::{Batch, Command};
 pub use feature_level::FeatureLevel;

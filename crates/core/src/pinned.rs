@@ -182,7 +182,11 @@ fn every_variant_is_pinned() {
         }
     }
     let newest = FeatureLevel::NEWEST;
-    check::<Command>(commands(newest));
+    let with_seventh = || commands(newest).into_iter().chain(seventh::commands(newest));
+    check::<Command>(with_seventh());
+    check::<crate::webhook::Action>(with_seventh());
+    check::<crate::webhook::Step>(with_seventh());
+    check::<crate::webhook::Format>(with_seventh());
     check::<IfExists>(commands(newest));
     check::<Due>(commands(newest));
     check::<Expiry>(commands(newest));
@@ -192,7 +196,16 @@ fn every_variant_is_pinned() {
     check::<Window>(commands(newest));
     check::<ClassRule>(commands(newest));
     check::<Answer>(answers(newest));
-    check::<Reply>(answers(newest));
+    let seventh = Batch {
+        time: TIME,
+        random: 0,
+        commands: seventh::commands(newest),
+    };
+    check::<Reply>(
+        answers(newest)
+            .into_iter()
+            .chain(Machine::new().apply(7, &seventh)),
+    );
     check::<Refusal>(answers(newest));
     check::<ItemReply>(answers(newest));
     check::<State>(circuits(newest));
@@ -952,6 +965,7 @@ fn circuits_4() -> [Circuit; 2] {
             policy_revision,
             configured: None,
             replaced_modes: Vec::new(),
+            incident: None,
         })),
         ..circuit::sample(2)
     })

@@ -8,6 +8,7 @@ pub use crate::report::Totals;
 
 use crate::access::Rights;
 use crate::ids::{CircuitName, Name};
+use crate::incident::Incident;
 use crate::mode::{Mode, ModeStatus};
 use crate::policy::EffectivePolicy;
 use crate::selector::Selector;
@@ -84,6 +85,9 @@ pub struct CircuitStatus {
     /// The slow calls that then failed. They are part of `slow_calls`, not of `totals`.
     #[serde(with = "crate::feature_level::since_7")]
     pub slow_failures: u64,
+    /// Set while the state by the policy is not closed.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub incident: Option<Box<Incident>>,
 }
 
 impl CircuitStatus {

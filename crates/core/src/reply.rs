@@ -70,6 +70,11 @@ pub enum Reply {
         /// False: there was no such token.
         existed: bool,
     },
+    /// To the removal of a webhook.
+    WebhookRemoved {
+        /// False: there was no such webhook.
+        existed: bool,
+    },
 }
 
 /// What an operator has set, and a registration has left as it was.

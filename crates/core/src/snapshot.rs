@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! magic (8) · version (4) · feature level (4)
-//!   · head · profiles · tokens · circuits · sessions · events · xxh3 (8)
+//!   · head · profiles · tokens · webhooks · circuits · sessions · events · xxh3 (8)
 //! ```
 //!
 //! Numbers in parentheses are sizes in bytes. All integers are big-endian. The hash covers
 //! everything before it. Snapshots of version 2 contain no feature level: theirs is the first. The
 //! feature level of the state determines which version is written, so that all members can read it.
 //!
-//! Head, profiles, tokens, circuits, sessions and events are records: a length (4) and a postcard
+//! The parts from the head to the events are records: a length (4) and a postcard
 //! encoding. They are written and read one by one. So a snapshot is never in memory as a whole, and
 //! a damaged length cannot cause a large allocation.
 
@@ -37,6 +37,7 @@ use crate::tables::cluster_state::{ClusterState, Sweeps};
 use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
 use crate::time::ClusterTime;
+use crate::webhook::Webhooks;
 
 const MAGIC: &[u8; 8] = b"BRAMASTA";
 /// The format versions of snapshots at the first feature level and at later ones. Builds before the
@@ -116,6 +117,8 @@ struct Head {
     /// The number of older changes, which come before the events, and their `complete_after`.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     older_changes: (u64, u64),
+    #[serde(with = "crate::feature_level::since_7")]
+    webhooks: u64,
 }
 
 impl Frozen {
@@ -165,6 +168,7 @@ impl Frozen {
             bulk: state.bulk.clone(),
             tokens: state.tokens.iter().len() as u64,
             older_changes: (state.events.older.len() as u64, state.events.older.complete_after),
+            webhooks: state.webhooks.iter().len() as u64,
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -172,6 +176,9 @@ impl Frozen {
         }
         for token in state.tokens.iter() {
             write_record(&mut out, level, token)?;
+        }
+        for webhook in state.webhooks.iter() {
+            write_record(&mut out, level, webhook)?;
         }
         for (id, circuit) in circuits.iter() {
             write_record(&mut out, level, &(id, &**circuit))?;
@@ -227,6 +234,12 @@ impl Frozen {
         state.tokens = tokens
             .ok_or_else(|| SnapshotError::Damaged("a token is not unique".into()))?
             .into();
+        let mut webhooks = Vec::new();
+        for _ in 0..head.webhooks {
+            webhooks.push(read_record(&mut input, level)?);
+        }
+        state.webhooks = Webhooks::restore(webhooks)
+            .ok_or_else(|| SnapshotError::Damaged("a webhook is not unique".into()))?;
         let mut circuits = Circuits::restore(head.next_circuit, head.generation_floor);
         let mut policies = PolicyInterner::default();
         let mut last_mode = None;

@@ -112,6 +112,7 @@ fn underneath(driver: &Driver, circuit: &str) -> CircuitStatus {
     }
     // The reason of a mode, and events of modes.
     (status.last_reason, status.revision, status.policy.revision) = (None, 0, 0);
+    status.incident.iter_mut().for_each(|incident| incident.id = 0);
     status
 }
 
@@ -119,6 +120,13 @@ fn underneath(driver: &Driver, circuit: &str) -> CircuitStatus {
 fn without_mode(event: &Event) -> Option<(EventKind, Event)> {
     let mut event = event.clone();
     let shadow = event.details.as_mut().and_then(|details| details.shadow.take());
+    if let Some(incident) = event
+        .details
+        .as_mut()
+        .and_then(|details| details.incident.as_mut())
+    {
+        incident.id = 0;
+    }
     if let Some(shadow) = shadow {
         event.previous_state = Some(shadow.previous_state);
         event.new_state = Some(shadow.new_state);

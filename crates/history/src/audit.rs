@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message;
 
-use brama_core::ClusterTime;
 use brama_core::access::{Rights, Role};
-use brama_proto::v1;
+use brama_core::{CircuitName, ClusterTime};
+use brama_proto::{convert, v1};
 
 use crate::history::StoredHistory;
 use crate::time::{start_of, time_of};
@@ -30,6 +30,29 @@ pub struct AuditQuery {
     pub rights: Rights,
     /// Only events without a circuit.
     pub cluster_only: bool,
+    /// Set: the events that end incidents, instead of changes.
+    pub incidents: Option<IncidentFilter>,
+}
+
+/// The circuits whose incidents are read.
+#[derive(Clone, Debug, Default)]
+pub struct IncidentFilter {
+    /// Empty: circuits without a scope. `None`: any.
+    pub scope: Option<String>,
+    /// `None`: any.
+    pub identifier: Option<String>,
+}
+
+impl IncidentFilter {
+    /// Whether a circuit is one of them.
+    pub fn selects(&self, name: &CircuitName) -> bool {
+        let scope = name.scope.as_deref().unwrap_or_default();
+        self.scope.as_deref().is_none_or(|wanted| wanted == scope)
+            && self
+                .identifier
+                .as_deref()
+                .is_none_or(|wanted| wanted == name.identifier)
+    }
 }
 
 /// The newest changes that a query selects.
@@ -51,6 +74,26 @@ struct Kind {
     cause: i32,
     #[prost(bool, tag = "34")]
     by_registration: bool,
+    #[prost(message, optional, tag = "35")]
+    incident: Option<IncidentEnd>,
+}
+
+/// The field of a `brama.v1.Incident` that says whether it has ended.
+#[derive(Clone, Copy, Message)]
+struct IncidentEnd {
+    #[prost(message, optional, tag = "3")]
+    ended_at: Option<()>,
+}
+
+impl Kind {
+    fn ends_incident(self) -> bool {
+        self.incident.is_some_and(|incident| incident.ended_at.is_some())
+    }
+}
+
+/// Whether a stored event ends an incident.
+pub(crate) fn ends_incident(event: &[u8]) -> bool {
+    Kind::decode(event).is_ok_and(Kind::ends_incident)
 }
 
 /// Who causes an event of a circuit. Each has its own limit in a minute.
@@ -62,6 +105,8 @@ pub(crate) enum Source {
     Service,
     /// Manual commands, modes and `configure`.
     Operator,
+    /// Other events that end an incident.
+    Recovery,
 }
 
 impl Source {
@@ -72,6 +117,7 @@ impl Source {
             (_, v1::Cause::Manual) | (v1::EventType::ModeChanged, _) => Self::Operator,
             (v1::EventType::Configured, _) if kind.by_registration => Self::Service,
             (v1::EventType::Configured, _) => Self::Operator,
+            _ if kind.ends_incident() => Self::Recovery,
             _ => Self::Traffic,
         }
     }
@@ -86,7 +132,12 @@ pub(crate) fn is_about_tokens(event: &v1::Event) -> bool {
 
 impl AuditQuery {
     pub(crate) fn selects_cluster(&self) -> bool {
-        self.rights.scopes.is_empty()
+        self.rights.scopes.is_empty() && self.incidents.is_none()
+    }
+
+    pub(crate) fn selects_circuit(&self, name: &CircuitName) -> bool {
+        self.selects_scope(name.scope.as_deref())
+            && self.incidents.as_ref().is_none_or(|filter| filter.selects(name))
     }
 
     pub(crate) fn selects_scope(&self, scope: Option<&str>) -> bool {
@@ -95,6 +146,13 @@ impl AuditQuery {
 
     fn selects(&self, event: &v1::Event) -> bool {
         let is_visible = match &event.name {
+            Some(name) if self.incidents.is_some() => {
+                event
+                    .incident
+                    .as_ref()
+                    .is_some_and(|incident| incident.ended_at.is_some())
+                    && convert::circuit_name(Some(name)).is_ok_and(|name| self.selects_circuit(&name))
+            }
             Some(name) => self.selects_scope(name.scope.as_deref()),
             None => self.selects_cluster() && (self.rights.role == Role::Admin || !is_about_tokens(event)),
         };

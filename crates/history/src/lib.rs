@@ -38,7 +38,7 @@ mod time;
 mod timeline;
 pub mod trial;
 
-pub use audit::{AuditPage, AuditQuery};
+pub use audit::{AuditPage, AuditQuery, IncidentFilter};
 pub use history::{Copying, Counters, History, StoredHistory, Usage};
 pub use minute::{CircuitMinute, CircuitRecord, MinuteRecord, circuit_key, circuit_name};
 pub use outcomes::{LateOutcomes, Outcomes};

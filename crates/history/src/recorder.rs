@@ -20,7 +20,7 @@ use crate::time::minute_of;
 /// Outcomes of one circuit and minute that are stored apart. Each transition begins new ones.
 const MAX_OUTCOMES: usize = 24;
 /// Events of one circuit and minute that are stored, for each [`Source`].
-const MAX_EVENTS: [u16; 3] = [60, 60, 1000];
+const MAX_EVENTS: [u16; 4] = [60, 60, 1000, 600];
 /// The same for events of the whole cluster.
 const MAX_CLUSTER_EVENTS: u16 = 10_000;
 /// A larger event is stored without its metadata.
@@ -61,7 +61,7 @@ struct RunningCircuit {
     minute: CircuitMinute,
     events: Vec<(u64, Vec<u8>)>,
     /// The number of `events` of each [`Source`].
-    stored: [u16; 3],
+    stored: [u16; 4],
 }
 
 /// A report item with successes and failures has two events, and the first one says everything.
@@ -91,7 +91,7 @@ impl Recorder {
         } = record.header;
         let mut running = Running::new(minute, after);
         for circuit in &record.circuits {
-            let mut stored = [0_u16; 3];
+            let mut stored = [0_u16; 4];
             for (_, event) in &circuit.events {
                 stored[Source::of(event) as usize] += 1;
             }
@@ -190,9 +190,14 @@ impl Recorder {
         self.record_of(|_| true)
     }
 
-    /// The current minute of the cluster, and of the circuits with audited events.
+    /// The current minute of the cluster, and of the circuits with audited events or with the end
+    /// of an incident.
     pub(crate) fn audited(&self) -> Option<MinuteRecord> {
-        self.record_of(|circuit| circuit.stored[Source::Operator as usize] > 0)
+        self.record_of(|circuit| {
+            [Source::Operator, Source::Recovery]
+                .iter()
+                .any(|source| circuit.stored[*source as usize] > 0)
+        })
     }
 
     fn record_of(&self, selects: impl Fn(&RunningCircuit) -> bool) -> Option<MinuteRecord> {

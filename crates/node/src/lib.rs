@@ -18,11 +18,13 @@ mod history;
 pub mod lifecycle;
 pub mod logging;
 mod metrics;
+mod monitor;
 mod security;
 mod server;
 pub mod system_clock;
 pub mod timers;
 pub mod token;
+mod webhooks;
 
 pub use brama_raft::fault_build;
 pub use lifecycle::Node;

@@ -50,14 +50,14 @@ use crate::server::connection_limit::ConnectionLimit;
 use crate::server::request_stats::RequestStats;
 use crate::server::{self, GrpcService, Services, accept};
 use crate::system_clock::SystemClock;
-use crate::timers;
+use crate::{timers, webhooks};
 
 /// The time between two runs of the health checks.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(50);
 const CLOSE_HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The services that `grpc.health.v1` reports: the node as a whole, and each service by name. A
 /// client that watches the health of the service it calls connects only if that service is listed.
-const HEALTH_NAMES: [&str; 9] = [
+const HEALTH_NAMES: [&str; 11] = [
     "",
     "brama.v1.Access",
     "brama.v1.Circuits",
@@ -66,7 +66,9 @@ const HEALTH_NAMES: [&str; 9] = [
     "brama.v1.Events",
     "brama.v1.Fleet",
     "brama.v1.History",
+    "brama.v1.Monitor",
     "brama.v1.Nodes",
+    "brama.v1.Webhooks",
 ];
 
 /// Why a node did not start. No part of it is running then.
@@ -232,6 +234,7 @@ impl Node {
             security.clone(),
             access.clone(),
         );
+        let sample = api.monitor().run();
         let health_service = HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let guard = Guard::new(&config);
         match grpc::services(api, health_service, guard.clone()) {
@@ -262,6 +265,15 @@ impl Node {
         let monitor = monitor_health(checks, health, set_ready, set_quorum, node.stop_monitors.clone());
         node.monitors
             .spawn(replica.supervise("health", node.stop_monitors.clone(), monitor));
+        node.monitors
+            .spawn(node.stop_monitors.clone().run_until_cancelled_owned(sample));
+        let deliver = webhooks::run(
+            replica.clone(),
+            config.cluster.name.as_str().into(),
+            node.stop_timers.clone(),
+        );
+        node.tasks
+            .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         let certificates = security.follow_files(node.stop_monitors.clone());
         node.monitors.spawn(certificates);
         node.monitors.spawn(history.run(node.stop_monitors.clone()));

@@ -120,6 +120,23 @@ methods! {
         transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse, |_| NotIdempotent;
         upgrade(UpgradeRequest) -> UpgradeResponse, |_| NotIdempotent;
     }
+    monitor_client::MonitorClient {
+        list_incidents(ListIncidentsRequest) -> ListIncidentsResponse, |_| ReadOnly;
+        list_traffic(ListTrafficRequest) -> ListTrafficResponse, |_| ReadOnly;
+        list_clients(ListClientsRequest) -> ListClientsResponse, |_| ReadOnly;
+        list_callers(ListCallersRequest) -> ListCallersResponse, |_| ReadOnly;
+        list_dependencies(ListDependenciesRequest) -> ListDependenciesResponse, |_| ReadOnly;
+        get_identity(GetIdentityRequest) -> GetIdentityResponse, |_| ReadOnly;
+        node_clients(NodeClientsRequest) -> NodeClientsResponse, |_| ReadOnly;
+    }
+    webhooks_client::WebhooksClient {
+        add_webhook(AddWebhookRequest) -> AddWebhookResponse, |_| NotIdempotent;
+        list_webhooks(ListWebhooksRequest) -> ListWebhooksResponse, |_| ReadOnly;
+        remove_webhook(RemoveWebhookRequest) -> RemoveWebhookResponse, |_| Idempotent;
+        pause_webhook(PauseWebhookRequest) -> WebhookResponse, |_| Overwrites;
+        resume_webhook(ResumeWebhookRequest) -> WebhookResponse, |_| Overwrites;
+        test_webhook(TestWebhookRequest) -> TestWebhookResponse, |_| NotIdempotent;
+    }
     nodes_client::NodesClient {
         list(ListNodesRequest) -> ListNodesResponse, |_| ReadOnly;
     }

@@ -16,6 +16,7 @@ use tonic::{Request, Streaming};
 
 use super::connection::{Connection, MAX_MESSAGE_BYTES};
 use super::errors;
+use super::fleet;
 use super::json::print_json;
 use super::selector::{no_match, parse_selector, selects_circuit, selects_event};
 use super::{event_line, format};
@@ -215,7 +216,13 @@ async fn print_events(
                 (Some(selector), Some(Subscribed::Event(event))) => selects_event(selector, event),
                 _ => true,
             };
-            if is_selected && printer.message(&next)? {
+            let suspects = match &next.message {
+                Some(Subscribed::Event(event)) if is_selected && !printer.json => {
+                    fleet::suspects(connection, event).await
+                }
+                _ => Vec::new(),
+            };
+            if is_selected && printer.message(&next, &suspects)? {
                 return Ok(());
             }
             without_quorum_since = match &next.message {
@@ -331,14 +338,19 @@ impl Printer {
         Ok(())
     }
 
-    /// Prints a message of a subscription. Returns true after the last event.
-    fn message(&mut self, message: &v1::SubscribeResponse) -> Result<bool, CommandError> {
+    /// Prints a message of a subscription. Returns true after the last event. `suspects`: the
+    /// hosts that its event suspects.
+    fn message(
+        &mut self,
+        message: &v1::SubscribeResponse,
+        suspects: &[String],
+    ) -> Result<bool, CommandError> {
         match &message.message {
             Some(Subscribed::Event(event)) => {
                 if self.json {
                     print_json(message)?;
                 } else {
-                    self.event(event, &message.cursor)?;
+                    self.event(event, &message.cursor, suspects)?;
                 }
                 Ok(self.is_last())
             }
@@ -347,9 +359,10 @@ impl Printer {
         }
     }
 
-    fn event(&self, event: &v1::Event, cursor: &str) -> CommandResult {
+    fn event(&self, event: &v1::Event, cursor: &str, suspects: &[String]) -> CommandResult {
         let mut out = std::io::stdout().lock();
-        writeln!(out, "{}", event_line::event(event))?;
+        let hosts: String = suspects.iter().map(|host| format!("  suspect: {host}")).collect();
+        writeln!(out, "{}{hosts}", event_line::event(event))?;
         if self.cursors {
             writeln!(out, "    --from {cursor}")?;
         }

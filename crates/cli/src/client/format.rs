@@ -108,7 +108,7 @@ fn own_state(circuit: &v1::Circuit, now: SystemTime) -> String {
                 Some(at) => format!(", opened {} ago", duration(elapsed(at, now))),
                 None => String::new(),
             };
-            format!("open{end}{opened}")
+            format!("open{end}{opened}{}", since_first_opening(circuit, now))
         }
         v1::State::HalfOpen => {
             let mut text = format!(
@@ -128,11 +128,20 @@ fn own_state(circuit: &v1::Circuit, now: SystemTime) -> String {
                 let next = state(policy.half_open_timeout_to());
                 text += &format!(", {next} in {}", duration(remaining(until, now)));
             }
-            text
+            text + &since_first_opening(circuit, now)
         }
         v1::State::Closed => closed_state(circuit, &policy, now),
         v1::State::Unspecified => state(v1::State::Unspecified).to_owned(),
     }
+}
+
+/// ", incident for 3m 12s" if the circuit has opened again since the start of its incident.
+fn since_first_opening(circuit: &v1::Circuit, now: SystemTime) -> String {
+    let start = circuit.incident.as_ref().and_then(|incident| incident.started_at);
+    let start = start.filter(|start| circuit.opened_at != Some(*start));
+    start.map_or_else(String::new, |start| {
+        format!(", incident for {}", duration(elapsed(&start, now)))
+    })
 }
 
 /// The closed state, and how close the circuit is to opening.

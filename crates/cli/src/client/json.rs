@@ -28,6 +28,11 @@ named! {
     WatchResponse
 }
 
+named! {
+    AddWebhookResponse CircuitIncident Client ListCallersResponse ListWebhooksResponse
+    RemoveWebhookResponse TestWebhookResponse WebhookResponse
+}
+
 /// Prints a message as one line of JSON.
 pub(super) fn print_json<M: Named>(message: &M) -> CommandResult {
     print_json_lines([message])

@@ -11,8 +11,10 @@ mod connection;
 mod errors;
 mod event_line;
 mod events;
+mod fleet;
 mod format;
 mod history;
+mod incidents;
 mod json;
 mod modes;
 mod output;
@@ -25,6 +27,7 @@ mod secure_connection;
 mod selector;
 mod tokens;
 mod top;
+mod webhooks;
 
 use clap::Subcommand;
 
@@ -67,6 +70,10 @@ pub(crate) enum ClientCommand {
     Profile(profiles::Profile),
     /// Show what happened to a circuit in the last days or weeks
     History(history::History),
+    /// List the times in which circuits were not closed, and why
+    Incidents(incidents::Incidents),
+    /// List connected clients, the callers of a circuit, or the dependencies of a service
+    Clients(fleet::Clients),
     /// Show when another policy would have opened a circuit
     TryPolicy(history::TryPolicy),
     /// Show who changed circuits, policies, tokens and members
@@ -77,6 +84,9 @@ pub(crate) enum ClientCommand {
     Events(events::Events),
     /// Show the nodes and the circuits that are not closed, and keep them up to date
     Top(top::Top),
+    /// Send incidents and changes of modes to URLs
+    #[command(subcommand)]
+    Webhook(webhooks::Webhook),
     /// Show and change the nodes of a cluster
     #[command(subcommand)]
     Cluster(cluster::Cluster),
@@ -112,11 +122,14 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Policy(args) => circuits::policy(args).await,
             ClientCommand::Profile(command) => profiles::run(command).await,
             ClientCommand::History(args) => history::history(args).await,
+            ClientCommand::Incidents(args) => incidents::incidents(args).await,
+            ClientCommand::Clients(args) => fleet::clients(args).await,
             ClientCommand::TryPolicy(args) => history::try_policy(args).await,
             ClientCommand::Audit(args) => audit::audit(args).await,
             ClientCommand::Watch(args) => events::watch(args).await,
             ClientCommand::Events(args) => events::events(args).await,
             ClientCommand::Top(args) => top::top(args).await,
+            ClientCommand::Webhook(command) => webhooks::run(command).await,
             ClientCommand::Cluster(command) => cluster::run(command).await,
             ClientCommand::Token(command) => tokens::run(command).await,
         }

@@ -1,5 +1,6 @@
 //! Prints circuits and policies for people.
 
+use std::collections::HashMap;
 use std::io::Write;
 
 use brama_proto::v1;
@@ -50,15 +51,48 @@ fn print_line(out: &mut impl Write, width: usize, label: &str, value: &str, note
     Ok(writeln!(out, "{}", line.trim_end())?)
 }
 
+pub(super) fn print_table<const N: usize>(
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> CommandResult {
+    let mut table = format::table(header);
+    table.add_rows(rows);
+    let mut out = std::io::stdout().lock();
+    Ok(format::table_lines(&table).try_for_each(|line| writeln!(out, "{line}"))?)
+}
+
 /// A table of circuits.
 #[derive(Default)]
 pub(super) struct CircuitTable {
-    rows: Vec<[String; 7]>,
+    rows: Vec<[String; 8]>,
+    /// Without any, the column is left out.
+    traffic: HashMap<v1::CircuitName, String>,
+    /// Whether `traffic` has all circuits with calls.
+    has_all_traffic: bool,
     /// Whether a circuit has a mode. Otherwise, the column is left out.
     has_modes: bool,
 }
 
 impl CircuitTable {
+    /// An empty table that shows this traffic.
+    pub(super) fn with_traffic(response: v1::ListTrafficResponse) -> Self {
+        let has_all_traffic = !response.incomplete && response.total == response.circuits.len() as u64;
+        let entries = response.circuits.into_iter().map(|traffic| {
+            let (rate, percent) = (traffic.calls_per_second, traffic.failed_share * 100.0);
+            let text = match traffic.failures {
+                0 => format!("{rate:.1}"),
+                _ if percent < 1.0 => format!("{rate:.1}, <1% failed"),
+                _ => format!("{rate:.1}, {percent:.0}% failed"),
+            };
+            (traffic.name.unwrap_or_default(), text)
+        });
+        Self {
+            traffic: entries.collect(),
+            has_all_traffic,
+            ..Self::default()
+        }
+    }
+
     /// Adds the circuits of a response.
     pub(super) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
         let now = format::cluster_time(header);
@@ -78,6 +112,10 @@ impl CircuitTable {
                 ),
                 format::ago(circuit.last_failure_at.as_ref(), now),
                 format::ago(circuit.changed_at.as_ref(), now),
+                self.traffic
+                    .get(&name)
+                    .map_or(if self.has_all_traffic { "0" } else { "-" }, String::as_str)
+                    .to_owned(),
                 mode.map_or_else(|| "-".to_owned(), |mode| format::mode_origin(mode, now)),
             ]
         }));
@@ -91,16 +129,23 @@ impl CircuitTable {
             "FAILED CALLS",
             "LAST FAILURE",
             "CHANGED",
+            "CALLS/S",
             "MODE",
         ];
-        let width = if self.has_modes {
-            columns.len()
-        } else {
-            columns.len() - 1
+        let is_shown = |column: &str| match column {
+            "CALLS/S" => !self.traffic.is_empty(),
+            "MODE" => self.has_modes,
+            _ => true,
         };
-        let mut table = format::table(columns.into_iter().take(width));
-        for row in self.rows {
-            table.add_row(row.into_iter().take(width));
+        let mut table = format::table(columns.into_iter().filter(|column| is_shown(column)));
+        for row in &self.rows {
+            table.add_row(
+                columns
+                    .iter()
+                    .zip(row)
+                    .filter(|(column, _)| is_shown(column))
+                    .map(|(_, cell)| cell),
+            );
         }
         let mut out = std::io::stdout().lock();
         for line in format::table_lines(&table) {

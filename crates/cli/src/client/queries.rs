@@ -1,6 +1,7 @@
 //! The commands `status` and `list`.
 
 use std::io::Write;
+use std::time::Duration;
 
 use brama_proto::v1;
 use clap::Args;
@@ -8,15 +9,17 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::args::{ConsistencyArg, NameArg, parse_consistency, parse_state, require_field};
 use super::connection::Connection;
-use super::format;
 use super::json::{print_json, print_json_lines};
 use super::output::{CircuitTable, print_field, print_policy};
 use super::selector::{no_match, parse_selector, selects_circuit};
+use super::{fleet, format, incidents};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
 /// Circuits in one response.
 const PAGE_SIZE: u32 = 500;
+/// For this long, nodes name the replicas that have reported a failure.
+const RECENT_FAILURE: Duration = Duration::from_secs(300);
 
 /// `brama status ..`
 #[derive(Args, Debug)]
@@ -67,6 +70,13 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     let circuit = require_field(response.circuit.as_ref(), "circuit")?;
     let now = format::cluster_time(response.header.as_ref());
     let totals = circuit.totals.unwrap_or_default();
+    let has_failed = circuit
+        .last_failure_at
+        .is_some_and(|at| format::elapsed(&at, now) < RECENT_FAILURE);
+    let failing_hosts = match has_failed || circuit.incident.is_some() {
+        true => fleet::failing_hosts(&args.connection, args.name.name()).await,
+        false => None,
+    };
     let mut out = std::io::stdout().lock();
     writeln!(
         out,
@@ -81,6 +91,12 @@ pub(crate) async fn status(args: Status) -> CommandResult {
             format::mode_origin(mode, now)
         );
         print_field(&mut out, "mode", &mode)?;
+    }
+    if let Some(incident) = &circuit.incident {
+        print_field(&mut out, "incident", &incidents::describe(incident, now))?;
+    }
+    if let Some(hosts) = failing_hosts {
+        print_field(&mut out, "failing_hosts", &hosts)?;
     }
     print_field(&mut out, "generation", &circuit.generation.to_string())?;
     print_field(&mut out, "failure_count", &circuit.failure_count.to_string())?;
@@ -157,11 +173,23 @@ pub(crate) async fn list(args: List) -> CommandResult {
         consistency: args.consistency.map(ConsistencyArg::to_proto),
         selector: args.select.clone(),
     };
-    let mut table = CircuitTable::default();
+    let traffic = v1::ListTrafficRequest {
+        selector: args.select.clone(),
+        limit: 1000,
+        ..Default::default()
+    };
+    let read_traffic = async {
+        match args.connection.json {
+            true => Default::default(),
+            // Nodes before 0.7 have none.
+            false => args.connection.call(traffic).await.unwrap_or_default(),
+        }
+    };
+    let (first_page, traffic) = tokio::join!(args.connection.call(request.clone()), read_traffic);
+    let (mut page, mut table) = (first_page?, CircuitTable::with_traffic(traffic));
     let mut json = JsonPages::default();
     let mut is_empty = true;
     loop {
-        let mut page = args.connection.call(request.clone()).await?;
         if let Some(selector) = &args.select {
             page.circuits.retain(|circuit| selects_circuit(selector, circuit));
         }
@@ -175,6 +203,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
             break;
         }
         request.page_token = page.next_page_token;
+        page = args.connection.call(request.clone()).await?;
     }
     json.finish().await?;
     match &args.select {

@@ -3,6 +3,7 @@
 
 mod bounded;
 mod certificates;
+mod monitor;
 mod procedures;
 mod proxies;
 mod site;

@@ -52,6 +52,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         slow_calls: 0,
         mode: None,
         slow_failures: 0,
+        incident: None,
     }
 }
 

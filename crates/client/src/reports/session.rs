@@ -154,6 +154,13 @@ impl Reporter {
         }
     }
 
+    /// Sets what the next batches tell the cluster about lost outcomes.
+    pub(crate) fn set_dropped_outcomes(&mut self, outcomes: u64) {
+        if let Some(client) = &mut self.client {
+            client.dropped_outcomes = outcomes;
+        }
+    }
+
     pub(crate) fn pool(&self) -> &Pool {
         &self.pool
     }

@@ -383,6 +383,8 @@ impl ReportTask {
         let counters = &client.reports;
         let mut not_found = Batch::default();
         let mut pauses = pauses();
+        self.reporter
+            .set_dropped_outcomes(counters.dropped.load(Ordering::Relaxed));
         let mut result = self.reporter.send(batch.items.clone(), batch.can_wait).await;
         while let Err(ReportError::Pending(error)) = &result {
             if queue.is_closed() {

@@ -1,9 +1,10 @@
-//! What operators have set on a circuit, besides its options.
+//! What operators have set on a circuit, besides its options, and its incident.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::incident::OngoingIncident;
 use crate::mode::ModeSetting;
 use crate::policy::OptionSet;
 
@@ -23,4 +24,7 @@ pub(crate) struct Controls {
     /// one.
     #[serde(with = "crate::feature_level::since_7")]
     pub(crate) replaced_modes: Vec<Arc<ModeSetting>>,
+    /// Set while the circuit is not closed.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub(crate) incident: Option<Arc<OngoingIncident>>,
 }

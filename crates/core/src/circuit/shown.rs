@@ -192,7 +192,7 @@ impl Circuit {
     }
 
     /// Frees the memory if nothing is set any more.
-    fn change_controls(&mut self, change: impl FnOnce(&mut Controls)) {
+    pub(super) fn change_controls(&mut self, change: impl FnOnce(&mut Controls)) {
         let mut controls = self.controls.take().unwrap_or_default();
         change(&mut controls);
         self.controls = (*controls != Controls::default()).then_some(controls);

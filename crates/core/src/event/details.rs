@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::TokenInfo;
 use crate::caller::Caller;
 use crate::ids::Name;
+use crate::incident::Incident;
 use crate::mode::Mode;
 use crate::named_enum::named_enum;
 use crate::policy::PolicyChange;
@@ -62,6 +63,9 @@ pub struct EventDetails {
     /// `Configured`: a registration has updated the circuit, not `Configure`.
     #[serde(with = "crate::feature_level::since_7")]
     pub by_registration: bool,
+    /// The incident that begins or ends with the event.
+    #[serde(with = "crate::feature_level::since_7")]
+    pub incident: Option<Box<Incident>>,
 }
 
 /// A change of a circuit's mode.
@@ -149,6 +153,7 @@ impl EventDetails {
             64 + token.name.len() + scopes.sum::<usize>()
         });
         let change = self.policy_change.as_deref().map_or(0, PolicyChange::cost_bytes);
-        192 + change + rule + classes + self.suspects.len() * 16 + caller + profile + token
+        let incident = self.incident.as_deref().map_or(0, Incident::cost_bytes);
+        192 + incident + change + rule + classes + self.suspects.len() * 16 + caller + profile + token
     }
 }

@@ -112,6 +112,7 @@ impl Machine {
                 self.record_action(action);
                 Ok(Reply::Done)
             }
+            Command::Webhook(webhook) => self.change_webhook(webhook),
         }
     }
 

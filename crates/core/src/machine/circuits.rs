@@ -50,7 +50,8 @@ impl Machine {
             details: event.details,
             ..circuit.event(event.kind, event.cause)
         };
-        self.events().record(event, None);
+        self.events()
+            .record_change(event, &mut Arc::unwrap_or_clone(circuit), 0);
     }
 
     /// The details of an event that a request caused.
@@ -110,7 +111,7 @@ impl Machine {
         self.change_by_rules(id, |circuit, rules, events| {
             let (transition, result) = transition(circuit, rules)?;
             let event = transition.event(circuit, circuit.metadata.clone(), reason, details);
-            events.record(event, Some(circuit));
+            events.record_change(event, circuit, 0);
             Some(result)
         })
         .flatten()

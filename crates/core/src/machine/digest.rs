@@ -207,7 +207,16 @@ impl Digest {
             policy_revision,
             configured,
             replaced_modes,
+            incident,
         } = controls;
+        if let Some(incident) = incident {
+            // The hash has had the rest in its event.
+            self.words([
+                incident.at_start.id,
+                incident.failures_before,
+                incident.rejected_before,
+            ]);
+        }
         if self.level.remembers_controls() {
             // The hash has had each replaced mode as the current one.
             self.words([

@@ -3,16 +3,19 @@
 use super::digest::Digest;
 use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
-use crate::event::Event;
+use crate::event::{Event, EventSubkind};
 use crate::event_log::EventLog;
 use crate::limits::Limits;
 use crate::tables::cluster_state::ClusterState;
 use crate::time::ClusterTime;
+use crate::webhook::Webhooks;
 
 /// Appends events to the event log, and updates everything that depends on them: the counters, the
 /// state hash, and the revision of the circuit.
 pub(super) struct EventRecorder<'a> {
     log: &'a mut EventLog,
+    webhooks: &'a mut Webhooks,
+    has_incidents: bool,
     limits: Limits,
     time: ClusterTime,
     counters: &'a mut ApplyCounters,
@@ -29,9 +32,25 @@ impl<'a> EventRecorder<'a> {
             limits: state.limits(),
             time: state.time,
             log: &mut state.events,
+            webhooks: &mut state.webhooks,
+            has_incidents: state.feature_level.has_incidents(),
             counters,
             digest,
         }
+    }
+
+    /// Records a transition, the removal of a circuit, or a change of its mode: what incidents and
+    /// webhooks follow. `failures`: see [`Circuit::follow_incident`].
+    pub(super) fn record_change(&mut self, mut event: Event, circuit: &mut Circuit, failures: u64) {
+        (event.revision, event.time) = (self.log.revision() + 1, self.time);
+        if self.has_incidents
+            && event.subkind != Some(EventSubkind::ModeChanged)
+            && let Some(incident) = circuit.follow_incident(&event, failures)
+        {
+            event.details.get_or_insert_default().incident = Some(Box::new(incident));
+        }
+        self.webhooks.notify(&event, circuit);
+        self.record(event, Some(circuit));
     }
 
     /// Appends an event with the next revision and the time of the log entry. `circuit` is the

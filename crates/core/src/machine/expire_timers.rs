@@ -117,6 +117,7 @@ impl Machine {
                 &[opened],
                 found.as_deref(),
                 (&None, &metadata),
+                0,
                 circuit,
                 rules,
                 events,

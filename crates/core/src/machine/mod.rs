@@ -30,6 +30,7 @@ mod digest;
 mod event_recorder;
 mod expire_timers;
 mod expiry_changes;
+mod health;
 mod modes;
 mod policy_resolver;
 mod precheck;
@@ -40,11 +41,13 @@ mod register;
 mod report;
 mod report_events;
 mod shared_reports;
+mod webhooks;
 
 use std::sync::Arc;
 
 use self::digest::Digest;
 use self::event_recorder::EventRecorder;
+pub use self::health::CircuitHealth;
 use self::policy_resolver::PolicyResolver;
 use self::shared_reports::SharedReports;
 use crate::apply_counters::ApplyCounters;

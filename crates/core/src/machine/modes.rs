@@ -120,7 +120,7 @@ impl Machine {
                 details: details.boxed(),
                 ..circuit.event(kind, cause)
             };
-            events.record(event, Some(circuit));
+            events.record_change(event, circuit, 0);
         });
     }
 }

@@ -78,6 +78,7 @@ impl Machine {
             slow_calls: rule_state.map_or(0, |state| state.slow_calls),
             slow_failures: rule_state.map_or(0, |state| state.slow_failures),
             mode: circuit.mode_status().map(Box::new),
+            incident: circuit.incident().map(Box::new),
             policy,
         }
     }

@@ -44,10 +44,13 @@ pub(super) fn record_report(
     record_outcomes(item, &counted, circuit, rules.level, events);
     if first_transition.is_some() || effect.rules.is_some() {
         let metadata = merged(&circuit.metadata, &item.metadata);
+        let continues_run = before.underlying == StateName::Closed && item.summary.leading_failures > 0;
+        let run = if continues_run { before.failure_count } else { 0 };
         record_decisions(
             &effect.transitions,
             effect.rules.as_deref(),
             (&item.reason, &metadata),
+            item.summary.failures.saturating_add(run.into()),
             circuit,
             rules,
             events,
@@ -131,10 +134,12 @@ pub(super) fn record_outcomes(
 }
 
 /// Records what the rules have decided. The events get this reason and this metadata.
+/// `failures`: see [`Circuit::follow_incident`].
 pub(super) fn record_decisions(
     transitions: &[Option<Transition>],
     found: Option<&RuleEffect>,
     (reason, metadata): (&Option<Arc<str>>, &SharedMetadata),
+    failures: u64,
     circuit: &mut Circuit,
     rules: Rules<'_>,
     events: &mut EventRecorder<'_>,
@@ -157,7 +162,7 @@ pub(super) fn record_decisions(
             EventDetails::default()
         };
         let event = transition.event(circuit, metadata.clone(), reason, details);
-        events.record(event, Some(circuit));
+        events.record_change(event, circuit, failures);
     }
     if let Some(suspicion) = found.and_then(|found| found.suspicion.as_ref()) {
         let state = circuit.state_name();

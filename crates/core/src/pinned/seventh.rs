@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::report::{CallResults, Order};
+use crate::webhook::{Action, Format, Receiver, Settings, Step, WebhookCommand};
 
 pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
     let register = |circuit, policy| {
@@ -68,9 +69,39 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
         caller: caller(),
     };
     let configure = |configure| Command::Configure(Box::new(configure));
+    let webhook = |name: &str, action| {
+        Command::Webhook(Box::new(WebhookCommand {
+            name: name.into(),
+            action,
+            caller: caller(),
+        }))
+    };
+    let add = |format| {
+        Action::Add(Settings {
+            receiver: Receiver {
+                url: "https://example.com/a".into(),
+                key: [7; 32],
+            },
+            format,
+            selector: Selector::default(),
+        })
+    };
+    // The second event adds this webhook.
+    let step = |sequence, step| {
+        webhook(
+            "json",
+            Action::Progress {
+                id: 2,
+                sequence,
+                step,
+            },
+        )
+    };
     let none = Policy::default;
     let mut commands = vec![
         Command::RaiseFeatureLevel { level },
+        webhook("json", add(Format::Json)),
+        webhook("slack", add(Format::Slack)),
         configure(Configure {
             global: GlobalOptions {
                 configured_inactive_threshold_ms: Some(9000),
@@ -139,6 +170,19 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
         ),
         set_mode(Mode::ForcedOpen, None),
         set_mode(Mode::ForcedClosed, Some(1000)),
+        step(0, Step::Seal),
+        step(1, Step::Delivered),
+        Command::Close {
+            name: name(None, "opened"),
+            reason: None,
+            caller: caller(),
+        },
+        step(1, Step::Seal),
+        step(2, Step::Failed("why".into())),
+        webhook("slack", Action::Resume { drop_backlog: true }),
+        webhook("slack", Action::Pause),
+        open("opened"),
+        webhook("other", Action::Remove),
     ]);
     commands
 }

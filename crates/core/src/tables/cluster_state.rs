@@ -16,6 +16,7 @@ use crate::tables::bulk_queue::BulkQueue;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session_table::SessionTable;
 use crate::time::ClusterTime;
+use crate::webhook::Webhooks;
 
 /// The replicated state, except the circuits. Its clone is O(1).
 #[derive(Clone, Debug, Default)]
@@ -30,6 +31,7 @@ pub(crate) struct ClusterState {
     pub(crate) policy_revision: u64,
     pub(crate) profiles: Arc<Profiles>,
     pub(crate) tokens: Arc<Tokens>,
+    pub(crate) webhooks: Webhooks,
     pub(crate) bulk: Arc<BulkQueue>,
     /// The time of the last applied entry.
     pub(crate) time: ClusterTime,

@@ -7,16 +7,22 @@ use crate::reply::Refusal;
 use crate::validation::check_reason;
 use crate::validation::text::check_name;
 
+/// Checks the name of a token or of a webhook.
+pub(super) fn check_plain_name(name: &str) -> Result<(), Refusal> {
+    let is_plain = name
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    if name.is_empty() || name.len() > MAX_TOKEN_NAME_BYTES || !is_plain {
+        let problem =
+            format!("must have 1 to {MAX_TOKEN_NAME_BYTES} letters, digits, dots, dashes and underscores");
+        return Err(Refusal::invalid("name", problem));
+    }
+    Ok(())
+}
+
 impl CreateToken {
     pub(super) fn validate(&self) -> Result<(), Refusal> {
-        let mut letters = self.name.chars();
-        let is_plain = letters.all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-        if self.name.is_empty() || self.name.len() > MAX_TOKEN_NAME_BYTES || !is_plain {
-            let problem = format!(
-                "must have 1 to {MAX_TOKEN_NAME_BYTES} letters, digits, dots, dashes and underscores"
-            );
-            return Err(Refusal::invalid("name", problem));
-        }
+        check_plain_name(&self.name)?;
         self.rights.validate()?;
         self.caller.validate()
     }

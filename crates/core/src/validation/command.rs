@@ -52,6 +52,7 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
         Command::CreateToken(create) => create.validate(),
         Command::RevokeToken(revoke) => revoke.validate(),
         Command::RecordAction(record) => record.validate(),
+        Command::Webhook(webhook) => webhook.validate(),
     }
 }
 

@@ -48,6 +48,7 @@ impl Command {
             Self::Bulk(_) => "selector".to_owned(),
             Self::PutProfile(_) | Self::RemoveProfile(_) => "profile".to_owned(),
             Self::CreateToken(_) | Self::RevokeToken(_) => "token".to_owned(),
+            Self::Webhook(_) => "webhook".to_owned(),
             Self::Report(batch) => {
                 let slow = batch.items.iter().position(|item| item.summary.slow > 0);
                 format!("items[{}].summary.slow", slow.unwrap_or_default())

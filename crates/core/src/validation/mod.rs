@@ -19,6 +19,7 @@ mod policy;
 mod profile;
 mod report;
 mod text;
+mod webhook;
 
 pub(crate) use self::command::validate;
 pub use self::text::check_reason;

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::{Bootstrap, ClusterId, Command, Due, ReportBatch, ReportItem, SessionStamp};
-use brama_core::event::Event;
+use brama_core::event::{Event, EventDetails, EventSubkind};
 use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, GlobalOptions, Policy};
-use brama_core::reply::{Answer, Refusal};
+use brama_core::query::CircuitStatus;
+use brama_core::reply::{Answer, Refusal, Reply};
 use brama_core::{FeatureLevel, Summary};
 use proptest::prelude::*;
 
@@ -172,7 +173,7 @@ impl Pair {
 
     fn check(&mut self, command: Command, expected: Answer) -> Result<(), TestCaseError> {
         let early = self.machine.machine.precheck(&command);
-        let answer = self.machine.apply(command);
+        let mut answer = self.machine.apply(command);
         // The machine updates open circuits in steps, the model all at once.
         while self.machine.machine.due(self.machine.now(), 1) == [Due::Openings] {
             let due = vec![Due::Openings];
@@ -185,6 +186,11 @@ impl Pair {
                 "precheck refused a command that apply accepts"
             );
         }
+        if let Ok(Reply::Registered { circuit, .. } | Reply::Changed { circuit })
+        | Err(Refusal::AlreadyRegistered { circuit }) = &mut answer
+        {
+            self.check_incident(circuit)?;
+        }
         // The model returns the field of an invalid argument, but no text.
         let without_text = |answer| match answer {
             Err(Refusal::InvalidArgument { field, .. }) => Err(Refusal::invalid(field, "")),
@@ -194,12 +200,40 @@ impl Pair {
         Ok(())
     }
 
+    /// Takes the incident out of a status. The model has none, but its events say when one begins.
+    fn check_incident(&self, status: &mut CircuitStatus) -> Result<(), TestCaseError> {
+        let first_opening = self.model.events.iter().rfind(|event| {
+            let states = match event.details.as_ref().and_then(|details| details.shadow) {
+                Some(shadow) => (Some(shadow.previous_state), Some(shadow.new_state)),
+                None => (event.previous_state, event.new_state),
+            };
+            event.name.as_ref() == Some(&status.name)
+                && event.subkind != Some(EventSubkind::ModeChanged)
+                && states == (Some(StateName::Closed), Some(StateName::Open))
+        });
+        let lasts = self.machine.machine.feature_level().has_incidents()
+            && status.underlying_state() != StateName::Closed;
+        prop_assert_eq!(
+            status
+                .incident
+                .take()
+                .map(|incident| (incident.id, incident.started_at, incident.reason)),
+            first_opening
+                .filter(|_| lasts)
+                .map(|event| (event.revision, event.time, event.reason.clone()))
+        );
+        Ok(())
+    }
+
     /// Compares the status of all circuits, the new events and the deadlines.
     fn compare(&mut self) -> Result<(), TestCaseError> {
         let machine = &self.machine.machine;
         self.model.shown_at = machine.time();
         for circuit in NAMES.map(name) {
-            let status = machine.status(&circuit);
+            let mut status = machine.status(&circuit);
+            if let Some(status) = &mut status {
+                self.check_incident(status)?;
+            }
             prop_assert_eq!(&status, &self.model.status(&circuit));
             let (Some(status), Some(available)) = (status, machine.available(&circuit, self.machine.now()))
             else {
@@ -214,7 +248,7 @@ impl Pair {
             prop_assert_eq!(available.available, expected);
         }
         let events = machine.events_after(self.compared, usize::MAX).unwrap();
-        let events: Vec<_> = events.iter().map(|event| (**event).clone()).collect();
+        let events: Vec<_> = events.iter().map(|event| without_incident(event)).collect();
         prop_assert_eq!(&events[..], &self.model.events[self.compared as usize..]);
         self.compared = machine.revision();
         prop_assert_eq!(machine.circuit_count(), self.model.circuits.len() as u64);
@@ -238,4 +272,16 @@ impl Pair {
         }
         Ok(())
     }
+}
+
+fn without_incident(event: &Event) -> Event {
+    let mut event = event.clone();
+    event
+        .details
+        .iter_mut()
+        .for_each(|details| details.incident = None);
+    event
+        .details
+        .take_if(|details| **details == EventDetails::default());
+    event
 }

@@ -254,6 +254,7 @@ impl ReferenceModel {
             slow_calls: 0,
             mode: None,
             slow_failures: 0,
+            incident: None,
         };
         self.circuits.push(Circuit {
             id: self.next_id - 1,

@@ -12,7 +12,7 @@ use brama_core::event::Event;
 use brama_proto::v1;
 
 use super::{History, StoredHistory};
-use crate::audit::{AuditPage, AuditQuery, Source};
+use crate::audit::{AuditPage, AuditQuery, Source, ends_incident};
 use crate::day_store::DayStore;
 use crate::minute::{CircuitMinute, circuit_key, circuit_name};
 use crate::store::StoreError;
@@ -113,7 +113,7 @@ fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Re
         return Ok(());
     }
     for (number, key) in store.circuits()? {
-        if let Some(name) = circuit_name(&key).filter(|name| query.selects_scope(name.scope.as_deref())) {
+        if let Some(name) = circuit_name(&key).filter(|name| query.selects_circuit(name)) {
             store.events(number, first, last, &mut |_, _, event| {
                 add_stored(page, query, Some(&name), event)
             })?;
@@ -123,9 +123,11 @@ fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Re
 }
 
 fn add_stored(page: &mut AuditPage, query: &AuditQuery, name: Option<&CircuitName>, bytes: &[u8]) {
-    if (name.is_none() || Source::of(bytes) == Source::Operator)
-        && let Ok(event) = v1::Event::decode(bytes)
-    {
+    let is_wanted = match query.incidents {
+        Some(_) => ends_incident(bytes),
+        None => name.is_none() || Source::of(bytes) == Source::Operator,
+    };
+    if is_wanted && let Ok(event) = v1::Event::decode(bytes) {
         let name = name.map(Into::into);
         page.add(query, v1::Event { name, ..event });
     }

@@ -21,6 +21,7 @@ fn query(cluster: &Cluster) -> AuditQuery {
         max_events: 1000,
         rights: Rights::ALL,
         cluster_only: false,
+        incidents: None,
     }
 }
 

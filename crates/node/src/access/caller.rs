@@ -232,6 +232,7 @@ impl Caller {
             },
             Command::Bulk(bulk) => self.check_scopes(bulk.selector.scope.as_ref()),
             Command::PutProfile(_) | Command::RemoveProfile(_) => check_whole("profiles"),
+            Command::Webhook(_) => check_whole("webhooks"),
             Command::CreateToken(create) => match self.rights() {
                 Some(rights) if rights.include(&create.rights) => Ok(()),
                 _ => Err(self.denied("all that the new token would allow")),

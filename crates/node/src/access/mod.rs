@@ -15,6 +15,7 @@ mod caller;
 mod claim;
 mod control;
 mod grants;
+mod origin;
 mod owner;
 mod peer;
 mod profiles;
@@ -30,6 +31,7 @@ pub(crate) use self::caller::{
 };
 pub(crate) use self::claim::{TOKEN_COOKIE, token_cookie};
 pub(crate) use self::control::AccessControl;
+pub(crate) use self::origin::{Origin, run_from};
 pub(crate) use self::owner::write_owner_token;
 pub(crate) use self::peer::Peer;
 pub(crate) use self::profiles::{hides_profile, sees_profile, without_details};

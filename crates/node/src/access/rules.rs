@@ -84,6 +84,19 @@ const METHODS: &[(&str, Role, bool)] = &[
     ("brama.v1.History.Audit", Role::Observe, true),
     ("brama.v1.History.Read", Role::Observe, true),
     ("brama.v1.History.TryPolicy", Role::Observe, true),
+    ("brama.v1.Monitor.ListIncidents", Role::Observe, true),
+    ("brama.v1.Monitor.ListTraffic", Role::Observe, true),
+    ("brama.v1.Monitor.ListClients", Role::Observe, true),
+    ("brama.v1.Monitor.ListCallers", Role::Observe, true),
+    ("brama.v1.Monitor.ListDependencies", Role::Observe, true),
+    ("brama.v1.Monitor.GetIdentity", Role::Observe, true),
+    ("brama.v1.Monitor.NodeClients", Role::Observe, true),
+    ("brama.v1.Webhooks.AddWebhook", Role::Admin, false),
+    ("brama.v1.Webhooks.ListWebhooks", Role::Admin, false),
+    ("brama.v1.Webhooks.RemoveWebhook", Role::Admin, false),
+    ("brama.v1.Webhooks.PauseWebhook", Role::Admin, false),
+    ("brama.v1.Webhooks.ResumeWebhook", Role::Admin, false),
+    ("brama.v1.Webhooks.TestWebhook", Role::Admin, false),
     ("brama.v1.Access.CreateToken", Role::Admin, true),
     ("brama.v1.Access.ListTokens", Role::Admin, true),
     ("brama.v1.Access.RevokeToken", Role::Admin, true),
@@ -100,14 +113,15 @@ const METHODS: &[(&str, Role, bool)] = &[
     ),
 ];
 
-/// Nodes ask each other for their status.
-const NODE_STATUS: &str = "brama.v1.Cluster.Status";
+/// Nodes ask each other for their status and their clients.
+const BETWEEN_NODES: &[&str] = &["brama.v1.Cluster.Status", "brama.v1.Monitor.NodeClients"];
 /// The methods for administrators that change nothing.
 const ADMIN_READS: &[&str] = &["brama.v1.Access.ListTokens"];
 
-/// HTTP paths, except those of the methods below `/v1/`. Metrics have no names of circuits.
+/// HTTP paths, except those of the methods below `/v1/`. `/metrics` has no names of circuits.
 const PATHS: &[(&str, Rule)] = &[
     ("/metrics", Rule::new(Role::Observe, true)),
+    ("/metrics/circuits", Rule::new(Role::Observe, true)),
     ("/openapi.json", Rule::new(Role::Observe, true)),
     ("/livez", Rule::PUBLIC),
     ("/readyz", Rule::PUBLIC),
@@ -115,6 +129,8 @@ const PATHS: &[(&str, Rule)] = &[
     ("/", Rule::PUBLIC),
     ("/circuit", Rule::PUBLIC),
     ("/cluster", Rule::PUBLIC),
+    ("/clients", Rule::PUBLIC),
+    ("/service", Rule::PUBLIC),
 ];
 /// Below these paths, everything is public: the files of the dashboard, and the health of the node.
 const PUBLIC_FOLDERS: [&str; 2] = ["/ui/", "/grpc.health.v1.Health/"];
@@ -138,7 +154,7 @@ impl Rules {
                 .rsplit_once('.')
                 .map(|(service, name)| format!("/{service}/{name}"));
             let mut rule = Rule::new(*role, *allows_scopes);
-            rule.allows_nodes = *method == NODE_STATUS;
+            rule.allows_nodes = BETWEEN_NODES.contains(method);
             rule.allows_sessions |= ADMIN_READS.contains(method);
             (path.unwrap_or_default(), rule)
         });

@@ -26,13 +26,14 @@ use self::grpc::EventMessageCache;
 pub use self::similar_names::NormalizeName as Appearance;
 pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
-use crate::access::{self, AccessControl};
+use crate::access::{self, AccessControl, Origin};
 use crate::config::{Config, OriginConfig};
 use crate::errors;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
 use crate::history::NodeHistory;
+use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
 
@@ -53,6 +54,7 @@ pub struct Api {
     notifier: EventNotifier,
     fleet: Arc<Fleet>,
     history: NodeHistory,
+    monitor: Monitor,
     event_messages: EventMessageCache,
     /// Also counts the errors inside report streams, which the client port does not see.
     stats: Arc<RequestStats>,
@@ -91,6 +93,7 @@ impl Api {
         Self {
             similar_names: SimilarNames::new(replica.clone(), normalize),
             joined: Arc::new(joined),
+            monitor: Monitor::new(replica.clone()),
             replica,
             notifier,
             fleet,
@@ -105,6 +108,20 @@ impl Api {
             end_streams,
             security,
             access,
+        }
+    }
+
+    /// What the node remembers for operators. The node must [run](Monitor::run) it.
+    pub(crate) fn monitor(&self) -> Monitor {
+        self.monitor.clone()
+    }
+
+    /// Remembers who sends a command, if it is a report.
+    fn record_reporter(&self, origin: &Origin, command: &Command) {
+        if let Command::Report(batch) = command {
+            self.monitor
+                .clients
+                .record(origin, None, Some(batch), self.replica.now());
         }
     }
 
@@ -165,6 +182,7 @@ impl Api {
         let mut command = command.map_err(errors::refusal)?;
         access::authorize(&mut command)?;
         self.check_joined()?;
+        self.record_reporter(&Origin::current(), &command);
         let is_change = !matches!(command, Command::Report(_) | Command::Acquire { .. });
         let (reply, applied) = self
             .replica

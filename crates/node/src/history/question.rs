@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use brama_core::access::{Rights, Role};
 use brama_core::selector::Pattern;
 use brama_core::{CircuitName, ClusterTime};
-use brama_history::{AuditQuery, History, StoreError, StoredHistory, circuit_key, circuit_name};
+use brama_history::{
+    AuditQuery, History, IncidentFilter, StoreError, StoredHistory, circuit_key, circuit_name,
+};
 use brama_proto::internal as pb;
 
 /// After this time, a page of the audit begins no further day.
@@ -44,6 +46,10 @@ impl Question {
                     scopes: query.rights.scopes.iter().map(ToString::to_string).collect(),
                     is_admin: query.rights.role == Role::Admin,
                     cluster_only: query.cluster_only,
+                    incidents: query
+                        .incidents
+                        .clone()
+                        .map(|IncidentFilter { scope, identifier }| pb::IncidentFilter { scope, identifier }),
                 }),
                 ..Default::default()
             },
@@ -71,6 +77,9 @@ impl Question {
                 ..Rights::ALL
             },
             cluster_only: query.cluster_only,
+            incidents: query
+                .incidents
+                .map(|pb::IncidentFilter { scope, identifier }| IncidentFilter { scope, identifier }),
         }))
     }
 }

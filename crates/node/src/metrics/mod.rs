@@ -14,10 +14,14 @@
 //! | [`security`] | [`Security`] |
 //! | [`access`] | [`AccessControl`] |
 //! | [`history`] | [`NodeHistory`] |
+//! | [`webhooks`] | the state machine |
 //! | [`process`] | `/proc`, the runtime |
 //! | [`health`] | [`crate::health`] |
+//!
+//! [`by_circuit`] is a page of its own, which reads all circuits.
 
 mod access;
+mod by_circuit;
 mod circuits;
 mod clients;
 mod encoder;
@@ -28,6 +32,7 @@ mod raft;
 mod requests;
 mod security;
 mod storage;
+mod webhooks;
 
 use std::fmt;
 use std::sync::Arc;
@@ -37,6 +42,8 @@ use std::time::{Duration, Instant};
 use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::registry::Registry;
 
+use brama_core::Machine;
+use brama_core::access::Rights;
 use brama_raft::Replica;
 
 use self::encoder::{Encoder, MetricGroup};
@@ -61,6 +68,15 @@ pub(crate) enum Format {
 }
 
 impl Format {
+    fn encode(self, registry: &Registry) -> Result<String, fmt::Error> {
+        let mut page = String::with_capacity(64 * 1024);
+        match self {
+            Self::Text => prometheus_text::encode(&mut page, registry)?,
+            Self::OpenMetrics => text::encode(&mut page, registry)?,
+        }
+        Ok(page)
+    }
+
     /// The value of the header `Content-Type`.
     pub(crate) const fn content_type(self) -> &'static str {
         match self {
@@ -118,6 +134,8 @@ impl Metrics {
         add.group("raft", move |encoder| raft::write(encoder, &source));
         let source = replica.clone();
         add.group("storage", move |encoder| storage::write(encoder, &source));
+        let source = replica.clone();
+        add.group("webhooks", move |encoder| webhooks::write(encoder, &source));
         add.group("access", move |encoder| access::write(encoder, access.as_deref()));
         add.group("history", move |encoder| history::write(encoder, &history));
         add.group("clients", move |encoder| {
@@ -147,15 +165,26 @@ impl Metrics {
     /// If a value cannot be encoded, which does not happen with these metrics.
     pub(crate) fn render(&self, format: Format) -> Result<String, fmt::Error> {
         let started = Instant::now();
-        let mut page = String::with_capacity(64 * 1024);
-        match format {
-            Format::Text => prometheus_text::encode(&mut page, &self.registry)?,
-            Format::OpenMetrics => text::encode(&mut page, &self.registry)?,
-        }
+        let page = format.encode(&self.registry)?;
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.scrape_micros.store(micros, Relaxed);
         Ok(page)
     }
+}
+
+/// The metrics of at most `limit` circuits that `rights` include. Reads all circuits, so it must
+/// run on a thread for blocking work.
+///
+/// # Errors
+/// See [`Metrics::render`].
+pub(crate) fn render_circuits(
+    replica: &Replica,
+    rights: Rights,
+    limit: usize,
+    format: Format,
+) -> Result<String, fmt::Error> {
+    let machine = replica.read(Machine::freeze).reader();
+    by_circuit::render(machine, replica.now(), rights, limit, format)
 }
 
 struct Groups<'a>(&'a mut Registry);

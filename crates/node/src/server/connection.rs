@@ -53,6 +53,11 @@ impl Connection {
         self.peer.clone()
     }
 
+    /// The address of the other end. `None`: it has disconnected.
+    pub(super) fn address(&self) -> Option<std::net::IpAddr> {
+        Some(self.stream.tcp().peer_addr().ok()?.ip().to_canonical())
+    }
+
     /// Starts the timers. The service of the connection must count its requests in the result.
     pub(super) fn close_when_idle(&mut self, idle_timeout: Duration) -> Arc<Exchanges> {
         let exchanges = Arc::<Exchanges>::default();

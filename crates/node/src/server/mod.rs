@@ -18,6 +18,7 @@ pub(crate) mod request_stats;
 mod write_coalescing;
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,7 @@ use self::messages::Messages;
 use self::request_body::{RequestBody, Timeout};
 use self::request_stats::{RequestStats, TrackedResponse};
 use self::write_coalescing::{CoalescedWrites, PendingCall, PendingCalls};
-use crate::access::{AccessControl, Peer};
+use crate::access::{AccessControl, Peer, run_from};
 
 type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -88,6 +89,7 @@ struct ConnectionService<S> {
     exchanges: Arc<Exchanges>,
     /// `None` without access control.
     peer: Option<Arc<Peer>>,
+    address: Option<IpAddr>,
 }
 
 impl<S: GrpcService> Services<S> {
@@ -143,7 +145,7 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
         let call = self.services.stats.start_call(&request);
         let exchange = (request.version() < Version::HTTP_2).then(|| self.exchanges.begin());
         let response = match &self.services.access {
-            None => self.services.clone().respond(request),
+            None => run_from(self.address, self.services.clone().respond(request)).boxed(),
             Some(access) => {
                 let services = self.services.clone();
                 let peer = self.peer.as_ref();
@@ -194,6 +196,7 @@ pub(crate) async fn serve<S: GrpcService>(
                 services: services.clone(),
                 pending_calls: pending_calls.clone(),
                 peer: connection.peer(),
+                address: connection.address(),
             };
             let served = builder
                 .serve_connection(TokioIo::new(Box::new(connection)), service)

@@ -31,6 +31,8 @@ async fn the_examples_work_and_call_every_method() {
     for example in examples {
         let command = example
             .replace("localhost:7401", &address.to_string())
+            // The receiver of a webhook.
+            .replace("localhost:9000", &address.to_string())
             .replace("10.0.0.4:7411", &peer_address)
             .replace("10.0.0.4:7401", &client_address);
         assert!(
@@ -45,7 +47,8 @@ async fn the_examples_work_and_call_every_method() {
         .services()
         .flat_map(|service| service.methods().collect::<Vec<_>>())
     {
-        if method.is_client_streaming() {
+        // Only nodes call `NodeClients`, so it has no route.
+        if method.is_client_streaming() || method.name() == "NodeClients" {
             continue;
         }
         let labels = format!(

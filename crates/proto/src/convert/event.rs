@@ -113,6 +113,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
         token,
         policy_change,
         by_registration,
+        incident,
     } = details;
     message.rule = rule.as_deref().map(Into::into);
     message.summary = summary.as_ref().map(Into::into);
@@ -142,6 +143,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
     message.profile = profile.as_deref().map(str::to_owned);
     message.policy_change = policy_change.as_deref().map(|change| Box::new(change.into()));
     message.by_registration = *by_registration;
+    message.incident = incident.as_deref().map(|incident| Box::new(incident.into()));
     message.verified = caller.verified;
     message.token = token.as_deref().map(Into::into);
 }
@@ -184,6 +186,7 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
             .and_then(policy_change)
             .map(Box::new),
         by_registration: message.by_registration,
+        incident: message.incident.as_deref().map(super::incident).map(Box::new),
     };
     (details != EventDetails::default()).then(|| Box::new(details))
 }

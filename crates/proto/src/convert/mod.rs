@@ -7,6 +7,7 @@ mod access;
 mod control;
 mod event;
 mod from_proto;
+mod incident;
 mod mode;
 mod policy;
 mod report;
@@ -14,16 +15,19 @@ mod report;
 mod tests;
 mod text;
 mod to_proto;
+mod webhook;
 
 pub use access::*;
 pub use control::*;
 pub use event::*;
 pub use from_proto::*;
+pub use incident::*;
 pub use mode::*;
 pub use policy::*;
 pub use report::*;
 pub use text::*;
 pub use to_proto::*;
+pub use webhook::*;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

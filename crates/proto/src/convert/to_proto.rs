@@ -111,6 +111,10 @@ impl From<&CircuitStatus> for v1::Circuit {
             last_classes: classes_message(&status.last_classes),
             slow_calls: status.slow_calls,
             slow_failures: status.slow_failures,
+            incident: status
+                .incident
+                .as_deref()
+                .map(|incident| Box::new(incident.into())),
             mode: status.mode.as_deref().map(Into::into),
         }
     }

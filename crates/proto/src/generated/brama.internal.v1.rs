@@ -1507,6 +1507,17 @@ pub struct AuditQuery {
     pub is_admin: bool,
     #[prost(bool, tag = "7")]
     pub cluster_only: bool,
+    /// Asks for the ends of incidents instead of changes.
+    #[prost(message, optional, tag = "8")]
+    pub incidents: ::core::option::Option<IncidentFilter>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IncidentFilter {
+    /// Empty: circuits without a scope. Absent: any.
+    #[prost(string, optional, tag = "1")]
+    pub scope: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "2")]
+    pub identifier: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditPage {

@@ -23,6 +23,7 @@ use brama_raft::ProposeError;
 use super::circuits::from_availability;
 use super::report_stream::error_response;
 use super::{MAX_TIMEOUT, open};
+use crate::access::Origin;
 use crate::api::{Api, MAX_CATCH_UP, unexpected};
 use crate::fleet::{BatchOptions, StreamOptions, Wanted};
 use crate::{access, errors};
@@ -106,6 +107,11 @@ impl Fleet for Api {
             },
             with_status: request.with_status,
         };
+        let names = wanted.iter().map(|(wanted, _)| &wanted.name);
+        let listed = self
+            .monitor
+            .clients
+            .watch(&Origin::current(), &client, names, self.replica.now());
         let views = self.fleet.watch(
             instance,
             wanted.into_iter().map(|(wanted, _)| wanted).collect(),
@@ -114,6 +120,7 @@ impl Fleet for Api {
         let api = self.clone();
         let messages = futures::stream::unfold(views, async |mut views| Some((views.next().await, views)))
             .map(move |(mut message, revision)| {
+                let _while_streaming = &listed;
                 slot.position().set(revision);
                 message.header = api.header(revision);
                 if message.has_quorum {
@@ -279,15 +286,19 @@ impl Api {
                 .map(|status| error_response(self, &status)),
         };
         let mut results: Vec<_> = request.items.drain(..).map(check).collect();
+        let (origin, info, now) = (Origin::current(), request.client.as_ref(), self.replica.now());
         if items.is_empty() {
+            self.monitor.clients.record(&origin, info, None, now);
             return Ok((results, None));
         }
         let count = items.len();
         let instance = request.client.as_ref().map_or("", |client| &client.instance);
         let session = convert::session(request.session.take()).map_err(errors::refusal)?;
+        let batch = ReportBatch { session, items };
+        self.monitor.clients.record(&origin, info, Some(&batch), now);
         let (reply, applied) = self
             .fleet
-            .report(instance, ReportBatch { session, items }, options)
+            .report(instance, batch, options)
             .await
             .map_err(errors::propose)?;
         let Reply::Reported(reply) = reply else {

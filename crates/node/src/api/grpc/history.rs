@@ -37,9 +37,9 @@ const MAX_TRIAL_TIME: Duration = Duration::from_secs(5);
 
 /// The period of a request, in cluster time.
 #[derive(Clone, Copy)]
-struct Period {
-    from: ClusterTime,
-    to: ClusterTime,
+pub(super) struct Period {
+    pub(super) from: ClusterTime,
+    pub(super) to: ClusterTime,
 }
 
 #[tonic::async_trait]
@@ -102,6 +102,7 @@ impl History for Api {
             } as usize,
             rights: access::limited_rights().or(rights).unwrap_or(Rights::ALL),
             cluster_only: message.cluster_only,
+            incidents: None,
         };
         let (page, missing) = self.history.audit(&query, deadline).await?;
         Ok(Response::new(v1::AuditResponse {
@@ -159,7 +160,12 @@ impl History for Api {
 
 impl Api {
     /// Waits until the node has its state: before that, it does not know the cluster time.
-    async fn period(&self, since_ms: u64, length_ms: u64, deadline: Instant) -> Result<Period, Status> {
+    pub(super) async fn period(
+        &self,
+        since_ms: u64,
+        length_ms: u64,
+        deadline: Instant,
+    ) -> Result<Period, Status> {
         let since_ms = if since_ms == 0 { DAY_MS } else { since_ms };
         if since_ms > MAX_SINCE_MS {
             let problem = format!("is {since_ms}, at most {MAX_SINCE_MS} (366 days) are allowed");
@@ -251,7 +257,7 @@ fn periods(minutes: &[(u32, CircuitMinute)], step: u64) -> Vec<v1::HistoryPeriod
     periods.into_values().collect()
 }
 
-fn gaps(gaps: &[Gap]) -> Vec<v1::HistoryGap> {
+pub(super) fn gaps(gaps: &[Gap]) -> Vec<v1::HistoryGap> {
     let gaps = gaps.iter();
     gaps.map(|gap| v1::HistoryGap {
         from: Some(convert::timestamp(gap.from)),

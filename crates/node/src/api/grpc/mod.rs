@@ -9,9 +9,12 @@ mod event_message_cache;
 mod events;
 mod fleet;
 pub(super) mod history;
+mod incidents;
+mod monitor;
 mod nodes;
 mod pagination;
 mod report_stream;
+mod webhooks;
 
 use std::time::Duration;
 
@@ -36,7 +39,9 @@ use brama_proto::v1::cluster_server::ClusterServer;
 use brama_proto::v1::control_server::ControlServer;
 use brama_proto::v1::fleet_server::FleetServer;
 use brama_proto::v1::history_server::HistoryServer;
+use brama_proto::v1::monitor_server::MonitorServer;
 use brama_proto::v1::nodes_server::NodesServer;
+use brama_proto::v1::webhooks_server::WebhooksServer;
 
 pub(super) use self::event_message_cache::EventMessageCache;
 use super::Api;
@@ -80,6 +85,8 @@ pub(crate) fn services(
         .add_service(ControlServer::new(api.clone()))
         .add_service(AccessServer::new(api.clone()))
         .add_service(fleet.clone())
+        .add_service(MonitorServer::new(api.clone()))
+        .add_service(WebhooksServer::new(api.clone()))
         .add_service(HistoryServer::new(api.clone()))
         .add_service(NodesServer::new(api))
         .add_service(circuits.clone());

@@ -15,7 +15,7 @@ use brama_proto::{convert, v1};
 use v1::report_stream_response::Result as Answer;
 
 use super::DEFAULT_TIMEOUT;
-use crate::access::{self, Caller};
+use crate::access::{self, Caller, Origin};
 use crate::api::{Api, unexpected};
 use crate::errors;
 use crate::server::batches::{Batch, Batches};
@@ -30,6 +30,7 @@ struct ReportStream {
     api: Api,
     /// The stream runs after the request, so it remembers whose it is.
     caller: Option<Caller>,
+    origin: Origin,
     requests: Batches,
     /// In the order of arrival, which is the order of the responses.
     groups: VecDeque<Group>,
@@ -55,6 +56,7 @@ pub(super) fn answer_reports(
     let state = ReportStream {
         api,
         caller: access::current(),
+        origin: Origin::current(),
         requests: Batches::new(request),
         groups: VecDeque::new(),
         in_flight: 0,
@@ -133,7 +135,8 @@ impl ReportStream {
             return;
         }
         let batches = group.len();
-        let mut responses = process(self.api.clone(), self.caller.clone(), group).boxed();
+        let mut responses =
+            process(self.api.clone(), self.caller.clone(), self.origin.clone(), group).boxed();
         // The first poll queues the commands, so batches keep their order.
         let responses = match (&mut responses).now_or_never() {
             Some(ready) => futures::future::ready(ready).boxed(),
@@ -144,7 +147,12 @@ impl ReportStream {
     }
 }
 
-async fn process(api: Api, caller: Option<Caller>, group: Vec<Batch>) -> Vec<v1::ReportStreamResponse> {
+async fn process(
+    api: Api,
+    caller: Option<Caller>,
+    origin: Origin,
+    group: Vec<Batch>,
+) -> Vec<v1::ReportStreamResponse> {
     let mut commands = Vec::with_capacity(group.len());
     // Invalid batches have their error here. The others get their response below.
     let waiting: Vec<_> = group
@@ -152,6 +160,7 @@ async fn process(api: Api, caller: Option<Caller>, group: Vec<Batch>) -> Vec<v1:
         .map(|Batch { sequence, request }| {
             let read = request
                 .and_then(|request| command(request, caller.as_ref()))
+                .inspect(|command| api.record_reporter(&origin, command))
                 .map(|command| commands.push(command));
             (sequence, read)
         })

@@ -1,4 +1,4 @@
-//! HTTP routes for operators and their tools: `/metrics`, `/livez`, `/readyz`.
+//! HTTP routes for operators and their tools: `/metrics`, `/metrics/circuits`, `/livez`, `/readyz`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,18 @@ use axum::routing::get;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use brama_core::access::Rights;
+
 use super::json;
+use crate::access;
 use crate::health::Health;
-use crate::metrics::{Format, Metrics};
+use crate::metrics::{Format, Metrics, render_circuits};
 
 /// The timeout of a scrape, including the wait for earlier ones.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The circuits at `/metrics/circuits`.
+const DEFAULT_CIRCUITS: usize = 1000;
+const MAX_CIRCUITS: usize = 10_000;
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 
 /// The state of the routes. Cheap to clone.
@@ -27,6 +33,8 @@ pub(crate) struct Operations {
     metrics: Arc<Metrics>,
     /// Allows one scrape at a time, so that scrapes use at most one thread.
     scraping: Arc<Semaphore>,
+    /// The same for the metrics of circuits, which can take longer.
+    scraping_circuits: Arc<Semaphore>,
 }
 
 impl Operations {
@@ -35,6 +43,7 @@ impl Operations {
             health,
             metrics,
             scraping: Arc::new(Semaphore::new(1)),
+            scraping_circuits: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -42,6 +51,7 @@ impl Operations {
     pub(crate) fn merge_into(self, router: Router) -> Router {
         let routes = Router::new()
             .route("/metrics", get(metrics))
+            .route("/metrics/circuits", get(circuit_metrics))
             // The health checks of HAProxy use OPTIONS by default.
             .route("/livez", get(livez).options(livez))
             .route("/readyz", get(readyz).options(readyz))
@@ -52,13 +62,59 @@ impl Operations {
 
 async fn metrics(State(operations): State<Operations>, headers: HeaderMap) -> Response {
     let format = format(&headers);
+    // Blocking: it reads files in /proc, and the position of every subscriber.
+    scrape(operations.scraping, format, move || {
+        operations.metrics.render(format)
+    })
+    .await
+}
+
+async fn circuit_metrics(
+    State(operations): State<Operations>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Response {
+    let limit = match circuit_limit(query.as_deref().unwrap_or_default()) {
+        Ok(limit) => limit,
+        Err(problem) => return error_response(StatusCode::BAD_REQUEST, &problem),
+    };
+    let replica = operations.health.replica.clone();
+    if !replica.is_recovered() {
+        // An old state would end alerts, and look like a reset of the counters.
+        return error_response(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "this node is recovering its state",
+        );
+    }
+    let (format, rights) = (format(&headers), access::limited_rights().unwrap_or(Rights::ALL));
+    scrape(operations.scraping_circuits, format, move || {
+        render_circuits(&replica, rights, limit, format)
+    })
+    .await
+}
+
+/// The number of circuits that a query asks for: `limit=N`.
+fn circuit_limit(query: &str) -> Result<usize, String> {
+    form_urlencoded::parse(query.as_bytes()).try_fold(DEFAULT_CIRCUITS, |_, (key, value)| {
+        match (&*key, value.parse()) {
+            ("limit", Ok(limit @ 1..=MAX_CIRCUITS)) => Ok(limit),
+            ("limit", _) => Err(format!("limit must be a number from 1 to {MAX_CIRCUITS}")),
+            _ => Err(format!("unknown parameter {key:?}; available parameters: limit")),
+        }
+    })
+}
+
+/// Renders a page on a thread for blocking work, when it is its turn.
+async fn scrape(
+    turns: Arc<Semaphore>,
+    format: Format,
+    render: impl FnOnce() -> Result<String, std::fmt::Error> + Send + 'static,
+) -> Response {
     let scrape = async {
-        let permit = operations.scraping.clone().acquire_owned().await;
-        let metrics = operations.metrics.clone();
-        // Blocking: it reads files in /proc, and the position of every subscriber.
+        let permit = turns.acquire_owned().await;
         let page = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            metrics.render(format)
+            render()
         });
         page.await
     };
@@ -163,7 +219,7 @@ async fn not_found(headers: HeaderMap, uri: Uri) -> Response {
     if uri.path().starts_with("/v1/") {
         return json::not_found(uri.path()).into_response();
     }
-    let page = "not found; available: / (dashboard), /openapi.json, /metrics, /livez, /readyz, and the gRPC services of brama.v1\n";
+    let page = "not found; available: / (dashboard), /openapi.json, /metrics, /metrics/circuits, /livez, /readyz, and the gRPC services of brama.v1\n";
     response(StatusCode::NOT_FOUND, PLAIN_TEXT, page.into())
 }
 

@@ -112,6 +112,7 @@ fn events_are_converted_with_all_fields() {
         }),
         profile: Some("slow".into()),
         by_registration: false,
+        incident: None,
         policy_change: None,
         results: None,
     };
@@ -190,6 +191,7 @@ fn details() -> EventDetails {
             },
         })),
         by_registration: false,
+        incident: None,
         policy_change: None,
     }
 }
@@ -366,6 +368,7 @@ fn circuits_are_converted_with_all_fields() {
             replaced: Vec::new(),
         })),
         slow_failures: 0,
+        incident: None,
     };
     let expected = v1::Circuit {
         name: named(None, "i"),
@@ -429,6 +432,7 @@ fn circuits_are_converted_with_all_fields() {
             replaced: Vec::new(),
         }),
         slow_failures: 0,
+        incident: None,
     };
     assert_eq!(v1::Circuit::from(&status), expected);
     assert_eq!(window_figures(&figures.into()), figures);

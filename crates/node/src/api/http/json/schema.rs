@@ -16,6 +16,7 @@ use brama_core::mode::Mode;
 use brama_core::policy::spec::{self, OPTIONS};
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::state::StateName;
+use brama_core::webhook::MAX_URL_BYTES;
 use brama_proto::json::enum_name;
 
 use crate::api::grpc::history::{MAX_EVENTS as MAX_HISTORY_EVENTS, MAX_SINCE_MS};
@@ -201,6 +202,8 @@ fn limits() -> BTreeMap<String, Value> {
     let mode_ms = json!({ "minimum": 1, "maximum": MAX_MODE_MS });
     let normal_with_end =
         json!({ "required": ["duration_ms"], "properties": { "mode": { "const": "normal" } } });
+    let plain_name =
+        json!({ "minLength": 1, "maxLength": MAX_TOKEN_NAME_BYTES, "pattern": "^[A-Za-z0-9._-]+$" });
     let actions = ["open", "close", "reset", "set_mode", "configure"];
     let others = [
         ("CircuitName", json!({ "required": ["identifier"] })),
@@ -288,10 +291,7 @@ fn limits() -> BTreeMap<String, Value> {
         ),
         ("RemoveProfileRequest.name", name.clone()),
         ("CreateTokenRequest", json!({ "required": ["name", "role"] })),
-        (
-            "CreateTokenRequest.name",
-            json!({ "minLength": 1, "maxLength": MAX_TOKEN_NAME_BYTES, "pattern": "^[A-Za-z0-9._-]+$" }),
-        ),
+        ("CreateTokenRequest.name", plain_name.clone()),
         ("CreateTokenRequest.role", specified.clone()),
         (
             "CreateTokenRequest.scopes",
@@ -308,6 +308,29 @@ fn limits() -> BTreeMap<String, Value> {
             "ReadHistoryRequest.max_events",
             json!({ "maximum": MAX_HISTORY_EVENTS }),
         ),
+        (
+            "ListIncidentsRequest.since_ms",
+            json!({ "maximum": MAX_SINCE_MS }),
+        ),
+        ("ListIncidentsRequest.limit", json!({ "maximum": 10_000 })),
+        ("ListTrafficRequest.limit", json!({ "maximum": 1000 })),
+        ("ListClientsRequest.limit", json!({ "maximum": 10_000 })),
+        ("ListClientsRequest.session_id", permit.clone()),
+        ("ListCallersRequest.limit", json!({ "maximum": 1000 })),
+        ("AddWebhookRequest", json!({ "required": ["name", "url"] })),
+        ("AddWebhookRequest.name", plain_name.clone()),
+        (
+            "AddWebhookRequest.url",
+            json!({ "maxLength": MAX_URL_BYTES, "pattern": "^https?://" }),
+        ),
+        (
+            "AddWebhookRequest.selector",
+            json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } }),
+        ),
+        ("RemoveWebhookRequest.name", plain_name.clone()),
+        ("PauseWebhookRequest.name", plain_name.clone()),
+        ("ResumeWebhookRequest.name", plain_name.clone()),
+        ("TestWebhookRequest.name", plain_name),
         ("AuditRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
         ("TryPolicyRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
         ("ListRequest.page_size", json!({ "maximum": 1000 })),

@@ -1,0 +1,262 @@
+//! The command `clients`: who is connected, who calls a circuit, and what a service calls.
+
+use std::io::Write;
+use std::time::{Duration, SystemTime};
+
+use brama_proto::v1;
+use clap::Args;
+use tokio::time::timeout;
+
+use super::connection::Connection;
+use super::format;
+use super::json::{print_json, print_json_lines};
+use super::output::print_table;
+use crate::exit::{CommandResult, eprint_line};
+use crate::unicode;
+
+const MAX_CLIENTS: u32 = 10_000;
+const MAX_FAILING: u32 = 1000;
+/// The replicas that `status` names.
+const MAX_NAMED: u32 = 5;
+/// How long another command waits for the names of hosts.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// `brama clients ..`
+#[derive(Args, Debug)]
+pub(crate) struct Clients {
+    /// Only the replicas of this service, and the circuits that it depends on
+    #[arg(long, value_name = "SERVICE")]
+    service: Option<String>,
+    /// Show the services that call this circuit, and the replicas that report its failures
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["service", "session"])]
+    circuit: Option<String>,
+    /// Scope of that circuit, if it has one
+    #[arg(long, value_name = "SCOPE", requires = "circuit")]
+    scope: Option<String>,
+    /// Only the client with this session, as events name it
+    #[arg(long, value_name = "ID", value_parser = parse_session)]
+    session: Option<[u8; 16]>,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+fn parse_session(text: &str) -> Result<[u8; 16], &'static str> {
+    hex::FromHex::from_hex(text).map_err(|_| "expected 32 hexadecimal digits")
+}
+
+pub(crate) async fn clients(args: Clients) -> CommandResult {
+    let connection = &args.connection;
+    if let Some(identifier) = args.circuit {
+        let scope = args.scope;
+        return callers(connection, v1::CircuitName { scope, identifier }).await;
+    }
+    let request = v1::ListClientsRequest {
+        service: args.service.clone(),
+        session_id: args.session.map(Vec::from).unwrap_or_default(),
+        limit: MAX_CLIENTS,
+    };
+    let response = connection.call(request).await?;
+    warn_of_missing(response.coverage.as_ref(), response.clients.len(), response.total);
+    if connection.json {
+        return print_json_lines(&response.clients);
+    }
+    if response.clients.is_empty() {
+        return Ok(writeln!(std::io::stdout(), "no clients")?);
+    }
+    let now = format::cluster_time(response.header.as_ref());
+    let header = [
+        "SERVICE",
+        "HOST",
+        "VERSION",
+        "TOKEN",
+        "NODE",
+        "LAST CONTACT",
+        "FAILED CALLS",
+        "DROPPED",
+    ];
+    let row = |client: &v1::Client| {
+        [
+            text(&client.service),
+            text(&client.host),
+            text(&client.version),
+            text(&client.token),
+            client.node_id.to_string(),
+            format::ago(client.last_contact_at.as_ref(), now),
+            failed_calls(client.recent),
+            client.dropped_outcomes.to_string(),
+        ]
+    };
+    print_table(header, response.clients.iter().map(row))?;
+    match args.service {
+        Some(service) => dependencies(connection, service, now).await,
+        None => Ok(()),
+    }
+}
+
+async fn dependencies(connection: &Connection, service: String, now: SystemTime) -> CommandResult {
+    let response = connection.call(v1::ListDependenciesRequest { service }).await?;
+    warn_of_missing(None, response.dependencies.len(), response.total);
+    let row = |dependency: &v1::Dependency| {
+        let start = dependency
+            .incident
+            .as_ref()
+            .and_then(|incident| incident.started_at);
+        [
+            format::circuit_name(dependency.name.as_ref()),
+            format::state(dependency.state()).to_owned(),
+            format::ago(start.as_ref(), now),
+            dependency.replicas.to_string(),
+            failed_calls(dependency.recent),
+            dependency.recent.unwrap_or_default().rejected.to_string(),
+        ]
+    };
+    writeln!(std::io::stdout())?;
+    let header = [
+        "DEPENDS ON",
+        "STATE",
+        "INCIDENT BEGAN",
+        "REPLICAS",
+        "FAILED CALLS",
+        "REJECTED",
+    ];
+    print_table(header, response.dependencies.iter().map(row))
+}
+
+async fn callers(connection: &Connection, name: v1::CircuitName) -> CommandResult {
+    let request = v1::ListCallersRequest {
+        name: Some(name),
+        limit: MAX_FAILING,
+    };
+    let response = connection.call(request).await?;
+    warn_of_missing(
+        response.coverage.as_ref(),
+        response.failing.len(),
+        response.total_failing,
+    );
+    if connection.json {
+        return print_json(&response);
+    }
+    if response.services.is_empty() && response.failing.is_empty() {
+        return Ok(writeln!(std::io::stdout(), "no client calls this circuit")?);
+    }
+    let row = |service: &v1::ServiceSummary| {
+        [
+            text(&service.service),
+            service.replicas.to_string(),
+            service.failing_replicas.to_string(),
+            failed_calls(service.recent),
+            service.recent.unwrap_or_default().rejected.to_string(),
+        ]
+    };
+    print_table(
+        ["SERVICE", "REPLICAS", "FAILING", "FAILED CALLS", "REJECTED"],
+        response.services.iter().map(row),
+    )?;
+    if response.failing.is_empty() {
+        return Ok(());
+    }
+    let now = format::cluster_time(response.header.as_ref());
+    let row = |client: &v1::Client| {
+        [
+            text(&client.host) + if client.suspect { " (suspect)" } else { "" },
+            text(&client.service),
+            failed_calls(client.recent),
+            format::ago(client.last_failure_at.as_ref(), now),
+            text(client.last_reason.as_deref().unwrap_or_default()),
+        ]
+    };
+    writeln!(std::io::stdout())?;
+    print_table(
+        [
+            "FAILING HOST",
+            "SERVICE",
+            "FAILED CALLS",
+            "LAST FAILURE",
+            "REASON",
+        ],
+        response.failing.iter().map(row),
+    )
+}
+
+/// "web-3 (checkout, suspect), web-1 (checkout); 30 replicas call it". `None`: no replica that
+/// names itself has failed, or the nodes do not say.
+pub(super) async fn failing_hosts(connection: &Connection, name: v1::CircuitName) -> Option<String> {
+    let request = v1::ListCallersRequest {
+        name: Some(name),
+        limit: MAX_NAMED,
+    };
+    let response = timeout(LOOKUP_TIMEOUT, connection.call(request))
+        .await
+        .ok()?
+        .ok()?;
+    response
+        .failing
+        .iter()
+        .find(|client| client.suspect || client.host != client.address)?;
+    let mut hosts: Vec<_> = response.failing.iter().map(replica).collect();
+    let others = response.total_failing.saturating_sub(hosts.len() as u64);
+    hosts.extend((others > 0).then(|| format!("and {others} more")));
+    Some(format!(
+        "{}; {} connected",
+        hosts.join(", "),
+        format::count(response.total, "replica")
+    ))
+}
+
+/// The replicas with the sessions that an event suspects, as far as the nodes still know them.
+pub(super) async fn suspects(connection: &Connection, event: &v1::Event) -> Vec<String> {
+    let lookups = event.suspects.iter().map(|session| {
+        let request = v1::ListClientsRequest {
+            session_id: session.clone(),
+            ..Default::default()
+        };
+        timeout(LOOKUP_TIMEOUT, connection.call(request))
+    });
+    let responses = futures::future::join_all(lookups)
+        .await
+        .into_iter()
+        .flatten()
+        .flatten();
+    responses
+        .filter_map(|response| response.clients.first().map(replica))
+        .collect()
+}
+
+fn replica(client: &v1::Client) -> String {
+    let service = (!client.service.is_empty()).then(|| text(&client.service));
+    let notes: Vec<_> = service
+        .into_iter()
+        .chain(client.suspect.then(|| "suspect".to_owned()))
+        .collect();
+    match notes.is_empty() {
+        true => text(&client.host),
+        false => format!("{} ({})", text(&client.host), notes.join(", ")),
+    }
+}
+
+fn warn_of_missing(coverage: Option<&v1::Coverage>, shown: usize, total: u64) {
+    for node in coverage.iter().flat_map(|coverage| &coverage.unreachable_nodes) {
+        eprint_line(&format!(
+            "warning: node {node} does not answer: its clients are missing"
+        ));
+    }
+    if coverage.is_some_and(|coverage| coverage.incomplete) {
+        eprint_line("warning: a node has more clients, or circuits of clients, than it remembers");
+    }
+    if (shown as u64) < total {
+        eprint_line(&format!("warning: only {shown} of {total} are listed"));
+    }
+}
+
+fn failed_calls(recent: Option<v1::RecentCalls>) -> String {
+    let recent = recent.unwrap_or_default();
+    format!("{} of {}", recent.failures, recent.calls)
+}
+
+/// A text that a client states, or "-".
+fn text(stated: &str) -> String {
+    match stated {
+        "" => "-".to_owned(),
+        stated => unicode::escape_text(stated).into_owned(),
+    }
+}

@@ -1,0 +1,133 @@
+//! The command `incidents`: which circuits were not closed, since when, and why.
+
+use std::io::Write;
+use std::time::{Duration, SystemTime};
+
+use brama_proto::{convert, v1};
+use clap::Args;
+
+use super::connection::Connection;
+use super::format;
+use super::json::print_json_lines;
+use super::output::print_table;
+use super::period::PeriodArgs;
+use crate::exit::{CommandResult, eprint_line};
+use crate::unicode;
+
+const PAGE_INCIDENTS: u32 = 10_000;
+
+/// `brama incidents ..`
+#[derive(Args, Debug)]
+pub(crate) struct Incidents {
+    /// Only incidents of this circuit
+    #[arg(value_name = "NAME")]
+    identifier: Option<String>,
+    /// Scope of that circuit; without NAME, only circuits with this scope
+    #[arg(long, value_name = "SCOPE")]
+    scope: Option<String>,
+    #[command(flatten)]
+    period: PeriodArgs,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) async fn incidents(args: Incidents) -> CommandResult {
+    let (since_ms, length_ms) = args.period.to_ms()?;
+    let mut request = v1::ListIncidentsRequest {
+        since_ms,
+        name: args.identifier.map(|identifier| v1::CircuitName {
+            scope: args.scope.clone(),
+            identifier,
+        }),
+        only_scope: args.scope,
+        limit: PAGE_INCIDENTS,
+        before_revision: 0,
+    };
+    let mut all = args.connection.call(request.clone()).await?;
+    request.before_revision = all.next_before_revision;
+    while request.before_revision != 0 {
+        let mut page = args.connection.call(request.clone()).await?;
+        request.before_revision = page.next_before_revision;
+        all.incidents.append(&mut page.incidents);
+    }
+    warn_of_missing(&all);
+    let start_of = |entry: &v1::CircuitIncident| {
+        let start = entry.incident.as_ref().and_then(|incident| incident.started_at);
+        format::system_time(&start.unwrap_or_default())
+    };
+    if length_ms > 0 {
+        let until = format::system_time(&all.from.unwrap_or_default()) + Duration::from_millis(length_ms);
+        all.incidents.retain(|entry| start_of(entry) <= until);
+    }
+    all.incidents
+        .sort_by_key(|entry| entry.incident.as_ref().map(|incident| incident.id));
+    if args.connection.json {
+        return print_json_lines(&all.incidents);
+    }
+    if all.incidents.is_empty() {
+        return Ok(writeln!(std::io::stdout(), "no incidents in this period")?);
+    }
+    let now = format::cluster_time(all.header.as_ref());
+    let header = ["STARTED (UTC)", "CIRCUIT", "LASTED", "FAILED", "REJECTED", "WHY"];
+    print_table(header, all.incidents.iter().map(|entry| row(entry, now)))
+}
+
+fn warn_of_missing(all: &v1::ListIncidentsResponse) {
+    for gap in &all.gaps {
+        let [from, to] =
+            [&gap.from, &gap.to].map(|time| time.as_ref().map(format::event_time).unwrap_or_default());
+        eprint_line(&format!(
+            "warning: the history from {from} to {to} is incomplete: incidents may be missing"
+        ));
+    }
+    let incidents = all.incidents.iter().flat_map(|entry| &entry.incident);
+    let shown = incidents.filter(|incident| incident.ended_at.is_none()).count() as u64;
+    if shown < all.ongoing {
+        eprint_line(&format!(
+            "warning: {} incidents last, and only the newest {shown} are listed",
+            all.ongoing
+        ));
+    }
+}
+
+fn row(entry: &v1::CircuitIncident, now: SystemTime) -> [String; 6] {
+    let incident = entry.incident.clone().unwrap_or_default();
+    let start = incident.started_at.unwrap_or_default();
+    let lasted = match &incident.ended_at {
+        Some(end) => format::duration(format::elapsed(&start, format::system_time(end))),
+        None => format!("{}, ongoing", format::duration(format::elapsed(&start, now))),
+    };
+    [
+        start_text(&incident),
+        format::circuit_name(entry.name.as_ref()),
+        lasted,
+        incident.failures.to_string(),
+        incident.rejected.to_string(),
+        why(&incident),
+    ]
+}
+
+fn start_text(incident: &v1::Incident) -> String {
+    let mut text = format::event_time(&incident.started_at.unwrap_or_default());
+    text.truncate(text.rfind('.').unwrap_or(text.len()));
+    text
+}
+
+/// `5 failures in a row, "connection refused"`.
+fn why(incident: &v1::Incident) -> String {
+    let trigger = convert::trigger_text(&convert::incident(incident).trigger);
+    let reason = incident.reason.as_ref().map(|reason| format!(", {reason:?}"));
+    unicode::escape_text(&trigger).into_owned() + &reason.unwrap_or_default()
+}
+
+/// An incident that lasts, for `status`.
+pub(super) fn describe(incident: &v1::Incident, now: SystemTime) -> String {
+    format!(
+        "since {} UTC ({}): {}; {} failed, {} rejected",
+        start_text(incident),
+        format::ago(incident.started_at.as_ref(), now),
+        why(incident),
+        incident.failures,
+        incident.rejected
+    )
+}

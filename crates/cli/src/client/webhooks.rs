@@ -1,0 +1,232 @@
+//! The commands of `brama webhook`: who is told of incidents.
+
+use std::io::{BufRead as _, Read as _, Write as _};
+
+use brama_core::webhook::MAX_URL_BYTES;
+use brama_proto::v1;
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::caller::{self, CallerArgs};
+use super::connection::Connection;
+use super::format;
+use super::json::{Named, print_json};
+use super::output::print_table;
+use super::selector::{parse_selector, visible};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+
+/// `brama webhook ..`
+#[derive(Subcommand, Debug)]
+pub(crate) enum Webhook {
+    /// Add a webhook, and print the secret that verifies its messages
+    Add(Add),
+    /// List all webhooks with the state of their deliveries, without URLs and secrets
+    List(Connection),
+    /// Send a test message (exit code 1: the receiver has not accepted it)
+    Test(Test),
+    /// Stop sending; changes wait in the backlog
+    Pause(Change),
+    /// Send again after a pause or a restore
+    Resume(Resume),
+    /// Remove a webhook with its backlog
+    Remove(Change),
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Add {
+    /// Name of the webhook, which listings and logs show
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Where to send messages; - reads the URL from standard input
+    #[arg(value_name = "URL")]
+    url: String,
+    /// How to write messages
+    #[arg(long, value_name = "FORMAT", default_value = "json")]
+    format: Format,
+    /// Only circuits that match, e.g. scope=shop,name=pay* or metadata.team=pay
+    #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector, default_value = "all")]
+    select: v1::Selector,
+    #[command(flatten)]
+    caller: CallerArgs,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Test {
+    /// Name of the webhook
+    #[arg(value_name = "NAME")]
+    name: String,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Change {
+    /// Name of the webhook
+    #[arg(value_name = "NAME")]
+    name: String,
+    #[command(flatten)]
+    caller: CallerArgs,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Resume {
+    /// Drop the changes that wait; the receiver gets a gap instead
+    #[arg(long)]
+    drop_backlog: bool,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    /// JSON for programs, signed as in Standard Webhooks
+    Json,
+    /// A message for an incoming webhook of Slack
+    Slack,
+}
+
+pub(crate) async fn run(command: Webhook) -> CommandResult {
+    match command {
+        Webhook::Add(args) => add(args).await,
+        Webhook::List(connection) => list(&connection).await,
+        Webhook::Test(args) => test(args).await,
+        Webhook::Pause(Change {
+            name,
+            caller,
+            connection,
+        }) => {
+            let (actor, origin) = (caller.actor(), caller::origin());
+            let response = connection
+                .call(v1::PauseWebhookRequest { name, actor, origin })
+                .await?;
+            print_done(&connection, &response, "paused")
+        }
+        Webhook::Resume(Resume { drop_backlog, change }) => {
+            let request = v1::ResumeWebhookRequest {
+                name: change.name,
+                drop_backlog,
+                actor: change.caller.actor(),
+                origin: caller::origin(),
+            };
+            print_done(
+                &change.connection,
+                &change.connection.call(request).await?,
+                "resumed",
+            )
+        }
+        Webhook::Remove(Change {
+            name,
+            caller,
+            connection,
+        }) => {
+            let (actor, origin) = (caller.actor(), caller::origin());
+            let response = connection
+                .call(v1::RemoveWebhookRequest { name, actor, origin })
+                .await?;
+            let text = if response.existed {
+                "removed"
+            } else {
+                "there is no such webhook"
+            };
+            print_done(&connection, &response, text)
+        }
+    }
+}
+
+fn print_done(connection: &Connection, response: &impl Named, text: &str) -> CommandResult {
+    match connection.json {
+        true => print_json(response),
+        false => Ok(writeln!(std::io::stdout(), "{text}")?),
+    }
+}
+
+async fn add(args: Add) -> CommandResult {
+    let format = match args.format {
+        Format::Json => v1::WebhookFormat::Json,
+        Format::Slack => v1::WebhookFormat::Slack,
+    };
+    let request = v1::AddWebhookRequest {
+        name: args.name,
+        url: if args.url == "-" { read_url()? } else { args.url },
+        format: format.into(),
+        selector: Some(args.select),
+        actor: args.caller.actor(),
+        origin: caller::origin(),
+    };
+    let response = args.connection.call(request).await?;
+    if !args.connection.json {
+        eprint_line("added; its messages are signed with this secret, which is shown only now:");
+    }
+    print_done(&args.connection, &response, &response.secret)
+}
+
+fn read_url() -> Result<String, CommandError> {
+    let mut line = String::new();
+    std::io::stdin()
+        .lock()
+        .take(2 * MAX_URL_BYTES as u64)
+        .read_line(&mut line)
+        .map_err(|error| CommandError::usage(format!("cannot read the URL from standard input: {error}")))?;
+    Ok(line.trim().to_owned())
+}
+
+async fn list(connection: &Connection) -> CommandResult {
+    let response = connection.call(v1::ListWebhooksRequest::default()).await?;
+    if connection.json || response.webhooks.is_empty() {
+        return print_done(connection, &response, "no webhooks");
+    }
+    let now = format::cluster_time(response.header.as_ref());
+    let row = |webhook: &v1::Webhook| {
+        let state = match &webhook.problem {
+            _ if webhook.paused => "paused".to_owned(),
+            Some(problem) => format!(
+                "failing since {}: {problem}",
+                format::ago(webhook.failing_since.as_ref(), now)
+            ),
+            None => "ok".to_owned(),
+        };
+        [
+            webhook.name.clone(),
+            webhook
+                .format()
+                .as_str_name()
+                .trim_start_matches("WEBHOOK_FORMAT_")
+                .to_lowercase(),
+            visible(&webhook.selector.clone().unwrap_or_default()),
+            webhook.backlog.to_string(),
+            webhook.missed.to_string(),
+            format::ago(webhook.last_delivered_at.as_ref(), now),
+            state,
+        ]
+    };
+    let header = [
+        "WEBHOOK",
+        "FORMAT",
+        "CIRCUITS",
+        "BACKLOG",
+        "MISSED",
+        "DELIVERED",
+        "STATE",
+    ];
+    print_table(header, response.webhooks.iter().map(row))
+}
+
+async fn test(args: Test) -> CommandResult {
+    let response = args
+        .connection
+        .call(v1::TestWebhookRequest { name: args.name })
+        .await?;
+    if args.connection.json || response.delivered {
+        print_done(&args.connection, &response, "delivered")?;
+    }
+    match response.problem {
+        Some(problem) => Err(CommandError::new(
+            ExitCode::General,
+            format!("not delivered: {problem}"),
+        )),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,123 @@
+//! A receiver of webhooks on loopback.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use serde_json::Value;
+
+use crate::support::eventually;
+
+/// What the receiver does with the next requests.
+#[derive(Clone, Debug)]
+pub(crate) enum Behaviour {
+    /// Responds with this status line, and these headers after it.
+    Respond(String),
+    Hang,
+    Stop,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Received {
+    pub(crate) headers: BTreeMap<String, String>,
+    pub(crate) body: String,
+    pub(crate) is_accepted: bool,
+}
+
+pub(crate) struct Receiver {
+    address: SocketAddr,
+    state: Arc<Mutex<(Behaviour, Vec<Received>)>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+pub(crate) fn status(line: &str) -> Behaviour {
+    Behaviour::Respond(line.to_owned())
+}
+
+impl Received {
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap()
+    }
+
+    fn read(stream: &TcpStream) -> Option<Self> {
+        let mut reader = BufReader::new(stream);
+        let head = reader
+            .by_ref()
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty());
+        let headers: BTreeMap<_, _> = head
+            .filter_map(|line| {
+                line.split_once(": ")
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            })
+            .collect();
+        let mut body = vec![0; headers.get("content-length")?.parse().unwrap()];
+        reader.read_exact(&mut body).ok()?;
+        Some(Self {
+            headers,
+            body: String::from_utf8(body).unwrap(),
+            is_accepted: false,
+        })
+    }
+}
+
+impl Receiver {
+    pub(crate) fn start(behaviour: Behaviour) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let state = Arc::new(Mutex::new((behaviour, Vec::new())));
+        let shared = state.clone();
+        let thread = std::thread::spawn(move || {
+            let mut hanging = Vec::new();
+            for mut stream in listener.incoming().flatten() {
+                let request = Received::read(&stream);
+                let (behaviour, received) = &mut *shared.lock().unwrap();
+                let is_accepted = matches!(behaviour, Behaviour::Respond(line) if line.starts_with('2'));
+                received.extend(request.map(|request| Received {
+                    is_accepted,
+                    ..request
+                }));
+                match behaviour {
+                    // The sender may be gone.
+                    Behaviour::Respond(line) => {
+                        _ = write!(stream, "HTTP/1.1 {line}\r\nContent-Length: 8\r\n\r\ninternal")
+                    }
+                    Behaviour::Hang => hanging.push(stream),
+                    Behaviour::Stop => return,
+                }
+            }
+        });
+        Self {
+            address,
+            state,
+            thread: Some(thread),
+        }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}/private-path", self.address)
+    }
+
+    pub(crate) fn set(&self, behaviour: Behaviour) {
+        self.state.lock().unwrap().0 = behaviour;
+    }
+
+    pub(crate) fn received(&self) -> Vec<Received> {
+        self.state.lock().unwrap().1.clone()
+    }
+
+    pub(crate) fn wait_for(&self, is_wanted: impl Fn(&Received) -> bool) -> Received {
+        eventually(|| self.received().into_iter().find(&is_wanted))
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        self.set(Behaviour::Stop);
+        drop(TcpStream::connect(self.address));
+        self.thread.take().unwrap().join().unwrap();
+    }
+}

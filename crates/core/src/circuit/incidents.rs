@@ -1,0 +1,69 @@
+//! Begins and ends the incidents of a circuit.
+
+use std::sync::Arc;
+
+use super::Circuit;
+use crate::event::{Cause, Event};
+use crate::incident::{Incident, OngoingIncident, Trigger};
+use crate::state::StateName;
+
+impl Circuit {
+    /// The incident that lasts, with its current counts.
+    pub(crate) fn incident(&self) -> Option<Incident> {
+        let ongoing = self.controls.as_ref()?.incident.as_deref()?;
+        let failures = self.failed_calls().saturating_sub(ongoing.failures_before);
+        Some(Incident {
+            failures: failures.saturating_add(ongoing.at_start.failures),
+            rejected: self.totals.rejected.saturating_sub(ongoing.rejected_before),
+            ..ongoing.at_start.clone()
+        })
+    }
+
+    /// The failed calls since the circuit was registered, slow or not.
+    pub(crate) fn failed_calls(&self) -> u64 {
+        let slow = self.rule_state.as_ref().map_or(0, |state| state.slow_failures);
+        self.totals.failures.saturating_add(slow)
+    }
+
+    /// Returns the incident that begins or ends with the event of a transition or of the removal.
+    /// `failures`: those of the report that caused the event, with the run that they continue.
+    pub(crate) fn follow_incident(&mut self, event: &Event, failures: u64) -> Option<Incident> {
+        let details = event.details.as_deref();
+        let shadow = details.and_then(|details| details.shadow);
+        let new_state = shadow.map_or(event.new_state, |shadow| Some(shadow.new_state));
+        match (self.incident(), new_state) {
+            (Some(incident), Some(StateName::Closed) | None) => {
+                self.change_controls(|controls| controls.incident = None);
+                Some(Incident {
+                    ended_at: Some(event.time),
+                    ..incident
+                })
+            }
+            (None, Some(StateName::Open)) => {
+                let trigger = match details.and_then(|details| details.rule.as_deref()) {
+                    Some(rule) => Trigger::Rule(rule.clone()),
+                    None if event.cause == Cause::Manual => Trigger::Manual,
+                    None => Trigger::Unknown,
+                };
+                let incident = Incident {
+                    id: event.revision,
+                    started_at: event.time,
+                    ended_at: None,
+                    reason: event.reason.clone(),
+                    // A rate can count slow calls as failures.
+                    failures: failures.max(trigger.failures()).min(self.failed_calls()),
+                    rejected: 0,
+                    trigger,
+                };
+                let ongoing = Arc::new(OngoingIncident {
+                    at_start: incident.clone(),
+                    failures_before: self.failed_calls(),
+                    rejected_before: self.totals.rejected,
+                });
+                self.change_controls(|controls| controls.incident = Some(ongoing));
+                Some(incident)
+            }
+            _ => None,
+        }
+    }
+}

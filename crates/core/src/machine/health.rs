@@ -1,0 +1,104 @@
+//! Reads what monitoring needs of many circuits, without resolving their policies.
+
+use super::Machine;
+use crate::circuit::Circuit;
+use crate::event::{Event, EventSubkind};
+use crate::ids::CircuitName;
+use crate::incident::Incident;
+use crate::mode::Mode;
+use crate::report::Totals;
+use crate::selector::Selector;
+use crate::state::StateName;
+use crate::time::ClusterTime;
+
+/// A view of a registered circuit. Each method is O(1).
+#[derive(Clone, Copy, Debug)]
+pub struct CircuitHealth<'a>(&'a Circuit);
+
+impl<'a> CircuitHealth<'a> {
+    /// The name of the circuit.
+    pub fn name(self) -> &'a CircuitName {
+        &self.0.name
+    }
+
+    /// The state that clients obey.
+    pub fn state(self) -> StateName {
+        self.0.shown_name()
+    }
+
+    /// What decides about its calls.
+    pub fn mode(self) -> Mode {
+        self.0.mode()
+    }
+
+    /// The incident that lasts.
+    pub fn incident(self) -> Option<Incident> {
+        self.0.incident()
+    }
+
+    /// The calls since it was registered, without the slow ones.
+    pub fn totals(self) -> Totals {
+        self.0.totals
+    }
+
+    /// The slow calls since it was registered.
+    pub fn slow_calls(self) -> u64 {
+        self.0.rule_state.as_ref().map_or(0, |state| state.slow_calls)
+    }
+
+    /// The failed calls since it was registered, slow or not.
+    pub fn failed_calls(self) -> u64 {
+        self.0.failed_calls()
+    }
+
+    /// The time of the last report with a failure.
+    pub fn last_failure_at(self) -> Option<ClusterTime> {
+        self.0.last_failure_at.get()
+    }
+
+    /// When it was registered.
+    pub fn registered_at(self) -> ClusterTime {
+        self.0.registered_at
+    }
+
+    /// Whether all conditions of a selector hold.
+    pub fn matches(self, selector: &Selector) -> bool {
+        self.0.matches(selector)
+    }
+}
+
+impl Machine {
+    /// The view of one circuit.
+    pub fn health(&self, name: &CircuitName) -> Option<CircuitHealth<'_>> {
+        self.circuit(name).map(|circuit| CircuitHealth(circuit))
+    }
+
+    /// The views of all circuits, in the order of their registration.
+    pub fn health_of_all(&self) -> impl Iterator<Item = CircuitHealth<'_>> {
+        self.circuits.iter().map(|(_, circuit)| CircuitHealth(circuit))
+    }
+
+    /// The events after a revision, as far as the event log has them. Copies nothing.
+    pub fn kept_events_after(&self, revision: u64) -> impl Iterator<Item = &Event> {
+        self.state.events.iter_after(revision)
+    }
+
+    /// The sessions that have stopped calling a circuit at `now`, because they alone report its
+    /// failures. Reads all kept events.
+    pub fn suspects(&self, name: &CircuitName, now: ClusterTime) -> Vec<u128> {
+        let circuit = self.circuit(name);
+        let Some(circuit) = circuit.filter(|circuit| self.state.policy_values(circuit).min_reporters > 1)
+        else {
+            return Vec::new();
+        };
+        let events = self.state.events.older.after(0).chain(self.state.events.iter());
+        let current = events.filter(|event| {
+            event.subkind == Some(EventSubkind::ReporterSuspect)
+                && event.name.as_ref() == Some(name)
+                && event.generation == circuit.generation
+                && event.expires_at.is_none_or(|end| now < end)
+        });
+        let details = current.filter_map(|event| event.details.as_deref());
+        details.flat_map(|details| &details.suspects).copied().collect()
+    }
+}

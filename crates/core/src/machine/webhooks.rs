@@ -1,0 +1,79 @@
+//! Applies the commands of webhooks.
+
+use super::Machine;
+use crate::command::RecordAction;
+use crate::reply::{Answer, Refusal, Reply};
+use crate::webhook::{Action, MAX_WEBHOOKS, Webhook, WebhookCommand, Webhooks};
+
+impl Machine {
+    pub(super) fn change_webhook(&mut self, command: &WebhookCommand) -> Answer {
+        let WebhookCommand { name, action, caller } = command;
+        let (now, revision) = (self.state.time, self.state.events.revision() + 1);
+        let webhooks = &mut self.state.webhooks;
+        let count = webhooks.iter().len();
+        let found = webhooks.iter_mut().find(|webhook| webhook.name == *name);
+        let invalid = |problem: String| Err(Refusal::invalid("name", format!("is {name:?}, and {problem}")));
+        let (verb, reply) = match (action, found) {
+            (Action::Progress { id, sequence, step }, found) => {
+                if let Some(webhook) =
+                    found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence))
+                {
+                    webhook.advance(step, now);
+                }
+                return Ok(Reply::Done);
+            }
+            (Action::Add(_), Some(_)) => {
+                return invalid("a webhook with this name exists: remove it first, or choose another".into());
+            }
+            (Action::Add(_), None) if count >= MAX_WEBHOOKS => {
+                return invalid(format!(
+                    "the cluster has its limit of {MAX_WEBHOOKS} webhooks: remove one"
+                ));
+            }
+            (Action::Add(settings), None) => {
+                webhooks.add(Webhook::new(name.clone(), revision, settings.clone(), now));
+                ("add", Reply::Done)
+            }
+            (Action::Remove, None) => return Ok(Reply::WebhookRemoved { existed: false }),
+            (Action::Remove, Some(_)) => {
+                webhooks.remove(name);
+                ("remove", Reply::WebhookRemoved { existed: true })
+            }
+            (Action::Pause | Action::Resume { .. }, None) => {
+                return invalid("no webhook has this name".into());
+            }
+            (Action::Pause, Some(webhook)) => {
+                webhook.is_paused = true;
+                ("pause", Reply::Done)
+            }
+            (Action::Resume { drop_backlog }, Some(webhook)) => {
+                webhook.is_paused = false;
+                if *drop_backlog {
+                    webhook.drop_backlog();
+                }
+                ("resume", Reply::Done)
+            }
+        };
+        self.record_action(&RecordAction {
+            action: format!("{verb} the webhook {name}").into(),
+            caller: caller.clone(),
+        });
+        Ok(reply)
+    }
+
+    /// All webhooks. O(1).
+    pub fn webhooks(&self) -> &Webhooks {
+        &self.state.webhooks
+    }
+
+    /// Pauses all webhooks, and returns their number. They keep their backlogs.
+    ///
+    /// This is no command. It is for a restored state from which all nodes of a cluster start: a
+    /// copy of a cluster must not notify the receivers of the original.
+    pub fn pause_webhooks(&mut self) -> usize {
+        for webhook in self.state.webhooks.iter_mut() {
+            webhook.is_paused = true;
+        }
+        self.state.webhooks.iter().len()
+    }
+}

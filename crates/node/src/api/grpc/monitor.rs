@@ -1,0 +1,396 @@
+//! The service `brama.v1.Monitor`.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Request, Response, Status};
+use v1::consistency::Level;
+
+use brama_core::access::Rights;
+use brama_core::circuit::StateName;
+use brama_core::limits::MAX_TOKEN_SCOPES;
+use brama_core::selector::Pattern;
+use brama_core::{CircuitName, Machine};
+use brama_proto::v1::monitor_client::MonitorClient;
+use brama_proto::v1::monitor_server::Monitor;
+use brama_proto::{convert, v1};
+use brama_raft::MemberStatus;
+
+use super::{open, read_frozen, selector};
+use crate::access::{self, Origin};
+use crate::api::Api;
+use crate::errors;
+use crate::history::part_of;
+use crate::monitor::{ClientQuery, STEP_MS, merge};
+
+/// How long another node may take to answer, and the size of its answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_ANSWER_BYTES: usize = 64 * 1024 * 1024;
+/// The size of the longest list in a response. gRPC clients accept 4 MiB by default.
+const MAX_LIST_BYTES: usize = 3 * 1024 * 1024;
+/// The most services or dependencies in a response.
+const MAX_GROUPS: usize = 1000;
+/// How long a failure names its replica, and how long before an incident.
+const FAILING_MS: u64 = 5 * 60_000;
+const BEFORE_INCIDENT_MS: u64 = 60_000;
+
+#[tonic::async_trait]
+impl Monitor for Api {
+    async fn list_incidents(
+        &self,
+        request: Request<v1::ListIncidentsRequest>,
+    ) -> Result<Response<v1::ListIncidentsResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        self.incidents(message, deadline).await.map(Response::new)
+    }
+
+    async fn list_traffic(
+        &self,
+        request: Request<v1::ListTrafficRequest>,
+    ) -> Result<Response<v1::ListTrafficResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let limit = limit(message.limit, 100, 1000)?;
+        let selector = selector(message.selector)?;
+        let only = message
+            .name
+            .as_ref()
+            .map(|name| allowed_name(Some(name)))
+            .transpose()?;
+        self.ensure_consistency(None, Level::Local(true), deadline)
+            .await?;
+        let rights = access::limited_rights().unwrap_or(Rights::ALL);
+        let (monitor, replica) = (self.monitor.clone(), self.replica.clone());
+        let (mut response, shown) = blocking(move || {
+            monitor.with_traffic(|traffic| {
+                let (now, machine) = (replica.now(), replica.read(Machine::freeze).reader());
+                let mut found: Vec<_> = traffic
+                    .rates(now)
+                    .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name))
+                    .filter(|(name, _)| rights.include_scope(name.scope.as_deref()))
+                    .filter(|(name, _)| {
+                        machine
+                            .health(name)
+                            .is_some_and(|circuit| circuit.matches(&selector))
+                    })
+                    .collect();
+                found.sort_unstable_by(|(a, of_a), (b, of_b)| {
+                    let by_failures = of_b.failed_share.total_cmp(&of_a.failed_share);
+                    let by_rejected = (of_b.rejected_per_second > 0.0).cmp(&(of_a.rejected_per_second > 0.0));
+                    by_failures
+                        .then(by_rejected)
+                        .then(of_b.calls.cmp(&of_a.calls))
+                        .then_with(|| a.cmp(b))
+                });
+                let response = v1::ListTrafficResponse {
+                    total: found.len() as u64,
+                    incomplete: traffic.is_incomplete(),
+                    step_ms: STEP_MS as u32,
+                    ..Default::default()
+                };
+                let status = |name| machine.status(name).as_ref().map(Into::into);
+                let circuits = found
+                    .into_iter()
+                    .take(limit)
+                    .map(|(name, rates)| v1::CircuitTraffic {
+                        name: Some(name.into()),
+                        series: message.with_series.then(|| traffic.series(name, now)).flatten(),
+                        status: message.with_status.then(|| status(name)).flatten(),
+                        ..rates
+                    });
+                (response, fitting(circuits))
+            })
+        })
+        .await?;
+        (response.header, response.circuits) = (self.current_header(), shown);
+        Ok(Response::new(response))
+    }
+
+    async fn list_clients(
+        &self,
+        request: Request<v1::ListClientsRequest>,
+    ) -> Result<Response<v1::ListClientsResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let limit = limit(message.limit, 1000, 10_000)?;
+        let question = v1::NodeClientsRequest {
+            service: message.service,
+            session_id: message.session_id,
+            ..Default::default()
+        };
+        let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
+        let header = self.current_header();
+        let response = blocking(move || {
+            let mut clients = merge::clients(known.clients);
+            clients.sort_unstable_by(|a, b| {
+                let is_healthy = |client| merge::recent_failures(client) == 0;
+                (is_healthy(a), &a.service, &a.host, &a.id).cmp(&(is_healthy(b), &b.service, &b.host, &b.id))
+            });
+            let services = merge::services(clients.iter()).take(MAX_GROUPS).collect();
+            v1::ListClientsResponse {
+                header,
+                total: clients.len() as u64,
+                services,
+                clients: fitting(clients.into_iter().take(limit)),
+                coverage: Some(coverage),
+            }
+        });
+        response.await.map(Response::new)
+    }
+
+    async fn list_callers(
+        &self,
+        request: Request<v1::ListCallersRequest>,
+    ) -> Result<Response<v1::ListCallersResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let limit = limit(message.limit, 100, 1000)?;
+        let name = allowed_name(message.name.as_ref())?;
+        let question = v1::NodeClientsRequest {
+            name: message.name,
+            ..Default::default()
+        };
+        let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
+        let (header, now) = (self.current_header(), self.replica.now());
+        let response = read_frozen(self.replica.read(Machine::freeze), move |machine| {
+            let incident = machine.health(&name).and_then(|circuit| circuit.incident());
+            let of_incident = incident.map_or(0, |incident| {
+                incident.started_at.ms_until(now) + BEFORE_INCIDENT_MS
+            });
+            let suspects = machine.suspects(&name, now);
+            let mut clients = merge::clients(known.clients);
+            let connected = || clients.iter().filter(|client| merge::is_connected(client, now));
+            let (total, services) = (
+                connected().count(),
+                merge::services(connected()).take(MAX_GROUPS).collect(),
+            );
+            clients.retain(|client| {
+                client.last_failure_at.is_some()
+                    && merge::time_of(client.last_failure_at).ms_until(now) <= FAILING_MS.max(of_incident)
+            });
+            for client in &mut clients {
+                let is_its_session =
+                    |id: &u128| client.sessions.iter().any(|session| *session == id.to_be_bytes());
+                client.suspect = suspects.iter().any(is_its_session);
+            }
+            clients.sort_unstable_by(|a, b| {
+                let weight = |client: &v1::Client| {
+                    (
+                        client.suspect,
+                        merge::recent_failures(client),
+                        client.total_failures,
+                    )
+                };
+                weight(b)
+                    .cmp(&weight(a))
+                    .then_with(|| (&a.host, &a.id).cmp(&(&b.host, &b.id)))
+            });
+            v1::ListCallersResponse {
+                header,
+                services,
+                total_failing: clients.len() as u64,
+                failing: fitting(clients.into_iter().take(limit)),
+                total: total as u64,
+                coverage: Some(coverage),
+            }
+        });
+        response.await.map(Response::new)
+    }
+
+    async fn list_dependencies(
+        &self,
+        request: Request<v1::ListDependenciesRequest>,
+    ) -> Result<Response<v1::ListDependenciesResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let question = v1::NodeClientsRequest {
+            service: Some(message.service),
+            by_circuit: true,
+            ..Default::default()
+        };
+        let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
+        let header = self.current_header();
+        let response = read_frozen(self.replica.read(Machine::freeze), move |machine| {
+            let mut found = merge::dependencies(known.uses);
+            found.sort_by_cached_key(|(name, dependency)| {
+                let is_closed = machine
+                    .health(name)
+                    .is_none_or(|circuit| circuit.state() == StateName::Closed);
+                (is_closed, Reverse(dependency.recent.unwrap_or_default().failures))
+            });
+            let total = found.len() as u64;
+            let dependencies = found.into_iter().take(MAX_GROUPS).map(|(name, mut dependency)| {
+                if let Some(circuit) = machine.health(&name) {
+                    dependency.set_state(circuit.state().into());
+                    dependency.incident = circuit.incident().as_ref().map(Into::into);
+                }
+                dependency
+            });
+            v1::ListDependenciesResponse {
+                header,
+                dependencies: fitting(dependencies),
+                total,
+                coverage: Some(coverage),
+            }
+        });
+        response.await.map(Response::new)
+    }
+
+    async fn get_identity(
+        &self,
+        request: Request<v1::GetIdentityRequest>,
+    ) -> Result<Response<v1::GetIdentityResponse>, Status> {
+        open(request)?;
+        let rights = access::current().and_then(|caller| caller.rights().cloned());
+        let rights = rights.unwrap_or(Rights::ALL);
+        Ok(Response::new(v1::GetIdentityResponse {
+            header: self.current_header(),
+            name: Origin::current().token().to_owned(),
+            role: v1::AccessRole::from(rights.role).into(),
+            scopes: rights.scopes.iter().map(ToString::to_string).collect(),
+        }))
+    }
+
+    async fn node_clients(
+        &self,
+        request: Request<v1::NodeClientsRequest>,
+    ) -> Result<Response<v1::NodeClientsResponse>, Status> {
+        let (message, _) = open(request)?;
+        self.own_clients(client_query(&message)?).await.map(Response::new)
+    }
+}
+
+impl Api {
+    fn current_header(&self) -> Option<v1::ResponseHeader> {
+        self.header(self.replica.read(Machine::revision))
+    }
+
+    async fn own_clients(&self, query: ClientQuery) -> Result<v1::NodeClientsResponse, Status> {
+        let (clients, node_id, now) = (
+            self.monitor.clients.clone(),
+            self.replica.node_id(),
+            self.replica.now(),
+        );
+        let mut response = blocking(move || clients.read(&query, node_id, now)).await?;
+        response.header = self.current_header();
+        Ok(response)
+    }
+
+    /// What all members know of the clients that the caller may see. A client can occur repeatedly.
+    async fn ask_all_nodes(
+        &self,
+        mut question: v1::NodeClientsRequest,
+        deadline: Instant,
+    ) -> Result<(v1::NodeClientsResponse, v1::Coverage), Status> {
+        let query = client_query(&question)?;
+        self.ensure_consistency(None, Level::Local(true), deadline)
+            .await?;
+        let scopes = access::limited_rights()
+            .into_iter()
+            .flat_map(|rights| rights.scopes);
+        question.scopes = scopes.map(|scope| scope.to_string()).collect();
+        let mut others = self.replica.status().members;
+        others.retain(|member| member.node_id != self.replica.node_id());
+        let end = part_of(deadline, ANSWER_TIMEOUT);
+        let asked = others
+            .iter()
+            .map(|member| timeout_at(end, self.clients_of(member, question.clone())));
+        let (own, answers) = tokio::join!(self.own_clients(query), join_all(asked));
+        let (mut all, mut coverage) = (own?, v1::Coverage::default());
+        for (member, answer) in others.iter().zip(answers) {
+            match answer.ok().flatten() {
+                Some(mut answer) => {
+                    all.clients.append(&mut answer.clients);
+                    all.uses.append(&mut answer.uses);
+                    all.incomplete |= answer.incomplete;
+                }
+                None => coverage.unreachable_nodes.push(member.node_id),
+            }
+        }
+        coverage.incomplete = all.incomplete;
+        Ok((all, coverage))
+    }
+
+    async fn clients_of(
+        &self,
+        member: &MemberStatus,
+        question: v1::NodeClientsRequest,
+    ) -> Option<v1::NodeClientsResponse> {
+        let channel = self
+            .security
+            .connect(member.node_id, &member.client_address)
+            .await
+            .ok()?;
+        let mut node = MonitorClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES);
+        let answer = node.node_clients(question).await.ok()?.into_inner();
+        // Another node can have taken the address.
+        let header = answer.header.as_ref()?;
+        (header.node_id == member.node_id && header.cluster_id == self.cluster_id_text()).then_some(answer)
+    }
+}
+
+/// Checks a question, and limits it to the scopes of the caller.
+fn client_query(question: &v1::NodeClientsRequest) -> Result<ClientQuery, Status> {
+    if question.scopes.len() > MAX_TOKEN_SCOPES {
+        return Err(errors::invalid(
+            "scopes",
+            &format!("can have at most {MAX_TOKEN_SCOPES} entries"),
+        ));
+    }
+    let scopes: Vec<_> = question.scopes.iter().map(|scope| Pattern::new(scope)).collect();
+    scopes
+        .iter()
+        .try_for_each(|scope| scope.validate("scopes"))
+        .map_err(errors::refusal)?;
+    let stated = (!scopes.is_empty()).then_some(Rights {
+        scopes,
+        ..Rights::ALL
+    });
+    let session = match <[u8; 16]>::try_from(question.session_id.as_slice()) {
+        Ok(id) => Some(u128::from_be_bytes(id)),
+        Err(_) if question.session_id.is_empty() => None,
+        Err(_) => return Err(errors::invalid("session_id", "must have 16 bytes")),
+    };
+    Ok(ClientQuery {
+        rights: stated.into_iter().chain(access::limited_rights()).collect(),
+        service: question.service.clone(),
+        session,
+        name: question
+            .name
+            .as_ref()
+            .map(|name| allowed_name(Some(name)))
+            .transpose()?,
+        by_circuit: question.by_circuit,
+    })
+}
+
+pub(super) fn allowed_name(name: Option<&v1::CircuitName>) -> Result<CircuitName, Status> {
+    let name = convert::circuit_name(name).map_err(errors::refusal)?;
+    access::check_circuit(&name)?;
+    Ok(name)
+}
+
+/// The field `limit` of a request. 0 means `default`.
+pub(super) fn limit(stated: u32, default: usize, max: usize) -> Result<usize, Status> {
+    match stated as usize {
+        0 => Ok(default),
+        limit if limit <= max => Ok(limit),
+        limit => Err(errors::invalid(
+            "limit",
+            &format!("is {limit}, at most {max} are allowed"),
+        )),
+    }
+}
+
+/// The first entries, as far as they fit into a response.
+fn fitting<T: prost::Message>(entries: impl Iterator<Item = T>) -> Vec<T> {
+    let mut bytes = 0;
+    let fits = |entry: &T| {
+        bytes += entry.encoded_len();
+        bytes <= MAX_LIST_BYTES
+    };
+    entries.take_while(fits).collect()
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| Status::internal(format!("cannot read the traffic or the clients: {error}")))
+}

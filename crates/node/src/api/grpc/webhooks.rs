@@ -1,0 +1,137 @@
+//! The service `brama.v1.Webhooks`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use v1::consistency::Level;
+
+use brama_core::command::Caller;
+use brama_core::reply::Reply;
+use brama_core::webhook::{Action, Receiver, Settings, WebhookCommand};
+use brama_core::{Command, Machine, Name};
+use brama_proto::v1::webhooks_server::Webhooks;
+use brama_proto::{convert, v1};
+
+use super::{open, selector};
+use crate::api::Api;
+use crate::errors;
+use crate::webhooks::{self, Target};
+
+#[tonic::async_trait]
+impl Webhooks for Api {
+    async fn add_webhook(
+        &self,
+        request: Request<v1::AddWebhookRequest>,
+    ) -> Result<Response<v1::AddWebhookResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        Target::parse(&message.url).map_err(|problem| errors::invalid("url", problem))?;
+        let key: [u8; 32] = rand::random();
+        let settings = Settings {
+            receiver: Receiver {
+                url: message.url.into(),
+                key,
+            },
+            format: convert::webhook_format(message.format).map_err(errors::refusal)?,
+            selector: selector(message.selector)?,
+        };
+        let caller = convert::caller(message.actor, message.origin);
+        let (_, header) = self
+            .change_webhook(&message.name, Action::Add(settings), caller, deadline)
+            .await?;
+        Ok(Response::new(v1::AddWebhookResponse {
+            header,
+            secret: format!("whsec_{}", STANDARD.encode(key)),
+        }))
+    }
+
+    async fn list_webhooks(
+        &self,
+        request: Request<v1::ListWebhooksRequest>,
+    ) -> Result<Response<v1::ListWebhooksResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
+            .await?;
+        let (webhooks, revision) = self
+            .replica
+            .read(|machine| (machine.webhooks().clone(), machine.revision()));
+        Ok(Response::new(v1::ListWebhooksResponse {
+            header: self.header(revision),
+            webhooks: webhooks.iter().map(Into::into).collect(),
+        }))
+    }
+
+    async fn remove_webhook(
+        &self,
+        request: Request<v1::RemoveWebhookRequest>,
+    ) -> Result<Response<v1::RemoveWebhookResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let caller = convert::caller(message.actor, message.origin);
+        let (reply, header) = self
+            .change_webhook(&message.name, Action::Remove, caller, deadline)
+            .await?;
+        let existed = reply == Reply::WebhookRemoved { existed: true };
+        Ok(Response::new(v1::RemoveWebhookResponse { header, existed }))
+    }
+
+    async fn pause_webhook(
+        &self,
+        request: Request<v1::PauseWebhookRequest>,
+    ) -> Result<Response<v1::WebhookResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let caller = convert::caller(message.actor, message.origin);
+        let (_, header) = self
+            .change_webhook(&message.name, Action::Pause, caller, deadline)
+            .await?;
+        Ok(Response::new(v1::WebhookResponse { header }))
+    }
+
+    async fn resume_webhook(
+        &self,
+        request: Request<v1::ResumeWebhookRequest>,
+    ) -> Result<Response<v1::WebhookResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        let caller = convert::caller(message.actor, message.origin);
+        let action = Action::Resume {
+            drop_backlog: message.drop_backlog,
+        };
+        let (_, header) = self
+            .change_webhook(&message.name, action, caller, deadline)
+            .await?;
+        Ok(Response::new(v1::WebhookResponse { header }))
+    }
+
+    async fn test_webhook(
+        &self,
+        request: Request<v1::TestWebhookRequest>,
+    ) -> Result<Response<v1::TestWebhookResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        self.ensure_consistency(None, Level::Linearizable(true), deadline)
+            .await?;
+        let webhook = self
+            .replica
+            .read(|machine| machine.webhooks().get(&message.name).cloned());
+        let webhook = webhook.ok_or_else(|| errors::invalid("name", "is not the name of a webhook"))?;
+        let sent = webhooks::send_test(&self.replica, &self.cluster_name, &webhook, deadline).await;
+        Ok(Response::new(v1::TestWebhookResponse {
+            header: self.header(self.replica.read(Machine::revision)),
+            delivered: sent.is_ok(),
+            problem: sent.err().map(|problem| problem.to_string()),
+        }))
+    }
+}
+
+impl Api {
+    async fn change_webhook(
+        &self,
+        name: &str,
+        action: Action,
+        caller: Caller,
+        deadline: Instant,
+    ) -> Result<(Reply, Option<v1::ResponseHeader>), Status> {
+        let name = Name::new(name);
+        let command = Command::Webhook(Box::new(WebhookCommand { name, action, caller }));
+        let (reply, revision) = self.apply(Ok(command), deadline).await?;
+        Ok((reply, self.header(revision)))
+    }
+}

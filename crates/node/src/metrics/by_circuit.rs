@@ -1,0 +1,142 @@
+//! The metrics at `/metrics/circuits`: series for each circuit, the unhealthy ones first.
+
+use std::collections::BinaryHeap;
+use std::fmt;
+
+use prometheus_client::registry::Registry;
+
+use brama_core::access::Rights;
+use brama_core::circuit::StateName;
+use brama_core::machine::CircuitHealth;
+use brama_core::mode::Mode;
+use brama_core::{CircuitName, ClusterTime, Machine};
+
+use super::encoder::Encoder;
+use super::{Format, Groups};
+
+/// A closed circuit counts as unhealthy for this long after a failure.
+const FAILING_MS: u64 = 5 * 60_000;
+
+/// The page for at most `limit` of the circuits that `rights` include. Reads all circuits, so
+/// `machine` is a frozen one, and it runs on a thread for blocking work.
+pub(super) fn render(
+    machine: Machine,
+    now: ClusterTime,
+    rights: Rights,
+    limit: usize,
+    format: Format,
+) -> Result<String, fmt::Error> {
+    let mut registry = Registry::default();
+    Groups(&mut registry).group("by circuit", move |encoder| {
+        let (names, omitted) = choose(&machine, now, &rights, limit);
+        let circuits: Vec<_> = names
+            .into_iter()
+            .filter_map(|name| machine.health(name))
+            .collect();
+        write(encoder, &circuits, omitted)
+    });
+    format.encode(&registry)
+}
+
+/// The first circuits by their health and their name, and the number of the others.
+fn choose<'a>(
+    machine: &'a Machine,
+    now: ClusterTime,
+    rights: &Rights,
+    limit: usize,
+) -> (Vec<&'a CircuitName>, u64) {
+    let (mut chosen, mut omitted) = (BinaryHeap::new(), 0);
+    for circuit in machine
+        .health_of_all()
+        .filter(|circuit| rights.include_scope(circuit.name().scope.as_deref()))
+    {
+        let is_down = circuit.state() != StateName::Closed || circuit.incident().is_some();
+        let is_failing = circuit
+            .last_failure_at()
+            .is_some_and(|at| at.ms_until(now) < FAILING_MS);
+        let key = (
+            !is_down,
+            !is_failing,
+            circuit.mode() == Mode::Normal,
+            circuit.name(),
+        );
+        if chosen.len() < limit {
+            chosen.push(key);
+            continue;
+        }
+        omitted += 1;
+        if let Some(mut last) = chosen.peek_mut().filter(|last| key < **last) {
+            *last = key;
+        }
+    }
+    (
+        chosen
+            .into_sorted_vec()
+            .into_iter()
+            .map(|(.., name)| name)
+            .collect(),
+        omitted,
+    )
+}
+
+fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64) -> fmt::Result {
+    let rows = || {
+        circuits.iter().map(|circuit| {
+            let name = circuit.name();
+            (
+                name.scope.as_deref().unwrap_or_default(),
+                name.identifier.as_str(),
+                *circuit,
+            )
+        })
+    };
+    encoder.gauges(
+        "brama_circuit_state",
+        "1 for the state of the circuit that clients obey",
+        ["scope", "circuit", "state"],
+        rows().flat_map(|(scope, name, circuit)| {
+            let states = [StateName::Closed, StateName::Open, StateName::HalfOpen];
+            states.map(|state| ([scope, name, state.name()], state == circuit.state()))
+        }),
+    )?;
+    encoder.gauges(
+        "brama_circuit_mode",
+        "1 for the mode of a circuit that has one",
+        ["scope", "circuit", "mode"],
+        rows()
+            .filter(|(.., circuit)| circuit.mode() != Mode::Normal)
+            .map(|(scope, name, circuit)| ([scope, name, circuit.mode().name()], true)),
+    )?;
+    encoder.gauges(
+        "brama_circuit_incident_start_timestamp_seconds",
+        "When the incident of the circuit began; only while it lasts",
+        ["scope", "circuit"],
+        rows().filter_map(|(scope, name, circuit)| {
+            Some((
+                [scope, name],
+                circuit.incident()?.started_at.since(ClusterTime::ZERO),
+            ))
+        }),
+    )?;
+    encoder.counters(
+        "brama_circuit_calls_total",
+        "Calls that were reported since the circuit was registered",
+        ["scope", "circuit", "outcome"],
+        rows().flat_map(|(scope, name, circuit)| {
+            let totals = circuit.totals();
+            let counts = [
+                ("success", totals.successes),
+                ("failure", totals.failures),
+                ("slow", circuit.slow_calls()),
+                ("ignored", totals.ignored),
+                ("rejected", totals.rejected),
+            ];
+            counts.map(|(outcome, count)| ([scope, name, outcome], count))
+        }),
+    )?;
+    encoder.gauge(
+        "brama_circuit_metrics_omitted",
+        "Circuits that this page leaves out because of its limit",
+        omitted,
+    )
+}

@@ -1,0 +1,549 @@
+//! The clients of this node: who they are, and which circuits they use.
+//!
+//! A report costs a lock and a lookup for each item. Everything else happens when somebody asks.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use brama_core::access::Rights;
+use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
+use brama_core::limits::MAX_CALLER_BYTES;
+use brama_core::name::cut;
+use brama_core::{CircuitName, ClusterTime};
+use brama_proto::{convert, v1};
+
+use super::merge::add_calls;
+use crate::access::Origin;
+
+/// A reader locks one part at a time, so that reports wait only briefly.
+const SHARDS: usize = 16;
+/// Clients of a node, pairs of a client and a circuit, and circuits of one client.
+const MAX_CLIENTS: usize = 32_000;
+const MAX_USES: usize = 256_000;
+const MAX_USES_OF_CLIENT: usize = 2000;
+/// The newest sessions of a client that are remembered.
+const MAX_SESSIONS: usize = 4;
+const MAX_REASON_BYTES: usize = 200;
+/// Of a larger batch without a `ClientInfo`, only the items with failures are counted.
+const MAX_UNNAMED_ITEMS: usize = 64;
+/// A client without a stream counts as connected for this long after a request.
+pub(super) const CONNECTED_MS: u64 = 60_000;
+/// How long clients and their circuits are remembered, unless the memory is almost full.
+const KEEP_MS: u64 = 15 * 60_000;
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub(crate) struct Clients {
+    shards: Arc<[Mutex<Shard>; SHARDS]>,
+}
+
+#[derive(Default)]
+struct Shard {
+    clients: HashMap<u64, Client>,
+    /// Of all clients.
+    uses: usize,
+    /// When something last had no room.
+    full_at: Option<ClusterTime>,
+}
+
+struct Client {
+    service: Box<str>,
+    host: Box<str>,
+    version: Box<str>,
+    token: Box<str>,
+    address: Option<IpAddr>,
+    is_encrypted: bool,
+    streams: u32,
+    contact_at: ClusterTime,
+    dropped_outcomes: u64,
+    /// With the last batch of each. The newest is last.
+    sessions: Vec<SessionStamp>,
+    uses: HashMap<CircuitName, Use>,
+}
+
+/// The calls of one client through one circuit.
+#[derive(Default)]
+struct Use {
+    used_at: ClusterTime,
+    /// Calls, failures and rejected calls in the minute of `used_at`, and in the one before.
+    minutes: [[u32; 3]; 2],
+    is_watched: bool,
+    failed: Option<Box<Failed>>,
+}
+
+struct Failed {
+    total: u64,
+    last_at: ClusterTime,
+    reason: Option<Arc<str>>,
+}
+
+/// Which clients to read. See `NodeClientsRequest`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClientQuery {
+    /// A circuit must be included in all of them.
+    pub(crate) rights: Vec<Rights>,
+    pub(crate) service: Option<String>,
+    pub(crate) session: Option<u128>,
+    pub(crate) name: Option<CircuitName>,
+    pub(crate) by_circuit: bool,
+}
+
+/// The client has a stream until this is dropped.
+pub(crate) struct WatchGuard {
+    clients: Clients,
+    id: u64,
+}
+
+/// The same on all nodes. It includes the token, so nobody changes the entry of another's client.
+fn id_of(origin: &Origin, info: Option<&v1::ClientInfo>, session: Option<SessionStamp>) -> u64 {
+    let seed = xxh3_64_with_seed(origin.token().as_bytes(), 0);
+    let instance = info
+        .map(|info| &info.instance)
+        .filter(|instance| !instance.is_empty());
+    // A command or a request with an idempotency key has a session for one batch.
+    match (
+        instance,
+        session.filter(|session| session.sequence > 1),
+        origin.address,
+    ) {
+        (Some(instance), ..) => xxh3_64_with_seed(instance.as_bytes(), seed),
+        (None, Some(session), _) => xxh3_64_with_seed(&session.id.to_be_bytes(), !seed),
+        (None, None, Some(IpAddr::V4(address))) => xxh3_64_with_seed(&address.octets(), !seed),
+        (None, None, Some(IpAddr::V6(address))) => xxh3_64_with_seed(&address.octets(), !seed),
+        (None, None, None) => seed,
+    }
+}
+
+fn minute_of(time: ClusterTime) -> u64 {
+    time.as_micros() / 60_000_000
+}
+
+impl Clients {
+    fn shard(&self, id: u64) -> &Mutex<Shard> {
+        &self.shards[id as usize % SHARDS]
+    }
+
+    /// Records a request, with its batch if it has one. The caller may use all its circuits.
+    pub(crate) fn record(
+        &self,
+        origin: &Origin,
+        info: Option<&v1::ClientInfo>,
+        batch: Option<&ReportBatch>,
+        now: ClusterTime,
+    ) {
+        let session = batch.and_then(|batch| batch.session);
+        let id = id_of(origin, info, session);
+        let mut shard = self.shard(id).lock();
+        let Some(client) = shard.contact(id, origin, info, now) else {
+            return;
+        };
+        let Some(batch) = batch.filter(|_| session.is_none_or(|session| client.is_new_batch(session))) else {
+            return;
+        };
+        let counts_all = info.is_some() || batch.items.len() <= MAX_UNNAMED_ITEMS;
+        let items = batch
+            .items
+            .iter()
+            .filter(|item| counts_all || item.summary.failures > 0);
+        shard.use_circuits(id, items.map(|item| (&item.name, item)), now, Use::count);
+    }
+
+    /// Records a stream of these circuits.
+    pub(crate) fn watch<'a>(
+        &self,
+        origin: &Origin,
+        info: &v1::ClientInfo,
+        names: impl Iterator<Item = &'a CircuitName>,
+        now: ClusterTime,
+    ) -> Option<WatchGuard> {
+        let id = id_of(origin, Some(info), None);
+        let mut shard = self.shard(id).lock();
+        let client = shard.contact(id, origin, Some(info), now)?;
+        client.streams += 1;
+        client.uses.values_mut().for_each(|used| used.is_watched = false);
+        shard.use_circuits(id, names.map(|name| (name, ())), now, |used, ()| {
+            used.is_watched = true
+        });
+        Some(WatchGuard {
+            clients: self.clone(),
+            id,
+        })
+    }
+
+    /// Forgets the clients that have left, and the circuits that clients no longer use.
+    pub(super) fn sweep(&self, now: ClusterTime) {
+        for shard in self.shards.iter() {
+            let mut shard = shard.lock();
+            let is_crowded =
+                shard.clients.len() > MAX_CLIENTS / SHARDS * 3 / 4 || shard.uses > MAX_USES / SHARDS * 3 / 4;
+            let keep_ms = if is_crowded { CONNECTED_MS } else { KEEP_MS };
+            shard.clients.retain(|_, client| {
+                let is_watching = client.streams > 0;
+                client.uses.retain(|_, used| {
+                    (is_watching && used.is_watched) || used.used_at.ms_until(now) < keep_ms
+                });
+                is_watching || client.contact_at.ms_until(now) < keep_ms
+            });
+            shard.uses = shard.clients.values().map(|client| client.uses.len()).sum();
+            shard.full_at.take_if(|at| at.ms_until(now) > CONNECTED_MS);
+        }
+    }
+
+    /// What this node knows. Blocks for some milliseconds. The response has no header.
+    pub(crate) fn read(
+        &self,
+        query: &ClientQuery,
+        node_id: u64,
+        now: ClusterTime,
+    ) -> v1::NodeClientsResponse {
+        let mut response = v1::NodeClientsResponse::default();
+        let mut uses: HashMap<CircuitName, v1::CircuitUse> = HashMap::new();
+        for shard in self.shards.iter() {
+            let shard = shard.lock();
+            response.incomplete |= shard.full_at.is_some();
+            for (id, client) in shard
+                .clients
+                .iter()
+                .filter(|(_, client)| query.selects(client, now))
+            {
+                if !query.by_circuit {
+                    let message = client.message(*id, query, now);
+                    response
+                        .clients
+                        .extend(message.map(|message| v1::Client { node_id, ..message }));
+                    continue;
+                }
+                for (name, used) in client.uses.iter().filter(|(name, _)| query.includes(name)) {
+                    let entry = uses.entry(name.clone()).or_default();
+                    entry.clients.push(*id);
+                    add_calls(&mut entry.recent, Some(used.recent(now)));
+                }
+            }
+        }
+        response
+            .uses
+            .extend(uses.into_iter().map(|(name, used)| v1::CircuitUse {
+                name: Some((&name).into()),
+                ..used
+            }));
+        response
+    }
+}
+
+impl Drop for WatchGuard {
+    fn drop(&mut self) {
+        if let Some(client) = self.clients.shard(self.id).lock().clients.get_mut(&self.id) {
+            client.streams -= 1;
+        }
+    }
+}
+
+impl ClientQuery {
+    fn includes(&self, name: &CircuitName) -> bool {
+        self.rights
+            .iter()
+            .all(|rights| rights.include_scope(name.scope.as_deref()))
+    }
+
+    fn selects(&self, client: &Client, now: ClusterTime) -> bool {
+        // A replica that has failed and left still explains the failures of a circuit.
+        let is_listed = match self.session {
+            Some(id) => client.sessions.iter().any(|session| session.id == id),
+            None => {
+                self.name.is_some() || client.streams > 0 || client.contact_at.ms_until(now) < CONNECTED_MS
+            }
+        };
+        is_listed
+            && self
+                .service
+                .as_deref()
+                .is_none_or(|service| *service == *client.service)
+    }
+}
+
+impl Shard {
+    /// `None`: the client is new, and has no room.
+    fn contact(
+        &mut self,
+        id: u64,
+        origin: &Origin,
+        info: Option<&v1::ClientInfo>,
+        now: ClusterTime,
+    ) -> Option<&mut Client> {
+        if self.clients.len() >= MAX_CLIENTS / SHARDS && !self.clients.contains_key(&id) {
+            self.full_at = Some(now);
+            return None;
+        }
+        let client = self.clients.entry(id).or_insert_with(|| {
+            let stated = |text: fn(&v1::ClientInfo) -> &String| {
+                cut(info.map_or("", |info| text(info)), MAX_CALLER_BYTES).into()
+            };
+            Client {
+                service: stated(|info| &info.service),
+                host: stated(|info| &info.host),
+                version: stated(|info| &info.version),
+                token: origin.token().into(),
+                address: None,
+                is_encrypted: false,
+                streams: 0,
+                contact_at: now,
+                dropped_outcomes: 0,
+                sessions: Vec::new(),
+                uses: HashMap::new(),
+            }
+        });
+        (client.address, client.is_encrypted, client.contact_at) = (origin.address, origin.is_encrypted, now);
+        client.dropped_outcomes = client
+            .dropped_outcomes
+            .max(info.map_or(0, |info| info.dropped_outcomes));
+        Some(client)
+    }
+
+    fn use_circuits<'a, T>(
+        &mut self,
+        id: u64,
+        circuits: impl Iterator<Item = (&'a CircuitName, T)>,
+        now: ClusterTime,
+        change: impl Fn(&mut Use, T),
+    ) {
+        let Some(client) = self.clients.get_mut(&id) else {
+            return;
+        };
+        for (name, value) in circuits {
+            let has_room = self.uses < MAX_USES / SHARDS && client.uses.len() < MAX_USES_OF_CLIENT;
+            let used = match client.uses.get_mut(name) {
+                Some(used) => used,
+                None if has_room => {
+                    self.uses += 1;
+                    client.uses.entry(name.clone()).or_default()
+                }
+                None => {
+                    self.full_at = Some(now);
+                    continue;
+                }
+            };
+            (used.minutes, used.used_at) = (used.minutes_at(now), used.used_at.max(now));
+            change(used, value);
+        }
+    }
+}
+
+impl Client {
+    /// Remembers the batch. False: the client repeats it.
+    fn is_new_batch(&mut self, batch: SessionStamp) -> bool {
+        if let Some(last) = self.sessions.iter_mut().find(|last| last.id == batch.id) {
+            let is_new = batch.sequence > last.sequence;
+            last.sequence = last.sequence.max(batch.sequence);
+            return is_new;
+        }
+        if self.sessions.len() == MAX_SESSIONS {
+            self.sessions.remove(0);
+        }
+        self.sessions.reserve_exact(1);
+        self.sessions.push(batch);
+        true
+    }
+
+    /// `None`: it uses no circuit that the query includes.
+    fn message(&self, id: u64, query: &ClientQuery, now: ClusterTime) -> Option<v1::Client> {
+        let named = query.name.as_ref().and_then(|name| self.uses.get_key_value(name));
+        let all = query
+            .name
+            .is_none()
+            .then(|| self.uses.iter())
+            .into_iter()
+            .flatten();
+        let (mut message, mut failed) = (v1::Client::default(), None::<&Failed>);
+        for (_, used) in all.chain(named).filter(|(name, _)| query.includes(name)) {
+            message.circuits += 1;
+            add_calls(&mut message.recent, Some(used.recent(now)));
+            failed = failed
+                .into_iter()
+                .chain(used.failed.as_deref())
+                .max_by_key(|failed| failed.last_at);
+        }
+        if message.circuits == 0 && (query.name.is_some() || !query.rights.is_empty()) {
+            return None;
+        }
+        message.id = format!("{id:016x}");
+        message.service = self.service.to_string();
+        message.encrypted = self.is_encrypted;
+        message.watching = self.streams > 0;
+        message.last_contact_at = Some(convert::timestamp(self.contact_at));
+        message.dropped_outcomes = self.dropped_outcomes;
+        message.last_failure_at = failed.map(|failed| convert::timestamp(failed.last_at));
+        match (&query.name, failed) {
+            // The healthy callers of a circuit are only counted.
+            (Some(_), None) => return Some(message),
+            (Some(_), Some(failed)) => {
+                message.last_reason = failed.reason.as_deref().map(str::to_owned);
+                message.total_failures = failed.total;
+            }
+            (None, _) => {}
+        }
+        message.address = self
+            .address
+            .map(|address| address.to_string())
+            .unwrap_or_default();
+        message.host = if self.host.is_empty() {
+            message.address.clone()
+        } else {
+            self.host.to_string()
+        };
+        message.version = self.version.to_string();
+        message.token = self.token.to_string();
+        message.sessions = self
+            .sessions
+            .iter()
+            .map(|session| session.id.to_be_bytes().to_vec())
+            .collect();
+        Some(message)
+    }
+}
+
+impl Use {
+    fn minutes_at(&self, now: ClusterTime) -> [[u32; 3]; 2] {
+        match minute_of(now).saturating_sub(minute_of(self.used_at)) {
+            0 => self.minutes,
+            1 => [[0; 3], self.minutes[0]],
+            _ => Default::default(),
+        }
+    }
+
+    fn recent(&self, now: ClusterTime) -> v1::RecentCalls {
+        let [current, previous] = self.minutes_at(now);
+        let [calls, failures, rejected] =
+            std::array::from_fn(|i| u64::from(current[i]) + u64::from(previous[i]));
+        v1::RecentCalls {
+            calls,
+            failures,
+            rejected,
+        }
+    }
+
+    fn count(&mut self, item: &ReportItem) {
+        let summary = &item.summary;
+        let results = item.details.as_ref().and_then(|details| details.results.as_ref());
+        let failures = results.map_or(summary.failures, |results| results.summary.failures);
+        let calls = [summary.successes, summary.failures, summary.slow, summary.ignored];
+        let added = [
+            calls.into_iter().fold(0, u64::saturating_add),
+            failures,
+            summary.rejected,
+        ];
+        for (count, added) in self.minutes[0].iter_mut().zip(added) {
+            *count = count.saturating_add(u32::try_from(added).unwrap_or(u32::MAX));
+        }
+        if failures == 0 {
+            return;
+        }
+        let failed = self.failed.get_or_insert_with(|| {
+            Box::new(Failed {
+                total: 0,
+                last_at: self.used_at,
+                reason: None,
+            })
+        });
+        (failed.total, failed.last_at) = (failed.total.saturating_add(failures), self.used_at);
+        if let Some(reason) = &item.reason {
+            let is_short = reason.len() <= MAX_REASON_BYTES;
+            failed.reason = Some(if is_short {
+                reason.clone()
+            } else {
+                cut(reason, MAX_REASON_BYTES).into()
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brama_core::report::Outcome;
+    use brama_core::{Metadata, Summary};
+
+    use super::*;
+
+    fn at(second: u64) -> ClusterTime {
+        ClusterTime::from_micros(second * 1_000_000)
+    }
+
+    fn info(instance: usize) -> v1::ClientInfo {
+        v1::ClientInfo {
+            instance: instance.to_string(),
+            ..Default::default()
+        }
+    }
+
+    fn failure(circuit: usize, sequence: u64) -> ReportBatch {
+        ReportBatch {
+            session: Some(SessionStamp { id: 1, sequence }),
+            items: vec![ReportItem {
+                name: CircuitName::new(None, &circuit.to_string()).unwrap(),
+                generation: None,
+                permit: None,
+                summary: Summary::of(Outcome::Failure),
+                reason: None,
+                metadata: Metadata::new(),
+                details: None,
+            }],
+        }
+    }
+
+    #[test]
+    fn a_repeated_batch_counts_once_and_counts_last_for_two_minutes() {
+        let (clients, origin) = (Clients::default(), Origin::current());
+        for (sequence, second) in [(1, 10), (1, 11), (2, 70)] {
+            clients.record(&origin, Some(&info(1)), Some(&failure(1, sequence)), at(second));
+        }
+        let query = ClientQuery {
+            name: CircuitName::new(None, "1").ok(),
+            ..Default::default()
+        };
+        let failures = |second| {
+            let client = clients.read(&query, 1, at(second)).clients.remove(0);
+            (client.recent.unwrap().failures, client.total_failures)
+        };
+        assert_eq!([71, 125, 185].map(failures), [(2, 2), (1, 2), (0, 2)]);
+    }
+
+    #[test]
+    fn a_client_is_listed_while_it_watches_and_forgotten_later() {
+        let clients = Clients::default();
+        let name = CircuitName::new(None, "a").unwrap();
+        let stream = clients.watch(&Origin::current(), &info(1), [&name].into_iter(), at(0));
+        let listed = || clients.read(&ClientQuery::default(), 1, at(5000)).clients;
+        clients.sweep(at(5000));
+        assert_eq!(listed()[0].circuits, 1);
+        drop(stream);
+        assert_eq!(listed(), []);
+        clients.sweep(at(5000));
+        assert!(clients.shards.iter().all(|shard| shard.lock().clients.is_empty()));
+    }
+
+    #[test]
+    fn memory_is_limited_and_answers_say_so() {
+        let (clients, origin) = (Clients::default(), Origin::current());
+        let read = |second| clients.read(&ClientQuery::default(), 1, at(second));
+        for circuit in 0..=MAX_USES_OF_CLIENT {
+            clients.record(
+                &origin,
+                Some(&info(0)),
+                Some(&failure(circuit, circuit as u64 + 1)),
+                at(0),
+            );
+        }
+        assert_eq!(read(0).clients[0].circuits as usize, MAX_USES_OF_CLIENT);
+        assert!(read(0).incomplete);
+        for instance in 0..MAX_CLIENTS * 5 / 4 {
+            clients.record(&origin, Some(&info(instance)), None, at(0));
+        }
+        assert_eq!(read(0).clients.len(), MAX_CLIENTS);
+        clients.sweep(at(61));
+        clients.record(&origin, Some(&info(usize::MAX)), None, at(61));
+        assert_eq!((read(61).clients.len(), read(61).incomplete), (1, false));
+    }
+}

@@ -1,0 +1,326 @@
+//! The calls of circuits in the last five minutes.
+//!
+//! Events say which circuits have calls, and the differences of their totals say how many. So the
+//! cost of a sample is bounded at any rate of reports, and all nodes get the same figures.
+
+use std::collections::{HashMap, VecDeque};
+
+use brama_core::event::{Event, EventKind};
+use brama_core::machine::CircuitHealth;
+use brama_core::{CircuitName, ClusterTime, Machine};
+use brama_proto::v1;
+use brama_raft::Replica;
+
+/// The length of a step of the series.
+pub(crate) const STEP_MS: u64 = 5000;
+const STEPS: u64 = 60;
+/// The newest steps, from which rates are computed.
+const RATE_STEPS: u64 = 6;
+/// Circuits that are followed, and the higher limit for circuits with failures.
+const MAX_CIRCUITS: usize = 10_000;
+const MAX_WITH_FAILING: usize = 12_000;
+/// A sample looks for new circuits in this many of the newest events.
+const MAX_EVENTS: u64 = 16_384;
+/// Events or circuits that are read while the state machine waits.
+const CHUNK: usize = 512;
+/// After so long without a majority, the node applies calls of unknown times. It skips them.
+const MAX_OUTAGE_MS: u64 = 10_000;
+
+#[derive(Default)]
+pub(crate) struct Traffic {
+    circuits: HashMap<CircuitName, Series>,
+    /// The revision of the last sample.
+    revision: u64,
+    lost_quorum_at: Option<ClusterTime>,
+    /// The last step in which a circuit had no room.
+    full_in: Option<u64>,
+}
+
+struct Series {
+    /// The totals at the last sample.
+    totals: Counts,
+    /// Totals begin again when the circuit is registered again.
+    registered_at: ClusterTime,
+    first_call_at: ClusterTime,
+    /// The steps with calls, in their order: the number of each, and its counts.
+    steps: VecDeque<(u32, [u32; 4])>,
+}
+
+/// Calls, the failed and the slow ones among them, and rejected calls.
+type Counts = [u64; 4];
+
+fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
+    let (totals, slow) = (circuit.totals(), circuit.slow_calls());
+    let calls = [totals.successes, totals.failures, totals.ignored, slow];
+    let calls = calls.into_iter().fold(0, u64::saturating_add);
+    [calls, circuit.failed_calls(), slow, totals.rejected]
+}
+
+fn counts_of(event: &Event) -> Counts {
+    let summary = event.details.as_ref().and_then(|details| details.summary);
+    let summary = summary.unwrap_or_default();
+    let calls = event
+        .count
+        .saturating_add(summary.slow)
+        .saturating_add(summary.ignored);
+    let failures = if event.kind == EventKind::Failure {
+        event.count
+    } else {
+        0
+    };
+    [calls, failures, summary.slow, summary.rejected]
+}
+
+fn plus(a: Counts, b: Counts) -> Counts {
+    std::array::from_fn(|i| a[i].saturating_add(b[i]))
+}
+
+fn minus(a: Counts, b: Counts) -> Counts {
+    std::array::from_fn(|i| a[i].saturating_sub(b[i]))
+}
+
+fn step_of(time: ClusterTime) -> u64 {
+    time.as_micros() / 1000 / STEP_MS
+}
+
+impl Traffic {
+    /// Adds the calls since the last sample to the current step.
+    pub(super) fn sample(&mut self, replica: &Replica) {
+        if !replica.is_recovered() {
+            return;
+        }
+        let (now, revision) = (replica.now(), replica.read(Machine::revision));
+        let is_late = self
+            .lost_quorum_at
+            .is_some_and(|at| at.ms_until(now) > MAX_OUTAGE_MS);
+        self.lost_quorum_at = (!replica.has_quorum()).then(|| self.lost_quorum_at.unwrap_or(now));
+        // At the start, the event log can have reports of the last moments.
+        let last = std::mem::replace(&mut self.revision, revision);
+        if last != revision {
+            self.discover(
+                replica,
+                last.max(revision.saturating_sub(MAX_EVENTS))..revision,
+                now,
+            );
+            let mut all = self.circuits.iter_mut().peekable();
+            while all.peek().is_some() {
+                replica.read(|machine| {
+                    for (name, series) in all.by_ref().take(CHUNK) {
+                        let added = machine.health(name).map(|circuit| series.advance(circuit));
+                        series.add(added.filter(|_| !is_late).unwrap_or_default(), step_of(now));
+                    }
+                });
+            }
+        }
+        let oldest = step_of(now).saturating_sub(STEPS - 1);
+        self.circuits.retain(|_, series| series.keep_from(oldest));
+        self.full_in.take_if(|step| *step < oldest);
+    }
+
+    /// Begins to follow the circuits that have reports after `revisions.start`.
+    fn discover(&mut self, replica: &Replica, revisions: std::ops::Range<u64>, now: ClusterTime) {
+        let mut found: HashMap<CircuitName, (ClusterTime, Counts)> = HashMap::new();
+        for after in revisions.clone().step_by(CHUNK) {
+            let end = revisions.end.min(after + CHUNK as u64);
+            replica.read(|machine| {
+                let events = machine
+                    .kept_events_after(after)
+                    .take_while(|event| event.revision <= end);
+                let is_new = |event: &&Event| event.is_report() && event.time.ms_until(now) < 2 * STEP_MS;
+                for event in events.filter(is_new) {
+                    if let Some(name) = event
+                        .name
+                        .as_ref()
+                        .filter(|name| !self.circuits.contains_key(name))
+                    {
+                        let (_, counts) = found.entry(name.clone()).or_insert((event.time, [0; 4]));
+                        *counts = plus(*counts, counts_of(event));
+                    }
+                }
+            });
+        }
+        let mut names: Vec<_> = found.keys().cloned().collect();
+        let mut position = revisions.end;
+        while !names.is_empty() {
+            replica.read(|machine| {
+                // The totals include what the node has applied meanwhile.
+                for event in machine
+                    .kept_events_after(position)
+                    .filter(|event| event.is_report())
+                {
+                    if let Some((_, counts)) = event.name.as_ref().and_then(|name| found.get_mut(name)) {
+                        *counts = plus(*counts, counts_of(event));
+                    }
+                }
+                position = machine.revision();
+                for name in names.drain(names.len().saturating_sub(CHUNK)..) {
+                    if let (Some(circuit), Some((since, counts))) =
+                        (machine.health(&name), found.remove(&name))
+                    {
+                        self.follow(circuit, since, counts, now);
+                    }
+                }
+            });
+        }
+    }
+
+    /// `counts`: the calls since `first_call_at`, which the next sample adds.
+    fn follow(
+        &mut self,
+        circuit: CircuitHealth<'_>,
+        first_call_at: ClusterTime,
+        counts: Counts,
+        now: ClusterTime,
+    ) {
+        let [_, failures, _, rejected] = counts;
+        let limit = if failures > 0 || rejected > 0 {
+            MAX_WITH_FAILING
+        } else {
+            MAX_CIRCUITS
+        };
+        if self.circuits.len() >= limit {
+            self.full_in = Some(step_of(now));
+            return;
+        }
+        let series = Series {
+            totals: minus(totals_of(circuit), counts),
+            registered_at: circuit.registered_at(),
+            first_call_at,
+            steps: VecDeque::new(),
+        };
+        self.circuits.insert(circuit.name().clone(), series);
+    }
+
+    /// Whether circuits with calls are missing.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        self.full_in.is_some()
+    }
+
+    /// The rates of all circuits. The messages have neither names nor series.
+    pub(crate) fn rates(&self, now: ClusterTime) -> impl Iterator<Item = (&CircuitName, v1::CircuitTraffic)> {
+        self.circuits
+            .iter()
+            .map(move |(name, series)| (name, series.rates(now)))
+    }
+
+    pub(crate) fn series(&self, name: &CircuitName, now: ClusterTime) -> Option<v1::TrafficSeries> {
+        let steps = &self.circuits.get(name)?.steps;
+        let column = |index: usize| {
+            let mut counts = vec![0; STEPS as usize];
+            for (step, of_step) in steps {
+                let age = step_of(now).saturating_sub((*step).into());
+                if let Some(count) = counts.iter_mut().rev().nth(age as usize) {
+                    *count = of_step[index];
+                }
+            }
+            counts
+        };
+        Some(v1::TrafficSeries {
+            calls: column(0),
+            failures: column(1),
+            rejected: column(3),
+        })
+    }
+}
+
+impl Series {
+    /// Returns the calls since the last sample.
+    fn advance(&mut self, circuit: CircuitHealth<'_>) -> Counts {
+        if std::mem::replace(&mut self.registered_at, circuit.registered_at()) != self.registered_at {
+            self.totals = [0; 4];
+        }
+        let before = std::mem::replace(&mut self.totals, totals_of(circuit));
+        minus(self.totals, before)
+    }
+
+    fn add(&mut self, counts: Counts, step: u64) {
+        if counts == [0; 4] {
+            return;
+        }
+        let narrow = |number: u64| u32::try_from(number).unwrap_or(u32::MAX);
+        match self.steps.back_mut() {
+            Some((last, sums)) if u64::from(*last) >= step => {
+                *sums = plus(sums.map(u64::from), counts).map(narrow)
+            }
+            _ => self.steps.push_back((narrow(step), counts.map(narrow))),
+        }
+    }
+
+    /// Returns whether calls are left.
+    fn keep_from(&mut self, oldest: u64) -> bool {
+        while self
+            .steps
+            .front()
+            .is_some_and(|(step, _)| u64::from(*step) < oldest)
+        {
+            self.steps.pop_front();
+        }
+        !self.steps.is_empty()
+    }
+
+    fn rates(&self, now: ClusterTime) -> v1::CircuitTraffic {
+        let first = step_of(now).saturating_sub(RATE_STEPS - 1);
+        let recent = self
+            .steps
+            .iter()
+            .rev()
+            .take_while(|(step, _)| u64::from(*step) >= first);
+        let [calls, failures, slow, rejected] =
+            recent.map(|(_, counts)| counts.map(u64::from)).fold([0; 4], plus);
+        // A new circuit has had less time for its calls. Its first report covers about a second.
+        let window_ms = now.as_micros() / 1000 - first * STEP_MS;
+        let seconds = window_ms.min(self.first_call_at.ms_until(now) + 1000).max(1) as f64 / 1000.0;
+        // A slow call is counted before its failure.
+        let share = |part: u64| (part as f64 / calls.max(1) as f64).min(1.0);
+        v1::CircuitTraffic {
+            calls_per_second: calls as f64 / seconds,
+            failed_share: share(failures),
+            slow_share: share(slow),
+            rejected_per_second: rejected as f64 / seconds,
+            calls,
+            failures,
+            ..Default::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: u64) -> ClusterTime {
+        ClusterTime::from_micros((1_000_000 + second) * 1_000_000)
+    }
+
+    #[test]
+    fn rates_follow_the_last_30_seconds_and_the_series_five_minutes() {
+        let mut series = Series {
+            totals: [0; 4],
+            registered_at: at(0),
+            first_call_at: at(1),
+            steps: VecDeque::new(),
+        };
+        for second in 1..=100 {
+            series.add([50, 14, 0, 2], step_of(at(second)));
+            let rates = series.rates(at(second));
+            assert!(
+                (49.0..53.0).contains(&rates.calls_per_second),
+                "{second}: {rates:?}"
+            );
+            assert_eq!(rates.failed_share, 0.28);
+        }
+        let stopped = series.rates(at(130));
+        assert_eq!((stopped.calls_per_second, stopped.failed_share), (0.0, 0.0));
+
+        let name = CircuitName::new(None, "a").unwrap();
+        let mut traffic = Traffic::default();
+        traffic.circuits.insert(name.clone(), series);
+        let shown = traffic.series(&name, at(110)).unwrap();
+        assert_eq!(shown.calls.len(), 60);
+        assert_eq!(shown.calls[56..], [250, 50, 0, 0]);
+        assert_eq!(shown.failures.iter().sum::<u32>(), 1400);
+        let series = traffic.circuits.get_mut(&name).unwrap();
+        assert!(series.keep_from(step_of(at(100))));
+        assert!(!series.keep_from(step_of(at(105))));
+    }
+}
