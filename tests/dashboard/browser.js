@@ -1,5 +1,7 @@
 // A real Chromium.
 
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 
@@ -7,6 +9,8 @@ import { chromium } from "playwright-core";
 
 /** Its own servers cannot be reached in every network, and are of no use here. */
 const OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
+
+const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
 
 export function startBrowser() {
   const executablePath = process.env.CHROMIUM;
@@ -24,4 +28,16 @@ export async function keepPicture(page, name) {
   if (!folder) return;
   await mkdir(folder, { recursive: true });
   await page.screenshot({ path: join(folder, `${name}.png`) });
+}
+
+/**
+ * Fails if axe finds a serious barrier.
+ * @param {import("playwright-core").Page} page
+ */
+export async function checkAccessibility(page) {
+  if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(AXE);
+  const { violations } = await page.evaluate(() => /** @type {any} */ (globalThis).axe.run({ resultTypes: ["violations"] }));
+  const serious = violations.filter((/** @type {any} */ { impact }) => ["serious", "critical"].includes(impact));
+  const found = serious.map((/** @type {any} */ { id, nodes }) => `${id}: ${nodes.map((/** @type {any} */ node) => node.html)}`);
+  assert.deepEqual(found, []);
 }

@@ -114,6 +114,22 @@ export class Cluster {
   }
 }
 
+/**
+ * A port for `brama init --port`: it and the next 12 are free. They are below the ports that the
+ * system chooses for connections.
+ */
+export async function freePortRange() {
+  const isFree = async (/** @type {number} */ port) => {
+    const server = createServer().listen(port, "127.0.0.1");
+    return once(server, "listening").then(() => once(server.close(), "close")).then(() => true, () => false);
+  };
+  for (;;) {
+    const first = 10_000 + 20 * Math.floor(500 * Math.random());
+    const free = await Promise.all(Array.from({ length: 13 }, (_, i) => isFree(first + i)));
+    if (free.every(Boolean)) return first;
+  }
+}
+
 /** The binary to test. */
 export function binary() {
   const path = process.env.BRAMA_BIN;

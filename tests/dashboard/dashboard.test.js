@@ -2,18 +2,16 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { keepPicture, startBrowser } from "./browser.js";
+import { checkAccessibility, keepPicture, startBrowser } from "./browser.js";
 import { binary, Cluster } from "./cluster.js";
 
 /** @typedef {import("playwright-core").Page} Page */
 
 const run = promisify(execFile);
-const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
 const MARKUP = `<img src=x onerror="document.title='broken'">'"&amp;`;
 
 /** @type {Cluster} */
@@ -26,7 +24,8 @@ let context;
 let problems = [];
 
 before(async () => {
-  [cluster, browser] = await Promise.all([Cluster.start(), startBrowser()]);
+  // With the name of `brama dev`, the page of a circuit has a command that reports failures.
+  [cluster, browser] = await Promise.all([Cluster.start(() => ({ flags: ["--set", "cluster.name=dev"] })), startBrowser()]);
 });
 
 after(async () => {
@@ -166,6 +165,11 @@ test("the page shows the history, and tries policies on it", async () => {
   for (let i = 0; i < 3; i += 1) await cluster.request("POST", path, { reason: MARKUP });
   const page = await open(pageOf(name));
   await page.getByText("3 calls, 3 failed, opened 1 time").waitFor();
+  // The shortest range shows the traffic, and the others the history.
+  const history = page.waitForResponse(/history.*since_ms=3600000/);
+  await page.getByLabel("Last").selectOption("hour");
+  await history;
+  await page.getByText("3 calls, 3 failed, opened 1 time").waitFor();
   await keepPicture(page, "history");
   await page.getByRole("button", { name: "Try another policy..." }).click();
   const dialog = page.getByRole("dialog");
@@ -208,7 +212,7 @@ test("a mode decides until somebody ends it", async () => {
   await keepPicture(page, "forced");
   const list = await open("/?search=forced");
   await list.getByText("forced, ends in").waitFor();
-  await list.getByRole("button", { name: "Release... forced" }).click();
+  await list.getByRole("button", { name: "End the mode... forced" }).click();
   await list.getByText("It is open then.").waitFor();
   await list.keyboard.press("Escape");
   await act(page, "End the mode...", { Reason: "it is over" });
@@ -277,7 +281,8 @@ test("names, reasons and metadata appear as text", async () => {
   await keepPicture(list, "markup");
   await row.getByRole("link").click();
   await shows(list, "Open");
-  assert.equal(await list.locator("dd", { hasText: "onerror" }).count(), 2, "the reason and the metadata");
+  assert.equal(await list.locator(".columns dd", { hasText: "onerror" }).count(), 2, "the reason and the metadata");
+  await list.locator(".summary dd", { hasText: MARKUP }).waitFor();
   await list.locator(".events .reason", { hasText: "onerror" }).first().waitFor();
   await keepPicture(list, "markup-circuit");
   await list.getByRole("button", { name: "Close..." }).click();
@@ -356,11 +361,9 @@ test("the page shows what the command line shows", async () => {
     const count = circuits.filter((circuit) => circuit.state === state).length;
     await page.getByRole("button", { name: `${label} ${count}` }).waitFor();
   }
-  const rows = await page.locator(".body .row").allInnerTexts();
-  assert.equal(rows.length, circuits.length);
-  for (const { failure_count: count, policy } of circuits) {
-    assert.ok(rows.some((row) => row.includes(`${count} of ${policy.max_attempts}`)));
-  }
+  const links = await page.locator(".body .name a").evaluateAll((all) => all.map((link) => /** @type {HTMLAnchorElement} */ (link).search));
+  const shown = links.map((link) => new URLSearchParams(link).get("identifier"));
+  assert.deepEqual(shown.sort(), circuits.map(({ name }) => name.identifier).sort());
 });
 
 test("eight tabs share one stream", async () => {
@@ -438,6 +441,22 @@ test("a change on one node appears on the page of another at once", async () => 
   assert.ok(delays[98] <= 100, `${delays}`);
 });
 
+test("dialogs and the nodes fit on a phone", async () => {
+  await cluster.register({ identifier: "phone" });
+  const page = await open(pageOf({ identifier: "phone" }));
+  await page.setViewportSize({ width: 390, height: 844 });
+  const fits = (/** @type {Element} */ element) => element.scrollWidth <= element.clientWidth && element.getBoundingClientRect().right <= innerWidth;
+  for (const [link, button] of [["", "Force..."], ["Circuits", "Change several..."]]) {
+    if (link) await page.getByRole("link", { name: link }).click();
+    await page.getByRole("button", { name: button }).click();
+    assert.ok(await page.getByRole("dialog").evaluate(fits), button);
+    await keepPicture(page, `phone-${button.split(/\W/)[0].toLowerCase()}`);
+    await page.keyboard.press("Escape");
+  }
+  await page.getByRole("link", { name: "Cluster" }).click();
+  assert.ok(await page.getByRole("table", { name: "Nodes" }).evaluate(fits));
+});
+
 test("axe finds nothing serious, also on a phone and in the dark", async () => {
   const name = { identifier: "accessible" };
   await cluster.register(name);
@@ -451,21 +470,12 @@ test("axe finds nothing serious, also on a phone and in the dark", async () => {
         await page.locator(".body .row, .events li, .nodes td").first().waitFor();
         await keepPicture(page, `${title}-${colorScheme}-${width}`);
         assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${title} fits into ${width}`);
-        await check(page);
+        await checkAccessibility(page);
         await page.getByRole("button", { name: /^(Close|Change policy)\.\.\./ }).first().click();
         await page.getByRole("dialog").waitFor();
-        await check(page);
+        await checkAccessibility(page);
         await page.close();
       }
     }
   }
 });
-
-/** @param {Page} page */
-async function check(page) {
-  await page.evaluate(AXE);
-  const { violations } = await page.evaluate(() => /** @type {any} */ (globalThis).axe.run());
-  const serious = violations.filter((/** @type {any} */ { impact }) => ["serious", "critical"].includes(impact));
-  const found = serious.map((/** @type {any} */ { id, nodes }) => `${id}: ${nodes.map((/** @type {any} */ node) => node.html)}`);
-  assert.deepEqual(found, []);
-}

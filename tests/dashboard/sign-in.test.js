@@ -43,6 +43,16 @@ after(async () => {
 });
 
 /**
+ * Runs a command as the admin, and returns what it prints.
+ * @param {string} line
+ */
+async function brama(line) {
+  const files = join(folder, "cluster");
+  const admin = ["--endpoints", `127.0.0.1:${PORT}`, "--ca", join(files, "ca.crt"), "--token-file", join(files, "admin.token")];
+  return (await run(binary(), [...line.split(" "), ...admin])).stdout;
+}
+
+/**
  * Waits until a URL responds with a status.
  * @param {import("playwright-core").BrowserContext} context
  * @param {string} url
@@ -92,6 +102,34 @@ test("people sign in with a token, which scripts cannot read", async () => {
   await context.close();
 });
 
+test("the page says who is signed in, and offers only what the token allows", async () => {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 390, height: 844 } });
+  context.setDefaultTimeout(20_000);
+  for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
+  const token = await brama("token create viewer --role observe --scope shop");
+  for (const scope of ["shop", "bank"]) {
+    await brama(`register ${scope}_db --scope ${scope}`);
+    await brama(`open ${scope}_db --scope ${scope} --expiry never`);
+  }
+  const page = await context.newPage();
+  await page.goto(URL_OF_NODE);
+  await page.getByLabel("Token").fill(token.trim());
+  await page.getByRole("button", { name: "Sign in" }).click();
+  await page.getByText("viewer (observe for shop)").waitFor();
+  await page.getByRole("link", { name: "shop_db" }).waitFor();
+  const enabled = () => page.locator("main button:enabled:not([aria-pressed])").allInnerTexts();
+  assert.deepEqual(await enabled(), []);
+  assert.equal(await page.title(), "(1 open) Brama");
+  await keepPicture(page, "observer");
+  await page.getByRole("link", { name: "shop_db" }).click();
+  await page.getByText("opened by hand", { exact: true }).waitFor();
+  assert.deepEqual(await enabled(), ["Try another policy..."]);
+  assert.equal(await page.getByRole("button", { name: "Close..." }).getAttribute("title"), "This needs the role operate");
+  await page.goto(`${URL_OF_NODE}/clients`);
+  await page.getByText("No client is connected").waitFor();
+  await context.close();
+});
+
 test("the dashboard works under a sub-path and behind Basic authentication", { skip: !process.env.NGINX_BIN }, async (t) => {
   const files = join(folder, "cluster");
   const proxy = await startNginx(files, PORT + 5, PORTS);
@@ -101,8 +139,6 @@ test("the dashboard works under a sub-path and behind Basic authentication", { s
   context.setDefaultTimeout(20_000);
   await responds(context, root, 401);
   for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
-  const admin = ["--endpoints", `127.0.0.1:${PORT}`, "--ca", join(files, "ca.crt"), "--token-file", join(files, "admin.token")];
-  const brama = async (/** @type {string} */ line) => (await run(binary(), [...line.split(" "), ...admin])).stdout;
   const token = await brama("token create alice --role operate");
   await brama("register payments");
 

@@ -5,10 +5,12 @@ import { test } from "node:test";
 
 import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
-import { duration, parseDuration, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
+import { duration, parseDuration, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
 import { changeText, changesIn } from "../../crates/node/assets/dashboard/policy.js";
-import { stretches } from "../../crates/node/assets/dashboard/state.js";
+import { failures, stretches } from "../../crates/node/assets/dashboard/state.js";
+import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
+import { failingSince, stillFails, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([
@@ -215,4 +217,87 @@ test("a change of a policy has old and new values", () => {
   const change = { before: { max_attempts: 5 }, after: { max_attempts: 3, window: { calls: 2 } } };
   assert.equal(changeText(change), "max_attempts from 5 to 3, window from inherited to 2 calls");
   assert.equal(changeText({}), "");
+});
+
+/** @param {number} share The failed part of 10 calls a second. @param {object} more @returns {any} */
+const traffic = (share, more = {}) => (
+  { calls_per_second: 10, failed_share: share, slow_share: 0, rejected_per_second: 0, calls: 300, failures: 300 * share, ...more }
+);
+
+test("closed circuits with failures come after the open ones, the worst first", () => {
+  const model = new Model();
+  for (const identifier of ["a", "b", "c", "d", "e", "f"]) model.set(circuit(identifier));
+  model.set(circuit("g", { mode: { mode: "forced_closed" } }));
+  model.set(circuit("h", { state: "half_open" }));
+  model.traffic = new Map([
+    ["a", traffic(0)],
+    ["b", traffic(0.003)],
+    ["c", traffic(0, { rejected_per_second: 2 })],
+    ["d", traffic(0.27)],
+    ["e", traffic(0.29)],
+    ["f", traffic(0, { slow_share: 0.6 })],
+  ]);
+  const names = (/** @type {Model} */ model) => model.select(ALL).circuits.map(({ name }) => name.identifier).join(" ");
+  assert.equal(names(model), "h f d e c b g a");
+  const copy = model.copy();
+  model.traffic = new Map();
+  assert.deepEqual([names(model), names(copy)], ["h g a b c d e f", "h f d e c b g a"]);
+});
+
+test("an incident lasts through failed probes", () => {
+  const model = new Model();
+  model.set(circuit("a"));
+  const incident = { id: 2, started_at: "2026-12-17T14:00:00Z" };
+  const after = (/** @type {string} */ type, /** @type {number} */ revision, /** @type {object} */ more) => {
+    model.apply(event("a", type, { revision, generation: revision, ...more }));
+    return [model.get({ identifier: "a" })?.incident, model.counts];
+  };
+  assert.deepEqual(after("circuit_opened", 2, { new_state: "open", incident }), [incident, { open: 1, half_open: 0, closed: 0 }]);
+  assert.deepEqual(after("circuit_half_opened", 3, { new_state: "half_open" }), [incident, { open: 0, half_open: 1, closed: 0 }]);
+  assert.deepEqual(after("circuit_opened", 4, { new_state: "open" })[0], incident);
+  const ended = { ...incident, ended_at: "2026-12-17T14:03:00Z" };
+  assert.deepEqual(after("circuit_closed", 5, { incident: ended }), [undefined, { open: 0, half_open: 0, closed: 1 }]);
+  assert.deepEqual(after("connection_unregistered", 6, { new_state: "unspecified" })[1], { open: 0, half_open: 0, closed: 0 });
+});
+
+test("failures begin where their share rises", () => {
+  const now = Date.parse("2026-12-17T14:05:02Z");
+  /** @param {(step: number) => number} failed Of 100 calls. */
+  const since = (failed) => {
+    const steps = [...Array(60).keys()];
+    const series = { calls: steps.map(() => 100), failures: steps.map(failed), rejected: steps.map(() => 0) };
+    const header = { cluster_time: new Date(now).toISOString() };
+    const [found] = trafficIn({ header, circuits: [traffic(0.28, { series })], total: 1, incomplete: false, step_ms: 5_000 });
+    const start = found.recent && failingSince(found.recent, found);
+    return start && [(now - start.time) / 1_000, start.isEarlier];
+  };
+  assert.deepEqual(since((step) => (step >= 50 ? 28 : 1)), [47, false]);
+  assert.deepEqual(since((step) => (step >= 50 || step === 45 || step === 20 ? 28 : 0)), [72, false], "a long pause separates them");
+  assert.deepEqual(since(() => 28), [297, true]);
+  assert.equal(since(() => 0), undefined);
+});
+
+test("the chart has round numbers, and a range that fits the incident", () => {
+  assert.deepEqual(scale(0.047), { unit: "a second", ms: 1_000, top: 60 });
+  assert.deepEqual(scale(3 / 60_000), { unit: "a minute", ms: 60_000, top: 3 });
+  assert.equal(scale(0).top, 1);
+  const at = (/** @type {number} */ hour, /** @type {number} */ minute) => new Date(2026, 11, 17, hour, minute).getTime();
+  assert.deepEqual(marks(at(13, 7), at(14, 7)).map(({ time }) => time), [at(13, 15), at(13, 30), at(13, 45), at(14, 0)]);
+  assert.deepEqual(marks(at(-40, 0), at(14, 0)).map(({ time }) => time), [at(-24, 0), at(0, 0)]);
+  const minutes = [0, 3, 5, 40, 600, 99_999].map((age) => Number(fittingRange(age * 60_000)) / 60_000);
+  assert.deepEqual(minutes, [5, 5, 15, 60, 1_440, 20_160]);
+});
+
+test("figures do not mislead", () => {
+  assert.deepEqual([0, 0.001, 0.284, 0.999, 1].map(percent), ["0 %", "<1 %", "28 %", ">99 %", "100 %"]);
+  const policy = { max_attempts: 5 };
+  assert.deepEqual([5, 6].map((count) => failures(circuit("a", { failure_count: count, policy }))), ["5 of 5", "6"]);
+});
+
+test("the calls of an incident that has just ended do not make a circuit failing", () => {
+  const at = (/** @type {number} */ seconds) => new Date(1_000 * seconds).toISOString();
+  const fails = (/** @type {number} */ failedAt, /** @type {number} */ now) => (
+    stillFails(circuit("a", { registered_at: at(0), changed_at: at(100), last_failure_at: at(failedAt) }), traffic(0.3), 1_000 * now)
+  );
+  assert.deepEqual([fails(95, 110), fails(105, 110), fails(95, 200)], [false, true, true]);
 });

@@ -67,15 +67,18 @@ export async function problemOf(response) {
  * The path of a circuit in the API.
  * @param {CircuitName} name
  * @param {string} [action] What to do with it, such as `open`.
+ * @param {Record<string, string | number | boolean>} [parameters] More parameters of the query.
  */
-export function circuitPath(name, action) {
+export function circuitPath(name, action, parameters = {}) {
   // Browsers and curl remove these segments, even if they are encoded. The request would then
   // change something else.
   if (name.identifier === "." || name.identifier === "..") {
     throw new RequestError(`A URL cannot contain the name "${name.identifier}". Use the command line.`);
   }
   const path = `/v1/circuits/${encodeURIComponent(name.identifier)}${action ? `/${action}` : ""}`;
-  return name.scope === undefined ? path : `${path}?${new URLSearchParams({ scope: name.scope })}`;
+  const query = new URLSearchParams(name.scope === undefined ? {} : { scope: name.scope });
+  for (const [key, value] of Object.entries(parameters)) query.set(key, String(value));
+  return query.size > 0 ? `${path}?${query}` : path;
 }
 
 /**

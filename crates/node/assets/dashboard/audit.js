@@ -3,6 +3,7 @@
 import { request } from "./api.js";
 import { Name } from "./dialog.js";
 import { ago, clock, visible } from "./format.js";
+import { rightsText } from "./rights.js";
 import { happened } from "./state.js";
 import { html, useEffect, useState } from "./ui.js";
 
@@ -80,7 +81,7 @@ function changed(event) {
   const { type, name, token, profile, count, reason } = event;
   if (name) return html`<${Name} name=${name} />: ${happened(event).replace(" by hand", "")}`;
   if (type === "configured") return `All circuits: ${happened(event)}`;
-  const rights = token && `${token.role}${token.scopes.length > 0 ? ` for ${token.scopes.map(visible).join(", ")}` : ""}`;
+  const rights = token && rightsText(token);
   if (type === "token_created") return html`Token <bdi>${token?.name}</bdi> created: ${rights}`;
   if (type === "token_revoked") return html`Token <bdi>${token?.name}</bdi> revoked`;
   if (type === "profile_changed") return html`Profile <bdi>${visible(profile ?? "")}</bdi> changed`;

@@ -21,7 +21,7 @@ const ACTIONS = {
   forced_open: ["Force open: no call passes", "Force open"],
   forced_closed: ["Force closed: all calls pass", "Force closed"],
   metrics_only: ["Metrics only: all calls pass, to try a policy", "Only observe"],
-  normal: ["End forced modes", "End the mode of"],
+  normal: ["End the mode", "End the mode of"],
   configure: ["Change the policy", "Change the policy of"],
 };
 

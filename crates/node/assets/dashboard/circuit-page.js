@@ -1,34 +1,57 @@
-// The page of one circuit: its state, what can be done, its policy, and its recent events.
+// The page of one circuit: what is wrong, its chart, what can be done, its callers, policy and events.
 
+import { circuitPath } from "./api.js";
 import { Badge, Name } from "./dialog.js";
-import { ago, clock, number, visible } from "./format.js";
+import { FLEET_INTERVAL_MS, hostName } from "./fleet.js";
+import { ago, clock, counted, number, visible } from "./format.js";
 import { History } from "./history.js";
 import { keyOf } from "./model.js";
-import { changeText, effectiveValues } from "./policy.js";
-import { STATES, classFigures, failures, happened, meaning, windowFigures } from "./state.js";
-import { html, useEffect, useState } from "./ui.js";
+import { NEVER_OPENS, changeText, effectiveValues } from "./policy.js";
+import { usePolled } from "./poll.js";
+import { ActionButton } from "./rights.js";
+import { classFigures, failures, happened, meaning, windowFigures } from "./state.js";
+import { TRAFFIC_INTERVAL_MS, stillFails, trafficIn } from "./traffic.js";
+import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
+import { html, useEffect, useMemo, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
-/** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
 /** @typedef {import("./types.js").CircuitName} CircuitName */
+/** @typedef {import("./types.js").Incident} Incident */
 /** @typedef {import("./worker.js").Update} Update */
+
+const HOUR_MS = 3_600_000;
+const INCIDENTS = { since_ms: 14 * 24 * HOUR_MS, limit: 10 };
+/** Incidents come from the history, which costs more to read. */
+const INCIDENTS_INTERVAL_MS = 60_000;
+/** The number of replicas with failures that the page lists. */
+const REPLICAS = 20;
 
 /**
  * @param {{ live: import("./live.js").Live, update: Update | null, now: number, name: CircuitName,
- *   act: (action: Action) => void }} props `now` is cluster time.
+ *   isDev: boolean }} props `now` is cluster time. `isDev`: the cluster is one of `brama dev`.
  */
-export function CircuitPage({ live, update, now, name, act }) {
+export function CircuitPage({ live, update, now, name, isDev }) {
   const key = keyOf(name);
   useEffect(() => live.show({ kind: "circuit", name }), [key]);
   const shown = update?.circuit?.key === key ? update.circuit : undefined;
-  const circuit = shown?.circuit;
-  const title = html`<h1><${Name} name=${name} /></h1>`;
-  if (!shown || !circuit) {
-    const text = !shown || shown.isLoading ? "Loading..." : "This circuit is not registered.";
-    return html`<main>${title}<p class="note">${text}</p>${shown && html`<${Events} ...${shown} now=${now} />`}</main>`;
-  }
+  if (shown?.circuit) return html`<${Registered} ...${shown} now=${now} isDev=${isDev} />`;
+  const text = !shown || shown.isLoading ? "Loading..." : "This circuit is not registered.";
+  return html`<main><h1><${Name} name=${name} /></h1><p class="note">${text}</p>${shown && html`<${Events} ...${shown} now=${now} />`}</main>`;
+}
+
+/** @param {{ circuit: Circuit, events: CircuitEvent[], isLoading: boolean, now: number, isDev: boolean }} props */
+function Registered({ circuit, events, isLoading, now, isDev }) {
+  const { name, state, generation } = circuit;
+  /** @type {{ data?: import("./types.js").TrafficList }} */
+  const { data: list } = usePolled(() => circuitPath(name, "traffic", { with_series: true }), TRAFFIC_INTERVAL_MS, generation);
+  const traffic = useMemo(() => list && trafficIn(list).at(0), [list]);
+  /** @type {{ data?: import("./types.js").CallerList, problem?: string }} */
+  const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
+  const incidents = useEndedIncidents(name, events);
+  const isFailing = stillFails(circuit, traffic, now);
+  const start = useStart(circuit, isFailing ? traffic : undefined);
   /** @type {["open" | "close" | "reset" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
     ["open", "Open..."],
@@ -41,20 +64,46 @@ export function CircuitPage({ live, update, now, name, act }) {
   if (circuit.mode) actions.unshift(["release", "End the mode..."]);
   return html`
     <main>
-      <div class="title">${title}<${Badge} state=${circuit.state} /></div>
-      <p class="meaning">${meaning(circuit, now)}</p>
-      <p class="actions">
-        ${actions.map(([kind, label]) => html`<button onClick=${() => act({ kind, circuit })}>${label}</button>`)}
-      </p>
-      <${Report} circuit=${circuit} />
+      <div class="title"><h1><${Name} name=${name} /></h1><${Badge} state=${state} isFailing=${isFailing} /></div>
+      <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning(circuit, now)}</p>
+      ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
+      <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
+      <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>
+      ${isDev && html`<${Report} circuit=${circuit} />`}
+      <${Callers} callers=${callers} problem=${problem} />
+      <${Incidents} incidents=${incidents} />
       <div class="columns">
         <${Figures} circuit=${circuit} now=${now} />
-        <${Policy} circuit=${circuit} act=${act} />
+        <${Policy} circuit=${circuit} />
       </div>
-      <${History} name=${name} circuit=${circuit} />
-      <${Events} ...${shown} now=${now} />
+      <${Events} events=${events} isLoading=${isLoading} clients=${callers?.failing} now=${now} />
     </main>
   `;
+}
+
+/**
+ * The last incidents that have ended, the newest first.
+ * @param {CircuitName} name
+ * @param {CircuitEvent[]} events They have an incident sooner than the history.
+ */
+function useEndedIncidents(name, events) {
+  /** @type {{ data?: { incidents: { incident: Incident }[] } }} */
+  const { data } = usePolled(() => circuitPath(name, "incidents", INCIDENTS), INCIDENTS_INTERVAL_MS);
+  const ended = [...events, ...(data?.incidents ?? [])].flatMap(({ incident }) => (incident?.ended_at ? [incident] : []));
+  const distinct = [...new Map(ended.map((incident) => [incident.id, incident])).values()];
+  return distinct.sort((a, b) => b.id - a.id).slice(0, INCIDENTS.limit);
+}
+
+/**
+ * From when on the chart of a healthy circuit is of interest.
+ * @param {Circuit} circuit
+ * @param {Incident | undefined} last The last incident.
+ * @param {number} now
+ */
+function chartStart({ mode, registered_at: registeredAt }, last, now) {
+  if (mode) return Date.parse(mode.set_at);
+  if (last?.ended_at && now - Date.parse(last.ended_at) < HOUR_MS) return Date.parse(last.started_at);
+  return Math.max(now - HOUR_MS / 2, registeredAt ? Date.parse(registeredAt) : now);
 }
 
 /** @param {{ circuit: Circuit, now: number }} props */
@@ -70,7 +119,7 @@ function Figures({ circuit, now }) {
     ["Calls in the window", windowFigures(circuit)],
     ["Last error classes", classFigures(circuit.last_classes) || undefined],
     ["Last reason", circuit.last_reason && html`<bdi>${circuit.last_reason}</bdi>`],
-    [`${STATES[circuit.state]} since`, time(circuit.changed_at)],
+    [circuit.state === "closed" ? "Closed since" : "Last change of state", time(circuit.changed_at)],
     ["Openings in a row", circuit.openings_in_a_row || undefined],
     ["Last failure", time(circuit.last_failure_at)],
     ["Last success", time(circuit.last_success_at)],
@@ -93,8 +142,8 @@ function Figures({ circuit, now }) {
 /** Where an option comes from that the circuit does not set. @type {Record<string, string>} */
 const SOURCES = { cluster: "all circuits", defaults: "configuration file" };
 
-/** @param {{ circuit: Circuit, act: (action: Action) => void }} props */
-function Policy({ circuit, act }) {
+/** @param {{ circuit: Circuit }} props */
+function Policy({ circuit }) {
   const { policy } = circuit;
   const origin = (/** @type {string} */ option) => {
     if (policy?.own.includes(option)) return "this circuit";
@@ -114,9 +163,23 @@ function Policy({ circuit, act }) {
           `)}
         </tbody>
       </table>
-      <p><button onClick=${() => act({ kind: "try", circuit })}>Try another policy...</button></p>
+      <p><${ActionButton} action=${{ kind: "try", circuit }}>Try another policy...<//></p>
     </section>
   `;
+}
+
+/**
+ * The number of failures that a rule of this policy needs.
+ * @param {Circuit["policy"]} policy
+ */
+function failuresToOpen(policy) {
+  const rules = [
+    policy?.max_attempts !== NEVER_OPENS && policy?.max_attempts,
+    policy?.failure_count_threshold,
+    policy?.failure_rate_threshold && policy.minimum_calls,
+  ];
+  const counts = rules.filter(Boolean).map(Number);
+  return counts.length > 0 ? Math.min(...counts, 1_000_000) : 1;
 }
 
 /**
@@ -125,7 +188,7 @@ function Policy({ circuit, act }) {
  */
 function Report({ circuit }) {
   const [isCopied, setCopied] = useState(false);
-  const failures = Math.min(circuit.policy?.max_attempts ?? 1, 1_000_000);
+  const failures = failuresToOpen(circuit.policy);
   const summary = { failures, leading_failures: failures, longest_failures: failures, trailing_failures: failures };
   const outcomes = failures <= 5 ? { outcomes: Array(failures).fill("failure") } : { summary };
   const body = JSON.stringify({ items: [{ name: circuit.name, ...outcomes, reason: "connection refused" }] });
@@ -137,15 +200,22 @@ function Report({ circuit }) {
   return html`
     <details class="report" id="report" open=${location.hash === "#report"}>
       <summary>Report failed calls with curl</summary>
-      <p>Run this in a terminal. The circuit opens, and this page shows it at once.</p>
+      <p>Run this in a terminal. It reports ${counted(failures, "failure")}, and this page shows the effect at once.</p>
       <pre tabindex="0"><code>${command}</code></pre>
       ${"clipboard" in navigator && html`<button onClick=${copy}>${isCopied ? "Copied" : "Copy"}</button>`}
     </details>
   `;
 }
 
-/** @param {{ events: CircuitEvent[], isLoading: boolean, now: number }} props */
-function Events({ events, isLoading, now }) {
+/**
+ * @param {{ events: CircuitEvent[], isLoading: boolean, clients?: import("./types.js").Client[], now: number }} props
+ *   `clients` give suspects a name.
+ */
+function Events({ events, isLoading, clients = [], now }) {
+  const suspectHosts = (/** @type {CircuitEvent} */ { suspects = [] }) => {
+    const found = clients.filter(({ sessions }) => sessions.some((session) => suspects.includes(session)));
+    return found.length > 0 && html` (${found.map((client, i) => html`${i > 0 && ", "}${hostName(client)}`)})`;
+  };
   return html`
     <section>
       <h2>Recent events</h2>
@@ -154,7 +224,7 @@ function Events({ events, isLoading, now }) {
         ${events.map((event) => html`
           <li key=${event.revision}>
             <time datetime=${event.time} title=${ago(now - Date.parse(event.time))}>${clock(event.time)}</time>
-            <span class=${event.type}>${happened(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}</span>
+            <span class=${event.type}>${happened(event)}${suspectHosts(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}</span>
             <bdi class="reason">${event.reason ?? changeText(event.policy_change ?? {})}</bdi>
           </li>
         `)}

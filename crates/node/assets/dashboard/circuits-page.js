@@ -3,17 +3,20 @@
 // Only the visible rows exist in the page, so its size does not matter. All rows have the same
 // height.
 
-import { circuitPage } from "./api.js";
-import { Badge, Name } from "./dialog.js";
-import { ago, clock, number, visible } from "./format.js";
+import { circuitPath, request } from "./api.js";
+import { COLUMNS, Row } from "./circuit-row.js";
+import { Badge } from "./dialog.js";
+import { number, visible } from "./format.js";
 import { keyOf } from "./model.js";
-import { failures, next } from "./state.js";
-import { html, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
+import { Paused } from "./poll.js";
+import { ActionButton } from "./rights.js";
+import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
+import { html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
-/** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./model.js").Query} Query */
-/** @typedef {import("./types.js").Circuit} Circuit */
+/** @typedef {import("./traffic.js").Traffic} Traffic */
+/** @typedef {import("./types.js").CircuitName} CircuitName */
 /** @typedef {import("./types.js").State} State */
 /** @typedef {import("./worker.js").Update} Update */
 
@@ -25,10 +28,10 @@ const RESERVE = 80;
 const ORDER = ["open", "half_open", "closed"];
 
 /**
- * @param {{ live: import("./live.js").Live, update: Update | null, now: number,
- *   act: (action: Action) => void }} props `now` is cluster time.
+ * @param {{ live: import("./live.js").Live, update: Update | null, now: number }} props
+ *   `now` is cluster time.
  */
-export function CircuitsPage({ live, update, now, act }) {
+export function CircuitsPage({ live, update, now }) {
   const [query, setQuery] = useState(queryInUrl);
   const rows = useRef(/** @type {HTMLElement | null} */ (null));
   const list = update?.list;
@@ -37,6 +40,17 @@ export function CircuitsPage({ live, update, now, act }) {
   const from = Math.max(0, Math.floor(view.first / RESERVE) * RESERVE - RESERVE);
   const count = Math.ceil((view.count + 3 * RESERVE) / RESERVE) * RESERVE;
   useEffect(() => live.show({ kind: "list", query, first: from, count }), [query, from, count]);
+  const offset = list?.first ?? 0;
+  const first = Math.max(offset, view.first - MARGIN);
+  const circuits = list?.circuits.slice(first - offset, view.first + view.count + MARGIN - offset) ?? [];
+  const drawn = circuits.map((circuit, i) => ({ circuit, traffic: list?.traffic[first - offset + i], isKnown: true }));
+  const lacking = list?.hasAllTraffic ? [] : drawn.filter(({ traffic }) => !traffic?.recent);
+  const more = useMoreTraffic(lacking.map(({ circuit }) => circuit.name));
+  for (const row of lacking) {
+    const key = keyOf(row.circuit.name);
+    row.traffic = more.get(key) ?? row.traffic;
+    row.isKnown = more.has(key) || row.traffic !== undefined;
+  }
 
   const change = (/** @type {Partial<Query>} */ changes) => {
     const changed = { ...query, ...changes };
@@ -46,16 +60,14 @@ export function CircuitsPage({ live, update, now, act }) {
   };
   const isKnown = list && (list.registered > 0 || update.connection.status === "live");
   if (!isKnown) return html`<main><h1>Circuits</h1><p class="note">Loading...</p></main>`;
-  if (list.registered === 0) return html`<${Welcome} act=${act} />`;
-  const first = Math.max(list.first, view.first - MARGIN);
-  const drawn = list.circuits.slice(first - list.first, view.first + view.count + MARGIN - list.first);
+  if (list.registered === 0) return html`<${Welcome} />`;
   return html`
     <main>
       <div class="title">
         <h1>Circuits</h1>
         <p class="actions">
-          <button onClick=${() => act({ kind: "bulk", query, scopes: list.scopes })}>Change several...</button>
-          <button onClick=${() => act({ kind: "register" })}>Register a circuit</button>
+          <${ActionButton} action=${{ kind: "bulk", query, scopes: list.scopes }}>Change several...<//>
+          <${ActionButton} action=${{ kind: "register" }}>Register a circuit<//>
         </p>
       </div>
       <${Filters} query=${query} list=${list} change=${change} />
@@ -63,12 +75,12 @@ export function CircuitsPage({ live, update, now, act }) {
       <div role="table" aria-label="Circuits" aria-rowcount=${list.total + 1} class="circuits">
         <div role="rowgroup" class="head">
           <div role="row" aria-rowindex="1" class="row">
-            ${["State", "Circuit", "Failures", "Last reason", "Since", "Action"].map((name) => html`<span role="columnheader">${name}</span>`)}
+            ${COLUMNS.map(([cell, name]) => html`<span role="columnheader" class=${cell}>${name}</span>`)}
           </div>
         </div>
         <div role="rowgroup" class="body" ref=${rows} onKeyDown=${moveFocus} style=${{ height: `calc(var(--row) * ${list.total})` }}>
-          ${drawn.map((circuit, i) => html`
-            <${Row} key=${keyOf(circuit.name)} circuit=${circuit} index=${first + i} now=${now} act=${act} />
+          ${drawn.map((row, i) => html`
+            <${Row} key=${keyOf(row.circuit.name)} ...${row} index=${first + i} now=${now} />
           `)}
         </div>
       </div>
@@ -128,36 +140,39 @@ function Filters({ query, list, change }) {
   `;
 }
 
-/** @param {{ circuit: Circuit, index: number, now: number, act: (action: Action) => void }} props */
-function Row({ circuit, index, now, act }) {
-  const { name, state, last_reason: reason, changed_at: changedAt } = circuit;
-  const [kind, label] = actionFor(circuit);
-  return html`
-    <div role="row" aria-rowindex=${index + 2} class="row" style=${{ top: `calc(var(--row) * ${index})` }}>
-      <span role="cell" class="state"><${Badge} state=${state} /> <small>${next(circuit, now)}</small></span>
-      <span role="cell" class="name"><a href=${circuitPage(name)}><${Name} name=${name} /></a></span>
-      <span role="cell" class="failures">${failures(circuit)}</span>
-      <span role="cell" class="reason" title=${reason}><bdi>${reason}</bdi></span>
-      <span role="cell" class="since" title=${changedAt && clock(changedAt)}>${changedAt && ago(now - Date.parse(changedAt))}</span>
-      <span role="cell" class="action">
-        <button aria-label=${`${label} ${name.identifier}`} onClick=${() => act({ kind, circuit })}>${label}</button>
-      </span>
-    </div>
-  `;
-}
-
 /**
- * The most likely action, with its label.
- * @param {Circuit} circuit
- * @returns {["release" | "open" | "close", string]}
+ * Reads the traffic of rows for which the worker has no series: it has those of 100 circuits.
+ * @param {CircuitName[]} names
  */
-function actionFor({ state, mode }) {
-  if (mode) return ["release", "Release..."];
-  return state === "closed" ? ["open", "Open..."] : ["close", "Close..."];
+function useMoreTraffic(names) {
+  const isPaused = useContext(Paused);
+  const [found, setFound] = useState(/** @type {Map<string, Traffic | undefined>} */ (new Map()));
+  const wanted = useRef(names);
+  wanted.current = names;
+  useEffect(() => {
+    if (isPaused) return undefined;
+    let isCurrent = true;
+    const readOne = async (/** @type {CircuitName} */ name) => {
+      const list = await request("GET", circuitPath(name, "traffic", { with_series: true }));
+      return /** @type {const} */ ([keyOf(name), trafficIn(list).at(0)]);
+    };
+    const read = async () => {
+      const asked = document.hidden ? [] : wanted.current;
+      const answers = await Promise.allSettled(asked.map(readOne));
+      if (!isCurrent) return;
+      if (asked.length > 0) setFound(new Map(answers.flatMap((answer) => (answer.status === "fulfilled" ? [answer.value] : []))));
+      timer = setTimeout(read, TRAFFIC_INTERVAL_MS);
+    };
+    let timer = setTimeout(read, TRAFFIC_INTERVAL_MS);
+    return () => {
+      isCurrent = false;
+      clearTimeout(timer);
+    };
+  }, [isPaused]);
+  return found;
 }
 
-/** @param {{ act: (action: Action) => void }} props */
-function Welcome({ act }) {
+function Welcome() {
   return html`
     <main class="welcome">
       <h1>No circuit is registered yet</h1>
@@ -165,7 +180,8 @@ function Welcome({ act }) {
         A circuit protects your services from a dependency that fails: after some failures, all of them stop calling it
         for a while. Services register their circuits when they start. To try it, register one here.
       </p>
-      <p><button class="primary" onClick=${() => act({ kind: "register" })}>Register a circuit</button></p>
+      <p><${ActionButton} class="primary" action=${{ kind: "register" }}>Register a circuit<//></p>
+      <p class="note"><code>brama dev --demo</code> starts a cluster with simulated services and an outage.</p>
     </main>
   `;
 }

@@ -4,9 +4,9 @@ import { request } from "./api.js";
 import { Audit } from "./audit.js";
 import { bytes, counted, duration, number, visible } from "./format.js";
 import { effectiveValues, setValues, valuesOf } from "./policy.js";
+import { ActionButton } from "./rights.js";
 import { html, useEffect, useState } from "./ui.js";
 
-/** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./types.js").ClusterNode} ClusterNode */
 /** @typedef {import("./types.js").EffectivePolicy} EffectivePolicy */
 /** @typedef {import("./types.js").Profile} Profile */
@@ -23,10 +23,10 @@ const DISKS = { ok: "ok", low: "almost full", slow: "does not respond", full: "f
  * @typedef {{ policy: EffectivePolicy, own?: object, limits?: Record<string, number>,
  *   global?: { inactive_threshold_ms?: number, configured_inactive_threshold_ms?: number } }} Config
  *
- * @param {{ live: import("./live.js").Live, isPaused: boolean, version: number, act: (action: Action) => void }} props
+ * @param {{ live: import("./live.js").Live, isPaused: boolean, version: number }} props
  *   `version` changes when something was changed on this page.
  */
-export function ClusterPage({ live, isPaused, version, act }) {
+export function ClusterPage({ live, isPaused, version }) {
   const [nodes, setNodes] = useState(/** @type {ClusterNode[] | null} */ (null));
   const [config, setConfig] = useState(/** @type {Config | null} */ (null));
   const [profiles, setProfiles] = useState(/** @type {Profile[]} */ ([]));
@@ -50,15 +50,13 @@ export function ClusterPage({ live, isPaused, version, act }) {
     <main>
       <h1>Cluster</h1>
       <${Summary} nodes=${nodes} />
-      <div class="scrolls" tabindex="0" role="region" aria-label="Nodes">
-        <table class="nodes">
-          <thead>
-            <tr>${["Node", "Role", "Address", "Log", "State", "Disk", "Subscribers", "Version"].map((name) => html`<th scope="col">${name}</th>`)}</tr>
-          </thead>
-          <tbody>${nodes.map((node) => html`<${NodeRow} key=${node.node_id} node=${node} nodes=${nodes} />`)}</tbody>
-        </table>
-      </div>
-      <${Defaults} config=${config} act=${act} />
+      <table class="nodes cards" aria-label="Nodes">
+        <thead>
+          <tr>${["Node", "Role", "Address", "Log", "State", "Disk", "Subscribers", "Version"].map((name) => html`<th scope="col">${name}</th>`)}</tr>
+        </thead>
+        <tbody>${nodes.map((node) => html`<${NodeRow} key=${node.node_id} node=${node} nodes=${nodes} />`)}</tbody>
+      </table>
+      <${Defaults} config=${config} />
       ${profiles.length > 0 && html`<${Profiles} profiles=${profiles} />`}
       <${Audit} version=${version} />
     </main>
@@ -92,34 +90,33 @@ function NodeRow({ node, nodes }) {
   const { node_id: id, client_address: address, voter, status, problem } = node;
   const link = html`<a href=${`${location.protocol}//${address}/cluster`}>${address}</a>`;
   if (!status) {
-    return html`<tr class="problem"><th scope="row">${id}</th><td>${voter ? "" : "learner"}</td><td>${link}</td><td colspan="5">${problem}</td></tr>`;
+    return html`<tr class="problem"><th scope="row" data-label="Node">${id}</th><td>${voter ? "" : "learner"}</td><td>${link}</td><td colspan="5">${problem}</td></tr>`;
   }
   const leader = leaderOf(nodes);
   const lag = leader ? leader.committed_index - status.applied_index : 0;
   const differs = nodes.some(({ status }) => status?.members.some((member) => member.node_id === id && member.compared?.equal === false));
   return html`
     <tr>
-      <th scope="row">${id}</th>
+      <th scope="row" data-label="Node">${id}</th>
       <td>${status.role}</td>
       <td>${link}</td>
-      <td>${lag > NORMAL_LAG ? `${number(lag)} entries behind` : "up to date"}</td>
-      <td class=${differs ? "problem" : ""}>${differs ? "differs from another node" : "equal"}</td>
-      <td class=${status.disk === "ok" ? "" : "problem"}>
+      <td data-label="Log">${lag > NORMAL_LAG ? `${number(lag)} entries behind` : "up to date"}</td>
+      <td data-label="State" class=${differs ? "problem" : ""}>${differs ? "differs from another node" : "equal"}</td>
+      <td data-label="Disk" class=${status.disk === "ok" ? "" : "problem"}>
         ${DISKS[status.disk] ?? status.disk}${status.disk_free_bytes !== undefined && `, ${bytes(status.disk_free_bytes)} free`}
       </td>
-      <td>${number(status.subscribers)}</td>
-      <td>${status.version}</td>
+      <td data-label="Subscribers">${number(status.subscribers)}</td>
+      <td data-label="Version">${status.version}</td>
     </tr>
   `;
 }
 
-/** @param {{ config: Config, act: (action: Action) => void }} props */
-function Defaults({ config, act }) {
+/** @param {{ config: Config }} props */
+function Defaults({ config }) {
   const { policy, global, limits } = config;
   const fields = Object.keys(config.own ?? {});
   const options = valuesOf(policy, []).flatMap(([, values]) => values.map(({ option }) => option));
   const own = options.filter(({ field }) => fields.includes(field)).map(({ name }) => name);
-  const begin = () => act({ kind: "defaults", policy, own });
   const idle = global?.inactive_threshold_ms;
   const configured = global?.configured_inactive_threshold_ms ?? 0;
   return html`
@@ -135,7 +132,7 @@ function Defaults({ config, act }) {
         <thead><tr><th scope="col">Option</th><th scope="col">Value</th></tr></thead>
         <tbody>${effectiveValues(policy, own).map(({ option, text }) => html`<tr><th scope="row">${option.label}</th><td>${text}</td></tr>`)}</tbody>
       </table>
-      <p><button onClick=${begin}>Change policy...</button></p>
+      <p><${ActionButton} action=${{ kind: "defaults", policy, own }}>Change policy...<//></p>
     </section>
   `;
 }

@@ -23,9 +23,9 @@ export function nameText({ scope, identifier }) {
   return scope === undefined ? visible(identifier) : `${visible(scope)} / ${visible(identifier)}`;
 }
 
-/** @param {{ state: State }} props */
-export function Badge({ state }) {
-  return html`<span class=${`badge ${state}`}>${STATES[state] ?? state}</span>`;
+/** @param {{ state: State, isFailing?: boolean }} props `isFailing`: a closed circuit does not look healthy. */
+export function Badge({ state, isFailing }) {
+  return html`<span class=${`badge ${state}${isFailing ? " failing" : ""}`}>${STATES[state] ?? state}</span>`;
 }
 
 /**

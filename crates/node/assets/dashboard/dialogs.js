@@ -167,8 +167,7 @@ function Release({ circuit, close }) {
 /** @param {CircuitProps} props */
 function Remove({ circuit, close }) {
   const submit = async (/** @type {FormData} */ form) => {
-    const path = circuitPath(circuit.name);
-    await request("DELETE", `${path}${path.includes("?") ? "&" : "?"}${new URLSearchParams(why(form))}`);
+    await request("DELETE", circuitPath(circuit.name, undefined, why(form)));
     return { text: `${nameText(circuit.name)} is removed.`, page: ROOT };
   };
   return html`

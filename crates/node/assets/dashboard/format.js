@@ -84,23 +84,45 @@ export function ago(ms) {
   return `${Math.floor(ms / DAY)} d ago`;
 }
 
-const TIME = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit" });
-const DATE_AND_TIME = new Intl.DateTimeFormat(undefined, {
-  month: "short",
-  day: "numeric",
-  hour: "2-digit",
-  minute: "2-digit",
-  second: "2-digit",
-});
+/** @type {Intl.DateTimeFormatOptions} */
+const TIME_PARTS = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "short" };
+const TIME = new Intl.DateTimeFormat(undefined, TIME_PARTS);
+const DATE_AND_TIME = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric", ...TIME_PARTS });
 
 /**
- * The time of day, with the date if it is not today.
+ * The time of day and its zone, with the date if it is not today.
  * @param {number | string} time Milliseconds since 1970, or RFC 3339.
  */
 export function clock(time) {
   const date = new Date(time);
   const isToday = date.toDateString() === new Date().toDateString();
   return (isToday ? TIME : DATE_AND_TIME).format(date);
+}
+
+/**
+ * The time zone of this browser at a time, such as `UTC` or `GMT+1`.
+ * @param {number} time
+ */
+export function zone(time) {
+  return TIME.formatToParts(time).find(({ type }) => type === "timeZoneName")?.value ?? "";
+}
+
+/**
+ * A rate with two or three digits: `0.25`, `3.1`, `1,240`.
+ * @param {number} value
+ */
+export function rate(value) {
+  const digits = value >= 10 ? { maximumFractionDigits: 0 } : { maximumSignificantDigits: 2 };
+  return value.toLocaleString(undefined, digits);
+}
+
+/**
+ * A share as `28 %`. Only nothing is 0 %, and only all is 100 %.
+ * @param {number} share
+ */
+export function percent(share) {
+  if (share > 0 && share < 0.01) return "<1 %";
+  return share > 0.99 && share < 1 ? ">99 %" : `${Math.round(100 * share)} %`;
 }
 
 /** @param {number} count */

@@ -1,22 +1,24 @@
 // The history of a circuit as a chart, and policies to try on it.
 
 import { circuitPath, request } from "./api.js";
+import { RANGES, fittingRange } from "./axes.js";
+import { Chart } from "./chart.js";
 import { Dialog, Field, Name, Select } from "./dialog.js";
-import { clock, counted, duration, number } from "./format.js";
+import { clock, counted, duration } from "./format.js";
 import { changesIn, valuesOf } from "./policy.js";
-import { STATES, happened, stretches } from "./state.js";
-import { html, useEffect, useState } from "./ui.js";
+import { usePolled } from "./poll.js";
+import { happened, stretches } from "./state.js";
+import { callsIn } from "./traffic.js";
+import { html, useMemo, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
 /** @typedef {import("./types.js").CircuitHistory} CircuitHistory */
-/** @typedef {import("./types.js").CircuitName} CircuitName */
-/** @typedef {import("./types.js").State} State */
 /** @typedef {import("./types.js").Trial} Trial */
 /** @typedef {import("./types.js").TriedOpening} TriedOpening */
 
 const HOUR_MS = 3_600_000;
-const REFRESH_MS = 30_000;
+const REFRESH_MS = 15_000;
 
 /** @type {[string, string][]} */
 const PERIODS = [
@@ -26,89 +28,43 @@ const PERIODS = [
   [String(14 * 24 * HOUR_MS), "14 days"],
 ];
 
-/** The size of the chart, in its own units. */
-const [WIDTH, HEIGHT, BAND] = [1000, 120, 14];
-
 /**
- * @param {{ name: CircuitName, circuit?: Circuit }} props
+ * @param {{ circuit: Circuit, recent?: import("./chart.js").Calls, events: CircuitEvent[], fitMs: number }} props
+ *   `recent` are the calls of the last 5 minutes, and `events` the newest events. Until the user
+ *   chooses a range, it contains the last `fitMs`.
  */
-export function History({ name, circuit }) {
-  const [since, setSince] = useState(PERIODS[1][0]);
-  const [history, setHistory] = useState(/** @type {CircuitHistory | null} */ (null));
-  const [problem, setProblem] = useState("");
-  useEffect(() => {
-    let isCurrent = true;
-    const read = async () => {
-      if (document.hidden) return;
-      try {
-        const path = circuitPath(name, "history");
-        const query = new URLSearchParams({ since_ms: since });
-        const read = await request("GET", `${path}${path.includes("?") ? "&" : "?"}${query}`);
-        if (!isCurrent) return;
-        setHistory(read);
-        setProblem("");
-      } catch (error) {
-        if (isCurrent) setProblem(error instanceof Error ? error.message : String(error));
-      }
-    };
-    void read();
-    const timer = setInterval(() => void read(), REFRESH_MS);
-    return () => {
-      isCurrent = false;
-      clearInterval(timer);
-    };
-  }, [name.scope, name.identifier, since, circuit?.generation]);
+export function History({ circuit, recent, events, fitMs }) {
+  const [chosen, setChosen] = useState("");
+  const range = chosen || fittingRange(fitMs);
+  const path = () => circuitPath(circuit.name, "history", { since_ms: range });
+  /** @type {{ data?: CircuitHistory, problem?: string }} */
+  const { data: history, problem } = usePolled(path, REFRESH_MS, circuit.generation);
+  const live = range === RANGES[0][0] ? recent : undefined;
+  const chart = useMemo(() => {
+    const calls = live ?? (history && callsIn(history));
+    if (!calls) return null;
+    const [from, to] = [calls.from, calls.to].map((time) => new Date(time).toISOString());
+    // The history can lack the newest events.
+    const recorded = history?.events ?? [];
+    const newer = events.filter(({ revision }) => revision > (recorded.at(-1)?.revision ?? 0)).reverse();
+    const all = [...recorded, ...newer].filter(({ time }) => Date.parse(time) >= calls.from);
+    const states = stretches({ from, to, events: all, gaps: history?.gaps ?? [] }, circuit.state);
+    return html`<${Chart} calls=${calls} stretches=${states} openings=${all.filter(({ type }) => type === "circuit_opened").length} />`;
+  }, [live, history, circuit.state, events[0]?.revision, events.length]);
   return html`
     <section class="history">
       <div class="title">
         <h2>History</h2>
         <label>
-          Last <select value=${since} onChange=${(/** @type {Event} */ event) => setSince(/** @type {HTMLSelectElement} */ (event.target).value)}>
-            ${PERIODS.map(([value, text]) => html`<option value=${value} selected=${value === since}>${text}</option>`)}
+          Last <select value=${range} onChange=${(/** @type {Event} */ event) => setChosen(/** @type {HTMLSelectElement} */ (event.target).value)}>
+            ${RANGES.map(([value, text]) => html`<option value=${value} selected=${value === range}>${text}</option>`)}
           </select>
         </label>
       </div>
       ${problem && html`<p class="note">${problem}</p>`}
-      ${history && html`<${Chart} history=${history} current=${circuit?.state ?? "closed"} />`}
+      ${chart}
+      ${history && history.gaps.length > 0 && html`<p class="note">No node has the history of the times whose state is not known.</p>`}
     </section>
-  `;
-}
-
-/** @param {{ history: CircuitHistory, current: State }} props */
-function Chart({ history, current }) {
-  const [from, to] = [Date.parse(history.from), Date.parse(history.to)];
-  const x = (/** @type {number} */ time) => (WIDTH * Math.min(Math.max(time - from, 0), to - from)) / (to - from);
-  const calls = history.periods.map((period) => period.successes + period.failures + period.slow);
-  const most = Math.max(1, ...calls);
-  const sum = (/** @type {number[]} */ counts) => counts.reduce((sum, count) => sum + count, 0);
-  const failures = sum(history.periods.map((period) => period.failures));
-  const opened = history.events.filter((event) => event.type === "circuit_opened").length;
-  const text = `${counted(sum(calls), "call")}, ${number(failures)} failed, opened ${counted(opened, "time")}`;
-  const height = HEIGHT - BAND - 4;
-  return html`
-    <svg viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label=${text}>
-      ${history.periods.map((period, i) => {
-        const start = Date.parse(period.from);
-        const left = x(start);
-        const width = Math.max(1, x(start + history.step_ms) - left - 0.5);
-        const all = Math.max(1, (height * calls[i]) / most);
-        const failed = calls[i] ? (all * period.failures) / calls[i] : 0;
-        return html`
-          <g>
-            <title>${`${clock(start)}: ${counted(calls[i], "call")}, ${number(period.failures)} failed, ${number(period.rejected)} rejected`}</title>
-            <rect class="calls" x=${left} width=${width} y=${height - all} height=${all} />
-            <rect class="failed" x=${left} width=${width} y=${height - failed} height=${failed} />
-          </g>
-        `;
-      })}
-      ${stretches(history, current).map((stretch) => html`
-        <rect class=${stretch.state} x=${x(stretch.from)} width=${Math.max(1, x(stretch.to) - x(stretch.from))} y=${HEIGHT - BAND} height=${BAND}>
-          <title>${`${stretch.state === "gap" ? "Not known" : STATES[stretch.state]}: ${clock(stretch.from)} to ${clock(stretch.to)}`}</title>
-        </rect>
-      `)}
-    </svg>
-    <p class="ends"><span>${clock(from)}</span><span>${text}</span><span>${clock(to)}</span></p>
-    ${history.gaps.length > 0 && html`<p class="note">No node has the history of the grey times.</p>`}
   `;
 }
 

@@ -10,10 +10,14 @@ export class Live {
   #update = null;
   #port;
 
-  /** @param {(update: Update) => void} receive Called at most once a frame. */
-  constructor(receive) {
+  /**
+   * @param {(update: Update) => void} receive Called at most once a frame. A hidden tab has no frames.
+   * @param {(update: Update) => void} receiveAtOnce Called for each update.
+   */
+  constructor(receive, receiveAtOnce) {
     this.#port = startWorker();
     this.#port.onmessage = ({ data }) => {
+      receiveAtOnce(data);
       if (!this.#update) {
         requestAnimationFrame(() => {
           const update = this.#update;

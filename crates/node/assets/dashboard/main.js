@@ -2,12 +2,16 @@
 
 import { CircuitPage } from "./circuit-page.js";
 import { CircuitsPage } from "./circuits-page.js";
+import { ClientsPage, ServicePage } from "./clients-page.js";
 import { ClusterPage } from "./cluster-page.js";
 import { ActionDialog } from "./dialogs.js";
-import { clock } from "./format.js";
+import { serviceText } from "./fleet.js";
+import { clock, number } from "./format.js";
 import { Live } from "./live.js";
-import { SignIn, SignOut } from "./sign-in.js";
-import { html, render, useEffect, useState } from "./ui.js";
+import { Paused } from "./poll.js";
+import { Actions } from "./rights.js";
+import { SignedIn, SignIn, useSession } from "./sign-in.js";
+import { html, render, useEffect, useMemo, useState } from "./ui.js";
 import { nodePath, ROOT } from "./urls.js";
 
 /** @typedef {import("./dialogs.js").Action} Action */
@@ -15,14 +19,34 @@ import { nodePath, ROOT } from "./urls.js";
 /** @typedef {import("./worker.js").Connection} Connection */
 /** @typedef {import("./worker.js").Update} Update */
 
-const PAGES = ["/", "/circuit", "/cluster"];
+const PAGES = ["/", "/circuit", "/clients", "/service", "/cluster"];
 /** The node sends something every 5 seconds. */
 const SILENCE_MS = 8_000;
 const NOTICE_MS = 6_000;
 
 /** @type {(update: Update) => void} */
 let receive = () => {};
-const live = new Live((update) => receive(update));
+const live = new Live((update) => receive(update), (update) => setTitle({ alarm: alarmText(update) }));
+
+/** The parts of the title of the tab. */
+const title = { alarm: "", page: "" };
+
+/** @param {Partial<typeof title>} change */
+function setTitle(change) {
+  const { alarm, page } = Object.assign(title, change);
+  const text = `${alarm && `(${alarm}) `}${page && `${page} - `}Brama`;
+  if (document.title !== text) document.title = text;
+}
+
+/**
+ * What people should see also while the tab is in the background: `2 open, 1 half-open`.
+ * @param {Update} update
+ */
+function alarmText({ connection, counts }) {
+  if (connection.status === "lost") return connection.needsToken ? "signed out" : "no connection";
+  const parts = [counts.open > 0 && `${number(counts.open)} open`, counts.half_open > 0 && `${number(counts.half_open)} half-open`];
+  return parts.filter(Boolean).join(", ");
+}
 
 function App() {
   const [update, setUpdate] = useState(/** @type {Update | null} */ (null));
@@ -45,9 +69,13 @@ function App() {
   }, [notice]);
   const { searchParams } = new URL(url);
   const pathname = nodePath(new URL(url).pathname);
+  const service = searchParams.get("name") ?? "";
   useEffect(() => {
-    document.title = pathname === "/circuit" ? `${searchParams.get("identifier")} - Brama` : "Brama";
+    const titles = { "/circuit": searchParams.get("identifier"), "/service": serviceText(service), "/clients": "Clients", "/cluster": "Cluster" };
+    setTitle({ page: /** @type {Record<string, string | null>} */ (titles)[pathname] ?? "" });
   }, [url]);
+  const session = useSession();
+  const actions = useMemo(() => ({ token: session?.token, begin: setAction }), [session]);
 
   const pause = () => {
     live.pause(pausedAt === 0);
@@ -61,7 +89,8 @@ function App() {
     if (done.page) navigate(done.page);
   };
   const now = (pausedAt || time) + (update?.connection.clockOffset ?? 0);
-  const common = { live, update, now, act: setAction };
+  const common = { live, update, now };
+  const isDev = update?.connection.cluster?.name === "dev" && session !== null && !session.token;
   const scope = searchParams.get("scope");
   const name = { identifier: searchParams.get("identifier") ?? "", ...(scope !== null && { scope }) };
   const isLost = update !== null && lost(update.connection, time);
@@ -74,10 +103,11 @@ function App() {
       <span class="cluster">${update?.connection.cluster?.name}</span>
       <nav>
         <a href=${ROOT} aria-current=${pathname === "/" && "page"}>Circuits</a>
+        <a href="${ROOT}clients" aria-current=${pathname === "/clients" && "page"}>Clients</a>
         <a href="${ROOT}cluster" aria-current=${pathname === "/cluster" && "page"}>Cluster</a>
       </nav>
-      <${SignOut} />
-      <button class="pause" aria-pressed=${pausedAt !== 0} onClick=${pause}>Pause updates</button>
+      <${SignedIn} session=${session} />
+      <button class="pause" aria-pressed=${pausedAt !== 0} aria-label="Pause updates" onClick=${pause}>Pause<span class="wide"> updates</span></button>
     </header>
     <div role="status">
       ${pausedAt !== 0 && html`<p class="banner">Paused at ${clock(pausedAt)}.</p>`}
@@ -86,9 +116,15 @@ function App() {
       ${notice && html`<p class="banner notice">${notice}</p>`}
     </div>
     <div class=${isLost ? "outdated" : ""}>
-      ${pathname === "/circuit" && html`<${CircuitPage} name=${name} ...${common} />`}
-      ${pathname === "/cluster" && html`<${ClusterPage} isPaused=${pausedAt !== 0} version=${changes} ...${common} />`}
-      ${pathname === "/" && html`<${CircuitsPage} ...${common} />`}
+      <${Actions.Provider} value=${actions}>
+        <${Paused.Provider} value=${pausedAt !== 0}>
+          ${pathname === "/circuit" && html`<${CircuitPage} name=${name} isDev=${isDev} ...${common} />`}
+          ${pathname === "/clients" && html`<${ClientsPage} live=${live} />`}
+          ${pathname === "/service" && html`<${ServicePage} key=${service} live=${live} service=${service} />`}
+          ${pathname === "/cluster" && html`<${ClusterPage} isPaused=${pausedAt !== 0} version=${changes} live=${live} />`}
+          ${pathname === "/" && html`<${CircuitsPage} ...${common} />`}
+        <//>
+      <//>
     </div>
     ${action && html`<${ActionDialog} action=${action} close=${finish} />`}
   `;

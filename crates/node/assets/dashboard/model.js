@@ -2,6 +2,9 @@
 //
 // Circuits are replaced, never changed, so a copy of the table is a snapshot.
 
+import { HEALTHY, rank } from "./traffic.js";
+
+/** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
 /** @typedef {import("./types.js").CircuitName} CircuitName */
@@ -17,7 +20,7 @@
  *
  * @typedef Selected
  * @property {Circuit[]} circuits Open ones first, then half-open ones, then closed ones. Of the closed
- *   ones, those with a mode come first.
+ *   ones, those with failed calls come first, then those with a mode.
  * @property {Counts} counts The circuits in each state, whatever states the query selects.
  *
  * @typedef {{ circuit: Circuit, text: string }} Entry `text` is what a search looks at.
@@ -36,6 +39,30 @@ export class Model {
   #entries = new Map();
   /** @type {Entry[]} By scope, then by identifier. */
   #sorted = [];
+  /** @type {Counts} */
+  #counts = { open: 0, half_open: 0, closed: 0 };
+  /** The traffic of the circuits with the most failures, by key. @type {Map<string, Traffic>} */
+  #traffic = new Map();
+  /** The ranks of the circuits with failed calls. @type {Map<Entry, number>} */
+  #ranks = new Map();
+
+  /** The number of circuits in each state. */
+  get counts() {
+    return { ...this.#counts };
+  }
+
+  get traffic() {
+    return this.#traffic;
+  }
+
+  set traffic(traffic) {
+    this.#traffic = traffic;
+    this.#ranks.clear();
+    for (const [key, figures] of traffic) {
+      const entry = this.#entries.get(key);
+      if (entry && rank(figures) < HEALTHY) this.#ranks.set(entry, rank(figures));
+    }
+  }
 
   get size() {
     return this.#entries.size;
@@ -49,6 +76,8 @@ export class Model {
       copy.#entries.set(keyOf(entry.circuit.name), copied);
       copy.#sorted.push(copied);
     }
+    copy.#counts = this.counts;
+    copy.traffic = this.#traffic;
     return copy;
   }
 
@@ -63,7 +92,9 @@ export class Model {
    */
   set(circuit) {
     const entry = this.#entries.get(keyOf(circuit.name));
+    this.#counts[circuit.state] += 1;
     if (entry) {
+      this.#counts[entry.circuit.state] -= 1;
       if (entry.circuit.metadata !== circuit.metadata) entry.text = searchText(circuit);
       entry.circuit = circuit;
       return;
@@ -76,7 +107,11 @@ export class Model {
 
   /** @param {CircuitName} name */
   delete(name) {
-    if (this.#entries.delete(keyOf(name))) this.#sorted.splice(this.#position(name), 1);
+    const circuit = this.get(name);
+    if (!circuit) return;
+    this.#counts[circuit.state] -= 1;
+    this.#entries.delete(keyOf(name));
+    this.#sorted.splice(this.#position(name), 1);
   }
 
   /**
@@ -104,17 +139,20 @@ export class Model {
     const words = search.toLowerCase().split(/\s+/).filter(Boolean);
     /** @type {Record<State, Circuit[]>} */
     const groups = { open: [], half_open: [], closed: [] };
-    for (const { circuit, text } of this.#sorted) {
+    // The closed circuits by their rank. The last group is for healthy ones without a mode.
+    const closed = Array.from({ length: HEALTHY + 2 }, () => /** @type {Circuit[]} */ ([]));
+    for (const entry of this.#sorted) {
+      const { circuit, text } = entry;
       const inScope = scope === null || scope === (circuit.name.scope ?? "");
-      if (inScope && words.every((word) => text.includes(word))) groups[circuit.state]?.push(circuit);
+      if (!inScope || !words.every((word) => text.includes(word))) continue;
+      if (circuit.state === "closed") closed[this.#ranks.get(entry) ?? HEALTHY + (circuit.mode ? 0 : 1)].push(circuit);
+      else groups[circuit.state]?.push(circuit);
     }
+    groups.closed = groups.closed.concat(...closed);
     const counts = { open: groups.open.length, half_open: groups.half_open.length, closed: groups.closed.length };
     const isSelected = (/** @type {State} */ state) => states.length === 0 || states.includes(state);
     /** @type {State[]} */
     const order = ["open", "half_open", "closed"];
-    const hasMode = (/** @type {Circuit} */ { mode }) => mode !== undefined;
-    const isNormal = (/** @type {Circuit} */ { mode }) => mode === undefined;
-    if (groups.closed.some(hasMode)) groups.closed = [...groups.closed.filter(hasMode), ...groups.closed.filter(isNormal)];
     return { circuits: order.filter(isSelected).flatMap((state) => groups[state]), counts };
   }
 
@@ -189,6 +227,7 @@ function changed(circuit, event) {
     openings_in_a_row: event.openings_in_a_row,
     last_reason: event.reason ?? circuit.last_reason,
   };
+  if (event.incident) after.incident = event.incident.ended_at ? undefined : event.incident;
   if (event.type === "success") after.last_success_at = event.time;
   if (event.type === "failure") after.last_failure_at = event.time;
   if (event.type === "expiry_changed") after.expires_at = event.expires_at;

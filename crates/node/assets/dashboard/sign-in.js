@@ -1,8 +1,11 @@
 // The form to sign in. The node exchanges the token for a cookie that scripts cannot read.
 
 import { problemOf, request, send } from "./api.js";
+import { rightsText } from "./rights.js";
 import { html, useEffect, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
+
+/** @typedef {{ hasCookie: boolean, token?: import("./types.js").Token }} Session */
 
 const PATH = `/ui/session?${new URLSearchParams({ path: ROOT })}`;
 
@@ -35,16 +38,38 @@ export function SignIn() {
   `;
 }
 
-/** The button that removes the cookie, if this browser has one. */
-export function SignOut() {
-  const [isSignedIn, setSignedIn] = useState(false);
+/** @returns {Promise<Session>} */
+async function readSession() {
+  // Without an answer there may be a cookie.
+  const cookie = request("GET", PATH).catch(() => ({ signed_in: true }));
+  const identity = await request("GET", "/v1/identity").catch(() => undefined);
+  return { hasCookie: (await cookie).signed_in, token: identity?.name ? identity : undefined };
+}
+
+/** Who is signed in. `null` until the node has answered. */
+export function useSession() {
+  const [session, setSession] = useState(/** @type {Session | null} */ (null));
   useEffect(() => {
-    // Without an answer there may be a cookie.
-    request("GET", PATH).then((session) => setSignedIn(session.signed_in), () => setSignedIn(true));
+    void readSession().then(setSession);
   }, []);
+  return session;
+}
+
+/**
+ * The token of the user, and the button that removes the cookie.
+ * @param {{ session: Session | null }} props
+ */
+export function SignedIn({ session }) {
+  const { hasCookie, token } = session ?? {};
+  if (!hasCookie && !token) return null;
   const signOut = async () => {
     await send(PATH, { method: "DELETE" });
     location.reload();
   };
-  return isSignedIn ? html`<button class="link" onClick=${signOut}>Sign out</button>` : null;
+  return html`
+    <span class="user">
+      ${token && html`<span><bdi>${token.name}</bdi> (${rightsText(token)})</span>`}
+      ${hasCookie && html`<button class="link" onClick=${signOut}>Sign out</button>`}
+    </span>
+  `;
 }

@@ -1,6 +1,6 @@
 // Describes the state of a circuit, and its events, in words.
 
-import { clock, counted, roughly, visible } from "./format.js";
+import { clock, counted, number, roughly, visible } from "./format.js";
 import { NEVER_OPENS } from "./policy.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -44,7 +44,9 @@ export function next({ state, expires_at, mode }, now) {
  */
 export function failures({ failure_count, policy }) {
   const hasLimit = policy && policy.max_attempts !== NEVER_OPENS;
-  return hasLimit ? `${failure_count} of ${policy.max_attempts}` : String(failure_count);
+  // Probes and calls in flight can fail after the limit is reached.
+  const isWithin = hasLimit && failure_count <= policy.max_attempts;
+  return isWithin ? `${failure_count} of ${policy.max_attempts}` : number(failure_count);
 }
 
 /**
@@ -123,6 +125,15 @@ function ruleFigures({ kind, class: name, figure, calls }) {
 }
 
 /**
+ * What began an incident: `5 failures in a row`.
+ * @param {import("./types.js").Incident} incident
+ */
+export function incidentCause({ rule, class: name, figure, window_calls: calls }) {
+  if (rule === "manual") return "opened by hand";
+  return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
+}
+
+/**
  * Events of the state underneath a mode, with those that they would be without the mode.
  * @type {Record<string, string>}
  */
@@ -186,7 +197,7 @@ export function happened(event) {
 
 /**
  * The states that clients obeyed, and the gaps.
- * @param {CircuitHistory} history
+ * @param {Pick<CircuitHistory, "from" | "to" | "events" | "gaps">} history
  * @param {State} current
  * @returns {Stretch[]}
  */

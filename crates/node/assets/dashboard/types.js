@@ -58,6 +58,12 @@
  * @property {number} [slow_calls]
  * @property {Record<string, number>} [last_classes]
  * @property {ModeStatus} [mode] Absent: `normal`.
+ * @property {Incident} [incident] With a mode, it is about the state underneath.
+ *
+ * @typedef {{ name: string, role: string, scopes: string[] }} Token
+ *
+ * @typedef {{ id: number, started_at: string, ended_at?: string, rule: string, class?: string,
+ *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number }} Incident
  *
  * @typedef CircuitEvent
  * @property {number} revision
@@ -82,7 +88,9 @@
  * @property {{ previous: Mode, mode: Mode, ends_at?: string }} [mode]
  * @property {{ previous_state: State, new_state: State }} [shadow]
  * @property {string} [profile]
- * @property {{ name: string, role: string, scopes: string[] }} [token]
+ * @property {Token} [token]
+ * @property {Incident} [incident] The incident that begins or ends with this event.
+ * @property {string[]} [suspects] Their sessions.
  * @property {boolean} [verified] Whether a node has verified `actor` and `origin`.
  *
  * @typedef {{ from: string, to: string }} HistoryGap
@@ -106,6 +114,43 @@
  *
  * @typedef {{ scope?: string, identifier?: string, metadata?: Record<string, string>, states?: State[],
  *   modes?: Mode[] }} Selector
+ *
+ * @typedef {{ cluster_time: string }} Header
+ *
+ * @typedef CircuitTraffic The figures are those of the last 30 seconds.
+ * @property {CircuitName} name
+ * @property {number} calls_per_second
+ * @property {number} failed_share
+ * @property {number} slow_share
+ * @property {number} rejected_per_second
+ * @property {number} calls
+ * @property {number} failures
+ * @property {{ calls: number[], failures: number[], rejected: number[] }} [series] The oldest first.
+ *
+ * @typedef {{ header: Header, circuits: CircuitTraffic[], total: number, incomplete: boolean,
+ *   step_ms: number }} TrafficList
+ *
+ * @typedef {{ calls: number, failures: number, rejected: number }} RecentCalls
+ *
+ * @typedef {{ service: string, host: string, address: string, version: string, token: string,
+ *   node_id: number, last_contact_at: string, dropped_outcomes: number, sessions: string[],
+ *   recent?: RecentCalls, last_failure_at?: string, last_reason?: string, suspect: boolean }} Client
+ *
+ * @typedef {{ service: string, replicas: number, failing_replicas: number, recent?: RecentCalls,
+ *   dropped_outcomes: number }} ServiceSummary
+ *
+ * @typedef {{ unreachable_nodes: number[], incomplete: boolean }} Coverage
+ *
+ * @typedef {{ header: Header, clients: Client[], total: number, services: ServiceSummary[],
+ *   coverage: Coverage }} ClientList
+ *
+ * @typedef {{ header: Header, services: ServiceSummary[], failing: Client[], total_failing: number,
+ *   total: number, coverage: Coverage }} CallerList
+ *
+ * @typedef {{ name: CircuitName, state: State | "unspecified", incident?: Incident, replicas: number,
+ *   recent?: RecentCalls }} Dependency
+ *
+ * @typedef {{ dependencies: Dependency[], total: number }} DependencyList
  *
  * @typedef NodeStatus
  * @property {{ node_id: number, revision: number }} header

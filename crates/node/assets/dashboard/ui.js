@@ -5,8 +5,8 @@
 import htm from "./vendor/htm.mjs";
 import { h } from "./vendor/preact.mjs";
 
-export { render } from "./vendor/preact.mjs";
-export { useEffect, useLayoutEffect, useRef, useState } from "./vendor/hooks.mjs";
+export { createContext, render } from "./vendor/preact.mjs";
+export { useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from "./vendor/hooks.mjs";
 
 /** @typedef {import("./vendor/preact.mjs").ComponentChildren} Children */
 

@@ -9,6 +9,7 @@
 import { problemOf, readCircuit, request, RequestError, send } from "./api.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
+import { isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -38,8 +39,10 @@ import { keyOf, Model } from "./model.js";
  *
  * @typedef Update
  * @property {Connection} connection
+ * @property {import("./model.js").Counts} counts Of all circuits, also while the tab is hidden or paused.
  * @property {{ first: number, total: number, circuits: Circuit[], counts: import("./model.js").Counts,
- *   scopes: string[], registered: number }} [list]
+ *   scopes: string[], registered: number, traffic: (import("./traffic.js").Traffic | undefined)[],
+ *   hasAllTraffic: boolean }} [list] `traffic` has an element for each of `circuits`.
  * @property {{ key: string, circuit: Circuit | undefined, events: CircuitEvent[], isLoading: boolean }}
  *   [circuit]
  */
@@ -48,8 +51,8 @@ import { keyOf, Model } from "./model.js";
 const UPDATE_INTERVAL_MS = 50;
 /** The node sends a sign of life every 5 seconds. */
 const SILENCE_MS = 12_000;
-/** Without a visible tab, the stream ends after this time. */
-const IDLE_MS = 60_000;
+/** The number of circuits whose traffic is read with its series, and the most without it. */
+const [TRAFFIC_SERIES, TRAFFIC_FIGURES] = [100, 1_000];
 const MAX_RETRY_MS = 5_000;
 /** The number of recent events that a tab shows. */
 const MAX_EVENTS = 100;
@@ -92,6 +95,8 @@ let connection = { status: "connecting", hasQuorum: true, clockOffset: 0 };
 const tabs = new Set();
 /** The circuits that tabs show, by key. @type {Map<string, Details>} */
 const shown = new Map();
+/** Whether the model has the traffic of each circuit that has some. */
+let hasAllTraffic = false;
 
 /** A tab of the browser. */
 class Tab {
@@ -99,6 +104,8 @@ class Tab {
   #request = { view: null, visible: true, paused: false };
   /** The circuits when the tab paused. @type {{ model: Model, scopes: string[] } | null} */
   #frozen = null;
+  /** What the title of the tab was last made of. */
+  #title = "";
 
   /** @param {MessagePort} port */
   constructor(port) {
@@ -108,6 +115,11 @@ class Tab {
 
   get isVisible() {
     return this.#request.visible;
+  }
+
+  get needsTraffic() {
+    const { view, visible, paused } = this.#request;
+    return view?.kind === "list" && visible && !paused;
   }
 
   get view() {
@@ -123,6 +135,7 @@ class Tab {
     }
     this.#request = request;
     follow();
+    followTraffic();
     updateShown();
     this.update(true);
   }
@@ -133,10 +146,14 @@ class Tab {
    */
   update(isRequested) {
     const { view, visible, paused } = this.#request;
-    if (!visible || !tabs.has(this)) return;
+    const { counts } = model;
+    const title = `${counts.open} ${counts.half_open} ${connection.status}`;
+    // Of a hidden tab, people see only the title.
+    if (!tabs.has(this) || (!visible && title === this.#title)) return;
+    this.#title = title;
     /** @type {Update} */
-    const update = { connection };
-    if (paused && !isRequested) {
+    const update = { connection, counts };
+    if (!visible || (paused && !isRequested)) {
       this.port.postMessage(update);
       return;
     }
@@ -144,10 +161,13 @@ class Tab {
       const source = this.#frozen ?? { model, scopes };
       const { circuits, counts } = source.model.select(view.query);
       const first = Math.max(0, Math.min(view.first, circuits.length - view.count));
+      const part = circuits.slice(first, first + view.count);
       update.list = {
         first,
         total: circuits.length,
-        circuits: circuits.slice(first, first + view.count),
+        circuits: part,
+        traffic: part.map(({ name }) => source.model.traffic.get(keyOf(name))),
+        hasAllTraffic,
         counts,
         scopes: source.scopes,
         registered: source.model.size,
@@ -270,12 +290,12 @@ function setConnection(change) {
 let isFollowing = false;
 const isWatched = () => [...tabs].some((tab) => tab.isVisible);
 
-/** Follows the circuits as long as a tab is visible. */
+/** Follows the circuits as long as there is a tab: also a hidden one counts them in its title. */
 async function follow() {
-  if (isFollowing || !isWatched()) return;
+  if (isFollowing || tabs.size === 0) return;
   isFollowing = true;
   let retryMs = 0;
-  while (isWatched()) {
+  while (tabs.size > 0) {
     let problem;
     let needsToken = false;
     try {
@@ -308,7 +328,6 @@ async function watch(onSynced) {
   const end = new AbortController();
   reload = () => end.abort();
   let silence = setTimeout(reload, SILENCE_MS);
-  const idle = setInterval(() => isWatched() || end.abort(), IDLE_MS);
   try {
     const response = await send("/v1/watch", { signal: end.signal, cache: "no-store" });
     if (!response.ok || !response.body) throw await problemOf(response);
@@ -321,6 +340,7 @@ async function watch(onSynced) {
         if (event.type === "snapshot" && snapshot) {
           for (const circuit of event.data.snapshot.circuits) snapshot.set(circuit);
         } else if (event.type === "synced" && snapshot) {
+          snapshot.traffic = model.traffic;
           model = snapshot;
           snapshot = null;
           scopes = model.scopes();
@@ -338,7 +358,6 @@ async function watch(onSynced) {
     });
   } finally {
     clearTimeout(silence);
-    clearInterval(idle);
   }
 }
 
@@ -388,9 +407,37 @@ function apply(event) {
   if (isIncomplete || details) refresh(name);
 }
 
-// The calls in a window become older without an event.
+let isFollowingTraffic = false;
+
+/** Reads the traffic as long as a tab shows the list. No event announces it. */
+async function followTraffic() {
+  if (isFollowingTraffic) return;
+  isFollowingTraffic = true;
+  while ([...tabs].some((tab) => tab.needsTraffic)) {
+    // The stream of events shows whether the node is gone.
+    await readTraffic().catch(() => {});
+    await sleep(TRAFFIC_INTERVAL_MS);
+  }
+  isFollowingTraffic = false;
+}
+
+/** Reads the traffic of the circuits that sort first. A tab reads that of its other rows. */
+async function readTraffic() {
+  const list = await request("GET", `/v1/traffic?limit=${TRAFFIC_SERIES}&with_series=true`);
+  const first = trafficIn(list);
+  hasAllTraffic = list.total <= first.length;
+  const hasMoreFailing = !hasAllTraffic && isFailing(first.at(-1));
+  const more = hasMoreFailing ? trafficIn(await request("GET", `/v1/traffic?limit=${TRAFFIC_FIGURES}`)) : [];
+  model.traffic = new Map([...more, ...first].map((traffic) => [keyOf(traffic.name), traffic]));
+  updateTabs();
+}
+
+// The calls in a window become older without an event, and rejected calls have none.
 setInterval(() => {
-  for (const { name } of shown.values()) if (isWatched() && model.get(name)?.window) refresh(name);
+  for (const { name } of shown.values()) {
+    const { window, incident } = model.get(name) ?? {};
+    if (isWatched() && (window || incident)) refresh(name);
+  }
 }, REFRESH_INTERVAL_MS);
 
 /** The circuits to read again. @type {Map<string, CircuitName>} */

@@ -21,7 +21,7 @@ use crate::access::AccessControl;
 use crate::errors::problem::Problem;
 
 /// The pages. The same file shows each of them.
-const PAGES: [&str; 3] = ["/", "/circuit", "/cluster"];
+const PAGES: [&str; 5] = ["/", "/circuit", "/clients", "/service", "/cluster"];
 const PAGE: &str = include_str!("../../../assets/dashboard/index.html");
 /// The placeholder in [`PAGE`] for the name of the folder.
 const HASH: &str = "HASH";
@@ -41,14 +41,19 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files!(
     "api.js"
     "audit.js"
+    "axes.js"
     "bulk-dialog.js"
+    "chart.js"
     "circuit-page.js"
+    "circuit-row.js"
     "circuits-page.js"
+    "clients-page.js"
     "cluster-page.js"
     "commands.js"
     "dialog.js"
     "dialogs.js"
     "event-stream.js"
+    "fleet.js"
     "format.js"
     "history.js"
     "icon.svg"
@@ -56,9 +61,15 @@ const FILES: &[(&str, &str)] = files!(
     "main.js"
     "model.js"
     "policy.js"
+    "poll.js"
+    "rights.js"
     "sign-in.js"
+    "sparkline.js"
     "state.js"
     "style.css"
+    "table.js"
+    "traffic.js"
+    "trouble.js"
     "types.js"
     "ui.js"
     "urls.js"

@@ -1,0 +1,115 @@
+// The pages of the fleet: all clients, and one service with its dependencies.
+
+import { circuitPage } from "./api.js";
+import { Badge, Name } from "./dialog.js";
+import { CALL_COLUMNS, FLEET_INTERVAL_MS, Missing, RECENT, Services, hostName, marked, serviceLink, serviceText } from "./fleet.js";
+import { ago, clock, counted, number, visible } from "./format.js";
+import { usePolled } from "./poll.js";
+import { table } from "./table.js";
+import { html, useEffect, useMemo, useState } from "./ui.js";
+
+/** @typedef {import("./live.js").Live} Live */
+/** @typedef {import("./types.js").ClientList} ClientList */
+
+/** The number of clients that a page shows at first, and the most that the node returns. */
+const [FIRST_CLIENTS, MAX_CLIENTS] = [100, 10_000];
+/** The pause between two requests for all clients of a large fleet. */
+const SLOW_INTERVAL_MS = 30_000;
+
+/** @param {{ live: Live }} props */
+export function ClientsPage({ live }) {
+  useEffect(() => live.show(null), []);
+  const { list, problem, showAll } = useClients({});
+  return html`
+    <main>
+      <h1>Clients</h1>
+      <${Missing} coverage=${list?.coverage} problem=${problem} />
+      ${!list && !problem && html`<p class="note">Loading...</p>`}
+      ${list?.total === 0 && html`<p class="note">No client is connected, and none has reported in the last minute.</p>`}
+      ${list && list.total > 0 && html`
+        <p class="note">${counted(list.total, "client")}. ${RECENT}</p>
+        <section><h2>Services</h2><${Services} services=${list.services} /></section>
+        <${Replicas} list=${list} showAll=${showAll} withService />
+      `}
+    </main>
+  `;
+}
+
+/** @param {{ live: Live, service: string }} props */
+export function ServicePage({ live, service }) {
+  useEffect(() => live.show(null), []);
+  const { list, problem, showAll } = useClients({ service });
+  /** @type {{ data?: import("./types.js").DependencyList, problem?: string }} */
+  const uses = usePolled(() => `/v1/dependencies?${new URLSearchParams({ service })}`, FLEET_INTERVAL_MS);
+  return html`
+    <main>
+      <h1>Service <bdi>${serviceText(service)}</bdi></h1>
+      <${Missing} coverage=${list?.coverage} problem=${problem ?? uses.problem} />
+      ${!list && !problem && html`<p class="note">Loading...</p>`}
+      ${list?.total === 0 && html`<p class="note">No replica of this service is connected.</p>`}
+      ${list && list.total > 0 && html`
+        <p class="note">${counted(list.total, "replica")}. ${RECENT}</p>
+        ${uses.data && html`<${Dependencies} ...${uses.data} />`}
+        <${Replicas} list=${list} showAll=${showAll} />
+      `}
+    </main>
+  `;
+}
+
+/** @param {{ service?: string }} filter */
+function useClients(filter) {
+  const [limit, setLimit] = useState(FIRST_CLIENTS);
+  const path = () => `/v1/clients?${new URLSearchParams({ ...filter, limit: String(limit) })}`;
+  /** @type {{ data?: ClientList, problem?: string }} */
+  const { data, problem } = usePolled(path, limit === FIRST_CLIENTS ? FLEET_INTERVAL_MS : SLOW_INTERVAL_MS);
+  return { list: data, problem, showAll: limit === FIRST_CLIENTS ? () => setLimit(MAX_CLIENTS) : undefined };
+}
+
+/** @param {{ list: ClientList, showAll?: () => void, withService?: boolean }} props */
+function Replicas({ list, showAll, withService }) {
+  const { header, clients, total } = list;
+  // The page is drawn every second, and can have thousands of rows.
+  const rows = useMemo(() => {
+    /** @type {import("./table.js").Column<import("./types.js").Client>[]} */
+    const columns = [
+      ["Host", hostName],
+      ["Service", serviceLink],
+      ["Version", ({ version }) => (version ? html`<bdi>${visible(version)}</bdi>` : null)],
+      ["Token", ({ token }) => token || null],
+      ["Node", ({ node_id: id }) => id],
+      ["Last contact", ({ last_contact_at: at }) => ago(Date.parse(header.cluster_time) - Date.parse(at))],
+      ...CALL_COLUMNS,
+      ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
+    ];
+    return table("Replicas", columns.filter(([name]) => withService || name !== "Service"), clients);
+  }, [list]);
+  return html`
+    <section>
+      <h2>Replicas</h2>
+      ${rows}
+      ${total > clients.length && html`
+        <p class="note">
+          These are ${number(clients.length)} of ${number(total)}, those with failures first.${" "}
+          ${showAll && html`<button class="link" onClick=${showAll}>Show all</button>`}
+        </p>
+      `}
+    </section>
+  `;
+}
+
+/** @param {import("./types.js").DependencyList} props */
+function Dependencies({ dependencies, total }) {
+  return html`
+    <section>
+      <h2>Dependencies</h2>
+      ${table("Dependencies", [
+        ["Circuit", ({ name }) => html`<a href=${circuitPage(name)}><${Name} name=${name} /></a>`],
+        ["State", ({ state }) => (state === "unspecified" ? "not registered" : html`<${Badge} state=${state} />`)],
+        ["Incident since", ({ incident }) => incident && clock(incident.started_at)],
+        ["Replicas", ({ replicas }) => number(replicas)],
+        ...CALL_COLUMNS,
+      ], dependencies)}
+      ${total > dependencies.length && html`<p class="note">These are ${number(dependencies.length)} of ${number(total)}.</p>`}
+    </section>
+  `;
+}

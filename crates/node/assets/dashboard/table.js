@@ -1,0 +1,29 @@
+// A table that becomes a list of cards on a phone.
+
+import { html } from "./ui.js";
+
+/**
+ * A column: its name, and the content of its cell for a row.
+ * @template T
+ * @typedef {[string, (row: T) => unknown]} Column
+ */
+
+/**
+ * @template T
+ * @param {string} label The name of the table, for screen readers.
+ * @param {Column<T>[]} columns The first one names the row.
+ * @param {T[]} rows
+ */
+export function table(label, columns, rows) {
+  const [[, title], ...others] = columns;
+  return html`
+    <table class="cards" aria-label=${label}>
+      <thead><tr>${columns.map(([name]) => html`<th scope="col">${name}</th>`)}</tr></thead>
+      <tbody>
+        ${rows.map((row) => html`
+          <tr><th scope="row">${title(row)}</th>${others.map(([name, cell]) => html`<td data-label=${name}>${cell(row)}</td>`)}</tr>
+        `)}
+      </tbody>
+    </table>
+  `;
+}

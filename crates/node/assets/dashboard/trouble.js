@@ -1,0 +1,138 @@
+// What is wrong with a circuit: since when, why, and for which replicas.
+
+import { circuitPath } from "./api.js";
+import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink } from "./fleet.js";
+import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
+import { usePolled } from "./poll.js";
+import { incidentCause } from "./state.js";
+import { table } from "./table.js";
+import { callsIn, failingSince } from "./traffic.js";
+import { html } from "./ui.js";
+
+/** @typedef {import("./traffic.js").Start} Start */
+/** @typedef {import("./traffic.js").Traffic} Traffic */
+/** @typedef {import("./types.js").CallerList} CallerList */
+/** @typedef {import("./types.js").Circuit} Circuit */
+/** @typedef {import("./types.js").Incident} Incident */
+
+const MINUTE_MS = 60_000;
+const DAY_MS = 86_400_000;
+/** The number of hosts that the summary names. */
+const NAMED_HOSTS = 5;
+
+/**
+ * When the incident of a circuit began, or else its current failures.
+ * @param {Circuit} circuit
+ * @param {Traffic} [failing] The traffic, if the circuit is closed and failing.
+ * @returns {Start | undefined}
+ */
+export function useStart({ name, incident }, failing) {
+  const path = () => circuitPath(name, "history", { since_ms: DAY_MS, step_ms: MINUTE_MS, max_events: 1 });
+  /** @type {{ data?: import("./types.js").CircuitHistory }} */
+  const { data: history } = usePolled(failing ? path : null, MINUTE_MS);
+  if (incident) return { time: Date.parse(incident.started_at), isEarlier: false };
+  if (!failing) return undefined;
+  // The traffic is more exact, and the history goes further back.
+  const recent = failing.recent && failingSince(failing.recent, failing);
+  const earlier = history && failingSince(callsIn(history), failing);
+  return earlier && (!recent || earlier.time + MINUTE_MS <= recent.time) ? earlier : recent;
+}
+
+/**
+ * The summary at the top of the page. A healthy circuit has only its traffic.
+ * @param {{ circuit: Circuit, traffic?: Traffic, isFailing: boolean, start?: Start, callers?: CallerList,
+ *   now: number }} props
+ */
+export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
+  const { incident, last_reason: lastReason } = circuit;
+  const hasTrouble = incident !== undefined || isFailing;
+  const since = start && `${clock(start.time)}${start.isEarlier ? " or earlier" : ""} (${roughly(now - start.time)})`;
+  /** @type {[string, unknown][]} */
+  const rows = [
+    [incident ? "Incident since" : "Failing since", since],
+    ["Why", hasTrouble && (incident ? why(incident) : lastReason && html`<bdi>${lastReason}</bdi>`)],
+    ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
+    ["So far", incident && `${counted(incident.failures, "call")} failed, ${number(incident.rejected)} rejected`],
+    ["Traffic", trafficText(traffic)],
+  ];
+  return html`
+    <dl class=${`summary ${incident ? "incident" : ""} ${hasTrouble ? "trouble" : ""}`}>
+      ${rows.filter(([, value]) => value).map(([label, value]) => html`<div><dt>${label}</dt><dd>${value}</dd></div>`)}
+    </dl>
+  `;
+}
+
+/** @param {Incident} incident */
+function why(incident) {
+  return html`${incidentCause(incident)}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}`;
+}
+
+/** @param {CallerList} callers */
+function hosts({ failing, total_failing: count, total }) {
+  const named = failing.slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspect)"}`);
+  const more = count > named.length ? ` and ${number(count - named.length)} more` : "";
+  return html`${number(count)} of ${counted(Math.max(total, count), "replica")}: ${named}${more}`;
+}
+
+/** @param {Traffic} [traffic] */
+function trafficText(traffic) {
+  if (!traffic || traffic.calls + traffic.rejected_per_second === 0) return "No calls in the last 30 seconds";
+  const { calls, calls_per_second: made, failed_share: failed, slow_share: slow, rejected_per_second: rejected } = traffic;
+  const parts = [
+    `${rate(made)} calls a second`,
+    calls > 0 && `${percent(failed)} failed`,
+    slow > 0 && `${percent(slow)} slow`,
+    rejected > 0 && `${rate(rejected)} rejected a second`,
+  ];
+  return parts.filter(Boolean).join(", ");
+}
+
+/**
+ * The services that call a circuit, and the replicas that report its failures.
+ * @param {{ callers?: CallerList, problem?: string }} props
+ */
+export function Callers({ callers, problem }) {
+  const now = callers ? Date.parse(callers.header.cluster_time) : 0;
+  return html`
+    ${callers && callers.failing.length > 0 && html`
+      <section>
+        <h2>Replicas with failures</h2>
+        ${table("Replicas with failures", [
+          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspect</span>`}`],
+          ["Service", serviceLink],
+          ...CALL_COLUMNS,
+          ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
+          ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`],
+        ], callers.failing)}
+        ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
+        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspect stops calling for a while, because too few other replicas report failures.</p>`}
+      </section>
+    `}
+    <section>
+      <h2>Services that call it</h2>
+      <${Missing} coverage=${callers?.coverage} problem=${problem} />
+      ${callers?.total === 0 && html`<p class="note">No connected client uses this circuit.</p>`}
+      ${callers && callers.total > 0 && html`<${Services} services=${callers.services} /><p class="note">${RECENT}</p>`}
+    </section>
+  `;
+}
+
+/**
+ * The incidents that have ended.
+ * @param {{ incidents: Incident[] }} props
+ */
+export function Incidents({ incidents }) {
+  if (incidents.length === 0) return null;
+  return html`
+    <section>
+      <h2>Earlier incidents</h2>
+      ${table("Earlier incidents", [
+        ["Start", ({ started_at: at }) => clock(at)],
+        ["Lasted", ({ started_at: start, ended_at: end }) => end && roughly(Date.parse(end) - Date.parse(start))],
+        ["Why", why],
+        ["Failed", ({ failures }) => number(failures)],
+        ["Rejected", ({ rejected }) => number(rejected)],
+      ], incidents)}
+    </section>
+  `;
+}
