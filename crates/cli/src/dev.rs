@@ -1,5 +1,7 @@
 //! `brama dev`: a cluster of three nodes in one process, with temporary data.
 
+mod demo;
+
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 use std::ops::Range;
@@ -11,6 +13,7 @@ use brama_node::{Node, config, logging};
 use clap::Args;
 use futures::future::{join_all, select_all};
 
+use self::demo::Demo;
 use crate::exit::{self, CommandError, CommandResult, ExitCode, with_causes};
 use crate::serve::Signals;
 use crate::unicode;
@@ -40,6 +43,9 @@ pub(crate) struct DevArgs {
     /// Always use free ports
     #[arg(long, conflicts_with = "port")]
     free_ports: bool,
+    /// Also run a few simulated services, whose dependencies fail in different ways
+    #[arg(long)]
+    demo: bool,
     /// Log level of the nodes, which log to standard error
     #[arg(long, value_name = "LEVEL", default_value = "warn")]
     log_level: String,
@@ -122,19 +128,39 @@ async fn run_until_failure(nodes: &[Node], args: &DevArgs, ports: &NodePorts) ->
         return Err(CommandError::new(ExitCode::General, text)
             .with_hint("--log-level info shows what the nodes are doing"));
     }
+    let demo = match args.demo {
+        true => Some(start_demo(ports).await?),
+        false => None,
+    };
     if args.json {
         print_ready_json(ports)?
     } else {
-        print_ready(ports)?
+        print_ready(ports, args.demo)?
     }
-    let (message, ..) = select_all(nodes.iter().map(|node| Box::pin(node.failed()))).await;
+    let calls = async {
+        match &demo {
+            Some(demo) => demo.run().await,
+            None => std::future::pending().await,
+        }
+    };
+    let message = tokio::select! {
+        (message, ..) = select_all(nodes.iter().map(|node| Box::pin(node.failed()))) => message,
+        never = calls => match never {},
+    };
     Err(CommandError::new(
         ExitCode::General,
         format!("a node failed: {message}"),
     ))
 }
 
-fn print_ready(ports: &NodePorts) -> std::io::Result<()> {
+async fn start_demo(ports: &NodePorts) -> Result<Demo, CommandError> {
+    Demo::start(&ports.addresses()).await.map_err(|error| {
+        let text = format!("the simulated services cannot start: {}", with_causes(&error));
+        CommandError::new(ExitCode::General, text)
+    })
+}
+
+fn print_ready(ports: &NodePorts, is_demo: bool) -> std::io::Result<()> {
     let mut out = std::io::stdout().lock();
     writeln!(
         out,
@@ -142,6 +168,9 @@ fn print_ready(ports: &NodePorts) -> std::io::Result<()> {
     )?;
     for (id, (client, _)) in (1..).zip(&ports.pairs) {
         writeln!(out, "  node {id}   {}", loopback(*client))?;
+    }
+    if is_demo {
+        writeln!(out, "\n{}", demo::DESCRIPTION)?;
     }
     let (first, _) = ports.pairs[0];
     writeln!(
@@ -152,9 +181,17 @@ fn print_ready(ports: &NodePorts) -> std::io::Result<()> {
     if !ports.are_default {
         writeln!(out, "  export BRAMA_ENDPOINTS={}", ports.endpoints())?;
     }
-    writeln!(out, "  brama register payment_api --max-attempts 3 --expiry 10s")?;
-    writeln!(out, "  brama watch payment_api")?;
-    writeln!(out, "  brama report payment_api --failure 3")?;
+    let commands = match is_demo {
+        true => ["top", "incidents", "clients"],
+        false => [
+            "register payment_api --max-attempts 3 --expiry 10s",
+            "watch payment_api",
+            "report payment_api --failure 3",
+        ],
+    };
+    for command in commands {
+        writeln!(out, "  brama {command}")?;
+    }
     writeln!(out, "\nPress Ctrl-C to stop.")?;
     out.flush()
 }
@@ -183,13 +220,14 @@ struct NodePorts {
 }
 
 impl NodePorts {
+    /// The address of each node for clients.
+    fn addresses(&self) -> Vec<String> {
+        let ports = self.pairs.iter();
+        ports.map(|(client, _)| loopback(*client).to_string()).collect()
+    }
+
     fn endpoints(&self) -> String {
-        let all: Vec<String> = self
-            .pairs
-            .iter()
-            .map(|(client, _)| loopback(*client).to_string())
-            .collect();
-        all.join(",")
+        self.addresses().join(",")
     }
 }
 
@@ -249,9 +287,14 @@ fn node_config(id: u16, ports: &NodePorts, data: &Path, args: &DevArgs) -> Resul
         value,
         flag: "of brama dev".to_owned(),
     };
+    let log_level = match args.log_level.as_str() {
+        // Each simulated replica would warn about each opening.
+        "warn" if args.demo => "warn,brama_client=error",
+        level => level,
+    };
     let mut flags = vec![
         setting("cluster.name", "dev".to_owned()),
-        setting("log.level", args.log_level.clone()),
+        setting("log.level", log_level.to_owned()),
     ];
     for pair in &args.set {
         let Some((key, value)) = pair.split_once('=') else {

@@ -1,22 +1,25 @@
-//! `brama top`: the nodes, and the circuits that are not closed, on a screen that is kept up to
-//! date.
+//! `brama top`: the nodes, and the circuits that are not closed or have calls, on a screen that is
+//! kept up to date.
+
+mod circuits;
+mod nodes;
+mod overview;
 
 use std::io::{self, IsTerminal as _, Read as _, Write};
 use std::time::Duration;
 
-use brama_proto::v1;
 use clap::Args;
-use comfy_table::{ContentArrangement, Table};
 use crossterm::style::{Color, PrintStyledContent, StyledContent, Stylize as _};
 use crossterm::terminal::ClearType;
 use crossterm::{cursor, execute, queue, terminal};
 use futures::FutureExt as _;
-use futures::future::{LocalBoxFuture, try_join3};
+use futures::future::LocalBoxFuture;
 use tokio::sync::mpsc;
-use unicode_width::UnicodeWidthChar as _;
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
+use self::circuits::Health;
+use self::overview::Overview;
 use super::connection::Connection;
-use super::format;
 use crate::exit::{CommandError, CommandResult};
 use crate::unicode;
 
@@ -24,8 +27,6 @@ use crate::unicode;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The number of lines that the keys for pages scroll.
 const PAGE: usize = 10;
-/// The largest page of circuits.
-const MAX_CIRCUITS: u32 = 1000;
 
 /// `brama top ..`
 #[derive(Args, Debug)]
@@ -46,9 +47,10 @@ pub(crate) async fn top(args: Top) -> CommandResult {
         return Err(error.with_hint("use `brama list --json` or `brama cluster status --json`"));
     }
     if args.once || !io::stdout().is_terminal() {
-        let Overview { head, circuits } = Overview::load(&args).await?;
+        let overview = Overview::load(&args, None).await?;
         let mut out = io::stdout().lock();
-        for line in head.iter().chain(circuits.iter().map(|circuit| &circuit.line)) {
+        let circuits = overview.circuits.iter().map(|circuit| &circuit.line);
+        for line in overview.warnings.iter().chain(&overview.head).chain(circuits) {
             writeln!(out, "{line}")?;
         }
         return Ok(out.flush()?);
@@ -61,7 +63,12 @@ pub(crate) async fn top(args: Top) -> CommandResult {
 /// Updates the screen until the user ends the command.
 async fn run(args: &Top, screen: &mut Screen) -> CommandResult {
     let mut keys = keys();
-    let mut update: LocalBoxFuture<'_, _> = Overview::load(args).boxed_local();
+    let load = async || {
+        // A long name must not push the figures and the reasons off the screen.
+        let name_width = terminal::size().ok().map(|(width, _)| usize::from(width) / 3);
+        Overview::load(args, name_width).await
+    };
+    let mut update: LocalBoxFuture<'_, _> = load().boxed_local();
     loop {
         tokio::select! {
             result = &mut update => {
@@ -71,7 +78,7 @@ async fn run(args: &Top, screen: &mut Screen) -> CommandResult {
                 }
                 let next = async {
                     tokio::time::sleep(INTERVAL).await;
-                    Overview::load(args).await
+                    load().await
                 };
                 update = next.boxed_local();
             }
@@ -128,177 +135,6 @@ fn keys() -> mpsc::Receiver<Key> {
     receiver
 }
 
-/// What the command shows, as lines.
-#[derive(Default)]
-struct Overview {
-    /// The cluster, its nodes, and the names of the columns for circuits.
-    head: Vec<String>,
-    circuits: Vec<CircuitLine>,
-}
-
-struct CircuitLine {
-    line: String,
-    state: v1::State,
-}
-
-impl Overview {
-    async fn load(args: &Top) -> Result<Self, CommandError> {
-        let unhealthy = v1::ListRequest {
-            scope: args.scope.clone(),
-            states: vec![v1::State::Open.into(), v1::State::HalfOpen.into()],
-            page_size: MAX_CIRCUITS,
-            ..Default::default()
-        };
-        let modes = [v1::Mode::ForcedClosed, v1::Mode::MetricsOnly];
-        let closed_by_mode = v1::ListRequest {
-            states: vec![v1::State::Closed.into()],
-            selector: Some(v1::Selector {
-                modes: modes.map(Into::into).into(),
-                ..Default::default()
-            }),
-            ..unhealthy.clone()
-        };
-        let connection = &args.connection;
-        let (nodes, mut circuits, closed) = try_join3(
-            connection.call(v1::ListNodesRequest {}),
-            connection.call(unhealthy),
-            connection.call(closed_by_mode),
-        )
-        .await?;
-        // Older nodes do not know selectors, and return all closed circuits.
-        let mut with_mode = closed.circuits;
-        with_mode.retain(|circuit| circuit.mode.is_some());
-        if !with_mode.is_empty() && circuits.next_page_token.is_empty() {
-            circuits.next_page_token = closed.next_page_token;
-        }
-        circuits.circuits.extend(with_mode);
-        Ok(Self::new(&nodes.nodes, &circuits))
-    }
-
-    fn new(nodes: &[v1::Node], page: &v1::ListResponse) -> Self {
-        let mut head = vec![summary(nodes), String::new()];
-        head.extend(format::table_lines(&nodes_table(nodes)));
-        head.push(String::new());
-        let more = if page.next_page_token.is_empty() {
-            ""
-        } else {
-            "more than "
-        };
-        let count = format::count(page.circuits.len() as u64, "circuit");
-        if page.circuits.is_empty() {
-            head.push("no circuit is open or half-open".to_owned());
-            return Self {
-                head,
-                circuits: Vec::new(),
-            };
-        }
-        let has_closed = page
-            .circuits
-            .iter()
-            .any(|circuit| circuit.state() == v1::State::Closed);
-        let kinds = if has_closed {
-            "open, half-open or with a mode"
-        } else {
-            "open or half-open"
-        };
-        head.push(format!("{more}{count} {kinds}:"));
-        let table = circuits_table(page);
-        let mut lines = format::table_lines(&table);
-        head.extend(lines.next());
-        let states = page.circuits.iter().map(v1::Circuit::state);
-        let circuits = lines.zip(states).map(|(line, state)| CircuitLine { line, state });
-        let mut circuits: Vec<_> = circuits.collect();
-        // Stable: the circuits of each state stay sorted by name.
-        circuits.sort_by_key(|circuit| match circuit.state {
-            v1::State::Open => 0,
-            v1::State::HalfOpen => 1,
-            _ => 2,
-        });
-        Self { head, circuits }
-    }
-}
-
-fn summary(nodes: &[v1::Node]) -> String {
-    let mut statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-    let Some(known) = statuses
-        .clone()
-        .max_by_key(|status| (status.has_quorum, status.term))
-    else {
-        return "no node responds".to_owned();
-    };
-    let leader = match statuses.find(|status| status.role() == v1::Role::Leader && status.has_quorum) {
-        Some(leader) => format!(
-            "node {} is the leader",
-            leader.header.as_ref().map_or(0, |header| header.node_id)
-        ),
-        None => "no leader".to_owned(),
-    };
-    format!(
-        "cluster {}: {leader}, {}, {}",
-        unicode::escape_text(&known.cluster_name),
-        format::count(known.circuits, "circuit"),
-        format::count(known.sessions, "session")
-    )
-}
-
-fn nodes_table(nodes: &[v1::Node]) -> Table {
-    let mut table = format::table([
-        "NODE",
-        "CLIENTS",
-        "ROLE",
-        "BEHIND",
-        "DISK",
-        "SUBSCRIBERS",
-        "VERSION",
-    ]);
-    table.set_content_arrangement(ContentArrangement::Disabled);
-    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-    let committed = statuses.map(|status| status.committed_index).max().unwrap_or(0);
-    for node in nodes {
-        let address = unicode::escape_text(&node.client_address).into_owned();
-        let mut row = vec![node.node_id.to_string(), address];
-        match &node.status {
-            Some(status) => row.extend([
-                super::cluster::role(status.role()).to_owned(),
-                committed.saturating_sub(status.applied_index).to_string(),
-                disk(status.disk()).to_owned(),
-                status.subscribers.to_string(),
-                status.version.clone(),
-            ]),
-            None => row.push(unicode::escape_text(node.problem()).into_owned()),
-        }
-        table.add_row(row);
-    }
-    table
-}
-
-fn circuits_table(page: &v1::ListResponse) -> Table {
-    let now = format::cluster_time(page.header.as_ref());
-    let mut table = format::table(["CIRCUIT", "STATE", "LAST REASON"]);
-    table.set_content_arrangement(ContentArrangement::Disabled);
-    for circuit in &page.circuits {
-        table.add_row([
-            format::circuit_name(circuit.name.as_ref()),
-            format::circuit_state(circuit, now),
-            match &circuit.mode {
-                Some(mode) => format::mode_origin(mode, now),
-                None => unicode::escape_text(circuit.last_reason()).into_owned(),
-            },
-        ]);
-    }
-    table
-}
-
-fn disk(disk: v1::Disk) -> &'static str {
-    match disk {
-        v1::Disk::Ok => "ok",
-        v1::Disk::Low => "almost full",
-        v1::Disk::Slow => "no response",
-        v1::Disk::Full => "full",
-        _ => "-",
-    }
-}
-
 /// The terminal, whose former content comes back when this is dropped.
 struct Screen {
     overview: Overview,
@@ -335,6 +171,7 @@ impl Screen {
 
     fn draw(&mut self) -> io::Result<()> {
         let (width, height) = terminal::size()?;
+        let width = usize::from(width).saturating_sub(1);
         let circuits = &self.overview.circuits;
         self.scrolled = self.scrolled.min(circuits.len().saturating_sub(1));
         let plain = |line: &str| line.to_owned().stylize();
@@ -343,25 +180,26 @@ impl Screen {
             text.with(Color::Red)
         });
         let help = "q: quit, arrow keys: scroll".to_owned().with(Color::DarkGrey);
+        let warnings = self.overview.warnings.iter();
+        let warnings = warnings.flat_map(|warning| wrapped(warning, width));
         let lines = [problem.unwrap_or(help)]
             .into_iter()
+            .chain(warnings.map(|line| line.with(Color::Yellow)))
             .chain(self.overview.head.iter().map(|line| plain(line)))
             .chain(
                 circuits
                     .iter()
                     .skip(self.scrolled)
-                    .map(|circuit| match circuit.state {
-                        v1::State::Open => circuit.line.clone().with(Color::Red),
+                    .map(|circuit| match circuit.health {
+                        Health::Open => circuit.line.clone().with(Color::Red),
+                        Health::Good => plain(&circuit.line),
                         _ => circuit.line.clone().with(Color::Yellow),
                     }),
             );
         // Written at once, so that the screen does not flicker.
         let mut frame = Vec::new();
         for (row, line) in (0..height).zip(lines) {
-            let text = StyledContent::new(
-                *line.style(),
-                cut(line.content(), usize::from(width).saturating_sub(1)),
-            );
+            let text = StyledContent::new(*line.style(), cut(line.content(), width));
             queue!(frame, cursor::MoveTo(0, row), PrintStyledContent(text))?;
             queue!(frame, terminal::Clear(ClearType::UntilNewLine))?;
         }
@@ -390,6 +228,18 @@ fn cut(line: &str, width: usize) -> &str {
     too_long.map_or(line, |(end, _)| &line[..end])
 }
 
+/// A text as lines of at most this width, as far as its words allow.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.width() + 1 + word.width() <= width => line.extend([" ", word]),
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -400,5 +250,11 @@ mod tests {
         assert_eq!(cut("payment", 3), "pay");
         assert_eq!(cut("支付服务", 5), "支付");
         assert_eq!(cut("", 0), "");
+    }
+
+    #[test]
+    fn warnings_continue_on_the_next_line() {
+        let lines = wrapped("the certificate expires in 3 days", 15);
+        assert_eq!(lines, ["the certificate", "expires in 3", "days"]);
     }
 }
