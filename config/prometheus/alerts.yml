@@ -1,6 +1,48 @@
-# Alerts for Prometheus. The job of the nodes is `brama`, as in prometheus.yml. docs/metrics.md
-# explains the metrics, docs/operations.md what to do.
+# Alerts for Prometheus. The jobs are `brama` and `brama-circuits`, as in prometheus.yml.
+# docs/metrics.md explains the metrics, docs/operations.md what to do.
 groups:
+  # Your dependencies. The labels `scope` and `circuit` name the circuit. Each node has all circuits;
+  # one without a majority can be out of date, so it does not count.
+  - name: brama-circuits
+    rules:
+      # Failed probes do not end an incident, so the alert lasts. With a mode, an operator decides.
+      - alert: BramaCircuitOpen
+        expr: >-
+          time() - min by (scope, circuit) (
+            brama_circuit_incident_start_timestamp_seconds
+            unless on (scope, circuit) brama_circuit_mode
+            unless on (instance) (brama_raft_has_quorum == 0 and on () max(brama_raft_has_quorum) == 1)
+          )
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }} has been open for {{ humanizeDuration $value }}"
+      # The failures are too few for the policy, come from too few replicas, or a mode lets calls pass.
+      - alert: BramaCircuitFailing
+        expr: >-
+          max by (scope, circuit) (increase(brama_circuit_calls_total{outcome="failure"}[5m]))
+          / (max by (scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total{outcome!="rejected"}[5m]))) >= 20)
+          > 0.1
+          and on (scope, circuit) increase(brama_circuit_calls_total{outcome="failure"}[1m]) > 0
+          unless on (scope, circuit) (brama_circuit_incident_start_timestamp_seconds unless on (scope, circuit) brama_circuit_mode)
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ humanizePercentage $value }} of the calls of circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }} fail"
+      # Somebody may have forgotten to end the mode.
+      - alert: BramaCircuitForced
+        expr: max by (scope, circuit, mode) (brama_circuit_mode{mode=~"forced_open|forced_closed"}) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }} is still {{ $labels.mode }}"
+      # Raise `limit` in prometheus.yml, or see the page Targets of Prometheus for the error.
+      - alert: BramaCircuitMetricsIncomplete
+        expr: min(brama_circuit_metrics_omitted) > 0 or max(up{job="brama-circuits"}) == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "Some circuits have no metrics, so no alert can name them" }
+  # Brama itself.
   - name: brama
     rules:
       # Nothing can be written.
@@ -74,3 +116,14 @@ groups:
         expr: (brama_certificate_expiry_time_seconds > 0) - time() < 14 * 86400
         labels: { severity: warning }
         annotations: { summary: "The certificate of {{ $labels.instance }} expires in {{ humanizeDuration $value }}" }
+      # `brama webhook list` has the error.
+      - alert: BramaWebhookFailing
+        expr: max by (state) (brama_webhooks{state!="ok"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations: { summary: "A webhook is {{ $labels.state }}, so its receiver gets no incidents" }
+      # The backlog of a webhook was full. Its receiver gets a message about the gap.
+      - alert: BramaWebhookMissed
+        expr: max(increase(brama_webhook_missed_total[1h])) > 0
+        labels: { severity: warning }
+        annotations: { summary: "A webhook has missed changes: `brama incidents` lists them" }

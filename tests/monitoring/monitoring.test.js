@@ -4,28 +4,24 @@
 // Alerts fire after a second here, and not after the minute or more in the file.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
-import { connect, createServer } from "node:net";
+import { copyFile, mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
+import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Cluster } from "../dashboard/cluster.js";
+import { Prometheus, until } from "./prometheus.js";
 
 const CONFIG = new URL("../../config/", import.meta.url);
 const MAX_CIRCUITS = 20;
 const MAX_FILES = 200;
-/** Some alerts need a minute of the fault. */
-const ALERT_TIMEOUT_MS = 120_000;
 
 /** @type {Cluster} */
 let cluster;
-/** @type {import("node:child_process").ChildProcess} */
+/** @type {Prometheus} */
 let prometheus;
-let prometheusUrl = "";
 let folder = "";
 
 before(async () => {
@@ -35,54 +31,24 @@ before(async () => {
     prefix: id === 1 ? ["prlimit", `--nofile=${MAX_FILES}`] : [],
   }));
   folder = await mkdtemp(join(tmpdir(), "brama-monitoring-"));
-  const alerts = await readFile(new URL("prometheus/alerts.yml", CONFIG), "utf8");
-  await writeFile(join(folder, "alerts.yml"), alerts.replaceAll(/for: \w+/g, "for: 1s"));
+  await copyFile(new URL("prometheus/alerts.yml", CONFIG), join(folder, "alerts.yml"));
   const config = await readFile(new URL("prometheus/prometheus.yml", CONFIG), "utf8");
   const targets = cluster.nodes.map(({ url }) => `"${new URL(url).host}"`).join(", ");
-  const local = config.replaceAll("_interval: 15s", "_interval: 1s").replace(/targets: .*/, `targets: [${targets}]`);
-  assert.ok(!local.includes("10.0.0."), "only these nodes are scraped");
-  await writeFile(join(folder, "prometheus.yml"), local);
-  const address = `127.0.0.1:${await freePort()}`;
-  prometheusUrl = `http://${address}`;
-  const flags = [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/data`];
-  flags.push(`--web.listen-address=${address}`, "--log.level=error");
-  prometheus = spawn("prometheus", flags, { stdio: ["ignore", "ignore", "inherit"] });
+  // As the file says for nodes without [security].
+  const plain = config.replaceAll(/^ +(scheme|tls_config|authorization):.*\n/gm, "").replace(/&nodes .*/, `&nodes [${targets}]`);
+  assert.ok(!plain.includes(":7401"), "only these nodes are scraped");
+  await writeFile(join(folder, "prometheus.yml"), plain);
+  prometheus = await Prometheus.start(folder);
 });
 
 after(async () => {
-  prometheus?.kill("SIGKILL");
+  await prometheus?.stop();
   await cluster?.stop();
   await rm(folder, { recursive: true, force: true });
 });
 
-async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
-  await once(server.close(), "close");
-  return port;
-}
-
-/** @param {string} expression @returns {Promise<{ metric: Record<string, string>, value: [number, string] }[]>} */
-async function query(expression) {
-  const response = await fetch(`${prometheusUrl}/api/v1/query?${new URLSearchParams({ query: expression })}`);
-  const { status, error, data } = await response.json();
-  assert.equal(status, "success", `${expression}: ${error}`);
-  return data.result;
-}
-
-/**
- * Waits until this is true.
- * @param {string} what
- * @param {() => Promise<boolean>} condition
- */
-async function until(what, condition) {
-  const deadline = Date.now() + ALERT_TIMEOUT_MS;
-  while (!(await condition().catch(() => false))) {
-    assert.ok(Date.now() < deadline, `timeout: ${what}`);
-    await sleep(500);
-  }
-}
+/** @param {string} expression */
+const query = (expression) => prometheus.query(expression);
 
 /** Waits until an alert fires. @param {string} name */
 async function fires(name) {
@@ -102,17 +68,21 @@ test("each query of the dashboard returns data", async () => {
   const expressions = panels.flatMap((/** @type {any} */ { targets = [] }) => targets.map((/** @type {any} */ { expr }) => expr));
   assert.ok(expressions.length > 20);
   await cluster.register({ identifier: "first" }, { policy: { max_attempts: 1, expiry: { ms: 500 } } });
+  await cluster.register({ identifier: "healthy" });
   const use = new AbortController();
   const watch = await fetch(`${cluster.nodes[0].url}/v1/watch`, { signal: use.signal });
   const using = (async () => {
     while (!use.signal.aborted) {
       await cluster.request("POST", "/v1/circuits/first/failure", {});
+      const items = [{ name: { identifier: "first" }, summary: { rejected: 3 } }, { name: { identifier: "healthy" }, outcomes: Array(20).fill("success") }];
+      await cluster.request("POST", "/v1/reports", { items });
       await cluster.request("GET", "/v1/circuits/unknown").catch(() => {});
       await sleep(200);
     }
   })();
   for (const expression of expressions) {
-    const current = expression.replaceAll("$job", "brama").replaceAll("$__rate_interval", "10s");
+    const current = expression.replaceAll("$job", "brama").replaceAll("$circuits_job", "brama-circuits")
+      .replaceAll(/\$(scope|circuit)\b/g, ".*").replaceAll("$__rate_interval", "10s");
     await until(current, async () => (await query(current)).length > 0);
   }
   use.abort();
@@ -124,8 +94,8 @@ test("no alert fires on a healthy cluster", async () => {
   await until("all nodes are scraped", async () => (await query('up{job="brama"} == 1')).length === 3);
   await sleep(5_000);
   // A busy machine delays the nodes for a moment, and here alerts do not wait until it is over. One late
-  // timer counts for five minutes.
-  const lasting = 'ALERTS{alertname!="BramaTimersLate"}';
+  // timer counts for five minutes. The calls of the circuit `first` did fail.
+  const lasting = 'ALERTS{alertname!="BramaTimersLate",circuit!="first"}';
   await until("no alert is left", async () => (await query(lasting)).length === 0);
 });
 
@@ -137,7 +107,7 @@ test("each alert fires when its cause is there", { skip: !process.env.FAULTS }, 
     tested.add(name);
   };
 
-  for (let i = 0; i < MAX_CIRCUITS - 1; i += 1) await cluster.register({ identifier: `filler ${i}` });
+  for (let i = 0; i < MAX_CIRCUITS - 2; i += 1) await cluster.register({ identifier: `filler ${i}` });
   await expect("BramaNearLimit");
 
   const [limited] = cluster.nodes;
@@ -155,7 +125,7 @@ test("each alert fires when its cause is there", { skip: !process.env.FAULTS }, 
   const pause = new AbortController();
   const pausing = (async () => {
     while (!pause.signal.aborted) {
-      const items = Array.from({ length: MAX_CIRCUITS - 1 }, (_, i) => ({ name: { identifier: `filler ${i}` }, outcomes: ["failure"] }));
+      const items = Array.from({ length: MAX_CIRCUITS - 2 }, (_, i) => ({ name: { identifier: `filler ${i}` }, outcomes: ["failure"] }));
       await cluster.request("POST", "/v1/reports", { items }).catch(() => {});
       const { process } = await leader();
       process?.kill("SIGSTOP");
@@ -186,6 +156,7 @@ test("each alert fires when its cause is there", { skip: !process.env.FAULTS }, 
   await expect("BramaTimersStuck");
 
   // tests.yml has the metrics of clusters with these causes.
-  for (const name of ["BramaNodesDiffer", "BramaOverloaded", "BramaCertificateExpires"]) tested.add(name);
+  const rules = await readFile(new URL("tests.yml", import.meta.url), "utf8");
+  for (const name of rules.match(/(?<=alertname: )\w+/g) ?? []) tested.add(name);
   assert.deepEqual([...tested].sort(), names?.sort());
 });

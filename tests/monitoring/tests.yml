@@ -35,3 +35,60 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: "10.0.0.2:7401", job: brama }
             exp_annotations: { summary: "The certificate of 10.0.0.2:7401 expires in 13d 23h 56m 0s" }
+  # Circuits. The third node has lost the majority, and has not seen the end of the incident of `old`.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_raft_has_quorum{instance="1"}', values: "1x70" }
+      - { series: 'brama_raft_has_quorum{instance="3"}', values: "0x70" }
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{instance="3", circuit="old"}', values: "0x70" }
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{instance="1", scope="shop", circuit="pay"}', values: "0x70" }
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{instance="3", scope="shop", circuit="pay"}', values: "0x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", scope="shop", circuit="pay", outcome="failure"}', values: "0+10x70" }
+      - { series: 'brama_circuit_incident_start_timestamp_seconds{instance="1", circuit="held"}', values: "0x70" }
+      - { series: 'brama_circuit_mode{instance="1", circuit="held", mode="forced_open"}', values: "1x70" }
+      - { series: 'brama_circuit_mode{instance="1", circuit="tried", mode="metrics_only"}', values: "1x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="search", outcome="failure"}', values: "0+28x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="search", outcome="success"}', values: "0+72x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="search", outcome="rejected"}', values: "0+500x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="rare", outcome="failure"}', values: "0+1x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="noisy", outcome="failure"}', values: "0+5x70" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="noisy", outcome="success"}', values: "0+95x70" }
+      - { series: 'brama_circuit_metrics_omitted{instance="1"}', values: "0x20 7x50" }
+      - { series: 'brama_webhooks{instance="1", state="ok"}', values: "1x70" }
+      - { series: 'brama_webhooks{instance="1", state="failing"}', values: "0x20 1x50" }
+      - { series: 'brama_webhook_missed_total{instance="1"}', values: "0x20 40x50" }
+    alert_rule_test:
+      - alertname: BramaCircuitOpen
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, scope: shop, circuit: pay }
+            exp_annotations: { summary: "Circuit shop / pay has been open for 3m 0s" }
+      - alertname: BramaCircuitFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, circuit: search }
+            exp_annotations: { summary: "28% of the calls of circuit search fail" }
+      - { alertname: BramaCircuitForced, eval_time: 50m }
+      - alertname: BramaCircuitForced
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: { severity: warning, circuit: held, mode: forced_open }
+            exp_annotations: { summary: "Circuit held is still forced_open" }
+      - { alertname: BramaCircuitMetricsIncomplete, eval_time: 20m }
+      - alertname: BramaCircuitMetricsIncomplete
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: "Some circuits have no metrics, so no alert can name them" }
+      - { alertname: BramaWebhookFailing, eval_time: 20m }
+      - alertname: BramaWebhookFailing
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: { severity: warning, state: failing }
+            exp_annotations: { summary: "A webhook is failing, so its receiver gets no incidents" }
+      - { alertname: BramaWebhookMissed, eval_time: 20m }
+      - alertname: BramaWebhookMissed
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations: { summary: "A webhook has missed changes: `brama incidents` lists them" }

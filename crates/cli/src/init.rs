@@ -19,6 +19,10 @@ const NODE_DAYS: u32 = 365;
 /// The name of the token that a new cluster has.
 const FIRST_TOKEN: &str = "first";
 const TOKEN_FILE: &str = "admin.token";
+const PROMETHEUS: &str = include_str!("../../../config/prometheus/prometheus.yml");
+/// The nodes in [`PROMETHEUS`]: those of `brama init` without options.
+const PROMETHEUS_TARGETS: &str = r#"["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]"#;
+const ALERTS: &str = include_str!("../../../config/prometheus/alerts.yml");
 
 /// `brama init ..`
 #[derive(Args, Debug)]
@@ -104,7 +108,24 @@ pub(crate) fn run(args: &InitArgs) -> CommandResult {
         let config = configuration(&args.cluster, member, &members, &installed, &token_hash);
         write_file(&folder.join(format!("{name}.toml")), &config, false, false)?;
     }
+    write_file(
+        &folder.join("prometheus.yml"),
+        &prometheus(&members),
+        false,
+        false,
+    )?;
+    write_file(&folder.join("alerts.yml"), ALERTS, false, false)?;
     explain(folder, &installed, &members)
+}
+
+/// The configuration of a Prometheus that scrapes these nodes.
+fn prometheus(members: &[Member]) -> String {
+    // YAML has the escapes of JSON, too.
+    let targets: Vec<_> = members
+        .iter()
+        .map(|member| toml_text(&member.address(member.ports.0)))
+        .collect();
+    PROMETHEUS.replace(PROMETHEUS_TARGETS, &format!("[{}]", targets.join(", ")))
 }
 
 fn members(hosts: &[String], port: u16) -> Vec<Member> {
@@ -219,5 +240,11 @@ fn explain(folder: &Path, installed: &Path, members: &[Member]) -> CommandResult
     let token = std::path::absolute(folder.join(TOKEN_FILE))?;
     writeln!(out, "  export BRAMA_TOKEN_FILE={}", token.display())?;
     writeln!(out, "  brama cluster status")?;
+    writeln!(out, "\nFor metrics and alerts:\n")?;
+    writeln!(
+        out,
+        "  brama token create prometheus --role observe --out {shown}/prometheus.token"
+    )?;
+    writeln!(out, "  prometheus --config.file={shown}/prometheus.yml")?;
     Ok(out.flush()?)
 }
