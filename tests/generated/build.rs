@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use tonic_prost_build::manual;
 
-const PUBLIC: [&str; 10] = [
+const PUBLIC: [&str; 12] = [
     "brama/v1/types.proto",
     "brama/v1/circuits.proto",
     "brama/v1/events.proto",
@@ -14,6 +14,8 @@ const PUBLIC: [&str; 10] = [
     "brama/v1/access.proto",
     "brama/v1/backup.proto",
     "brama/v1/history.proto",
+    "brama/v1/monitor.proto",
+    "brama/v1/webhooks.proto",
     "brama/v1/fleet.proto",
     "brama/v1/errors.proto",
 ];
@@ -36,6 +38,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".brama.v1.Event.results")
         .boxed(".brama.v1.SyncResponse.defaults")
         .boxed(".brama.v1.Event.policy_change")
+        .boxed(".brama.v1.Event.incident")
+        .boxed(".brama.v1.Circuit.incident")
         .server_mod_attribute("brama.v1", "#[cfg(feature = \"server\")]")
         .type_attribute("brama.v1.AccessRole", "#[non_exhaustive]")
         .type_attribute("brama.v1.Admit", "#[non_exhaustive]")
@@ -45,6 +49,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .type_attribute("brama.v1.PolicySource", "#[non_exhaustive]")
         .type_attribute("brama.v1.RuleKind", "#[non_exhaustive]")
         .type_attribute("brama.v1.Verdict", "#[non_exhaustive]")
+        .type_attribute("brama.v1.WebhookFormat", "#[non_exhaustive]")
         .out_dir(&out)
         .compile_fds(all)?;
     generate_encoded_events(&out);

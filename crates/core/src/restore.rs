@@ -11,7 +11,8 @@ impl Frozen {
     ///
     /// Sessions stay, so that a repeated batch counts once. Deadlines stay, so those that have
     /// passed end at once. Idle cleanup waits for one `inactive_threshold`: otherwise it would
-    /// remove all circuits of an old backup before their clients return.
+    /// remove all circuits of an old backup before their clients return. Webhooks are paused with
+    /// their backlogs: a copy of a cluster must not notify the receivers of the original.
     #[must_use]
     pub fn restored(mut self, cluster: ClusterId, now: ClusterTime) -> Self {
         let state = &mut self.state;
@@ -19,6 +20,9 @@ impl Frozen {
             Arc::make_mut(bootstrap).cluster_id = cluster;
         }
         state.sweeps.oldest_circuit_activity = now.max(state.time);
+        for webhook in state.webhooks.iter_mut() {
+            webhook.is_paused = true;
+        }
         self
     }
 }

@@ -4,6 +4,7 @@
 mod backups;
 mod bounded;
 mod certificates;
+mod monitor;
 mod operations;
 mod procedures;
 mod proxies;

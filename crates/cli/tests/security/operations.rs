@@ -53,6 +53,7 @@ fn a_backup_is_restored() {
     site.says("brama backup no.backup --token-file checkout.token", 10, "admin");
     site.sh("brama token create shop --role admin --scope shop --out shop.token");
     site.says("brama backup no.backup --token-file shop.token", 10, "scopes");
+    site.sh("brama webhook add pager http://127.0.0.1:1/hidden-path --select scope=none");
     let (before, old_cluster) = state(&site);
     let [back_up, download] = blocks("backup.md", "Back up", "sh");
     // The history opens a moment after the start.
@@ -89,6 +90,8 @@ fn a_backup_is_restored() {
     site.start(&[2, 3]);
 
     assert!(site.sh(&review).out.contains("checkout"));
+    assert!(site.sh("brama webhook list").out.contains("paused"));
+    assert!(!listed.contains("hidden-path"));
     let (after, new_cluster) = state(&site);
     assert_eq!(after, before);
     assert_ne!(new_cluster, old_cluster);
@@ -175,7 +178,13 @@ fn a_node_writes_backups_regularly_and_keeps_the_newest() {
     let mut site = Site::init(1);
     let [section] = blocks("backup.md", "Back up regularly", "toml");
     site.edit_config(1, |text| {
-        format!("{text}{}", section.replace("/var/backups/brama", "backups").replace("1h", "1s").replace("24", "2"))
+        format!(
+            "{text}{}",
+            section
+                .replace("/var/backups/brama", "backups")
+                .replace("1h", "1s")
+                .replace("24", "2")
+        )
     });
     site.sh("mkdir backups; touch backups/brama-00000000-node1-20200101T000000Z.backup");
     site.start(&[1]);

@@ -26,7 +26,7 @@ use self::grpc::EventMessageCache;
 pub use self::similar_names::NormalizeName as Appearance;
 pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
-use crate::access::{self, AccessControl};
+use crate::access::{self, AccessControl, Origin};
 use crate::backup;
 use crate::config::{Config, OriginConfig};
 use crate::errors;
@@ -34,6 +34,7 @@ use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
 use crate::history::NodeHistory;
+use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
 
@@ -55,6 +56,7 @@ pub struct Api {
     notifier: EventNotifier,
     fleet: Arc<Fleet>,
     history: NodeHistory,
+    monitor: Monitor,
     event_messages: EventMessageCache,
     /// Also counts the errors inside report streams, which the client port does not see.
     stats: Arc<RequestStats>,
@@ -94,6 +96,7 @@ impl Api {
             backups: backup::Source::new(replica.clone(), history.clone(), &config.cluster.name),
             similar_names: SimilarNames::new(replica.clone(), normalize),
             joined: Arc::new(joined),
+            monitor: Monitor::new(replica.clone()),
             replica,
             notifier,
             fleet,
@@ -114,6 +117,20 @@ impl Api {
     /// Regular backups share the limit of those that callers request.
     pub(crate) fn backups(&self) -> backup::Source {
         self.backups.clone()
+    }
+
+    /// What the node remembers for operators. The node must [run](Monitor::run) it.
+    pub(crate) fn monitor(&self) -> Monitor {
+        self.monitor.clone()
+    }
+
+    /// Remembers who sends a command, if it is a report.
+    fn record_reporter(&self, origin: &Origin, command: &Command) {
+        if let Command::Report(batch) = command {
+            self.monitor
+                .clients
+                .record(origin, None, Some(batch), self.replica.now());
+        }
     }
 
     /// The header of a response that shows the state at `revision`.
@@ -173,6 +190,7 @@ impl Api {
         let mut command = command.map_err(errors::refusal)?;
         access::authorize(&mut command)?;
         self.check_joined()?;
+        self.record_reporter(&Origin::current(), &command);
         let is_change = !matches!(command, Command::Report(_) | Command::Acquire { .. });
         let (reply, applied) = self
             .replica

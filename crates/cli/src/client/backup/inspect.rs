@@ -95,7 +95,7 @@ impl Summary {
     }
 }
 
-fn of_state(state: &Frozen, time: ClusterTime) -> [(&'static str, Value); 8] {
+fn of_state(state: &Frozen, time: ClusterTime) -> [(&'static str, Value); 9] {
     let machine = state.reader();
     [
         ("cluster_id", json!(machine.cluster_id().map(|id| id.to_string()))),
@@ -104,6 +104,7 @@ fn of_state(state: &Frozen, time: ClusterTime) -> [(&'static str, Value); 8] {
         ("feature_level", json!(machine.feature_level().number())),
         ("circuits", json!(machine.circuit_count())),
         ("profiles", json!(machine.profiles().len())),
+        ("webhooks", json!(machine.webhooks().iter().len())),
         ("tokens", json!(machine.tokens().iter().len())),
         (
             "events",

@@ -137,6 +137,12 @@ fn explain(
             out,
             "Start it, and start all other nodes of cluster.members with empty data directories."
         )?;
+        if machine.webhooks().iter().len() > 0 {
+            writeln!(
+                out,
+                "All webhooks are paused: resume each with `brama webhook resume NAME`."
+            )?;
+        }
         if machine.feature_level() < FeatureLevel::NEWEST {
             writeln!(out, "Then raise the feature level with `brama cluster upgrade`.")?;
         }
