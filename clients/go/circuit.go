@@ -1,0 +1,141 @@
+package brama
+
+import (
+	"maps"
+	"reflect"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// State is the state of a circuit, as the cluster spells it.
+type State string
+
+// The states of a circuit.
+const (
+	StateClosed   State = "closed"    // All calls pass.
+	StateHalfOpen State = "half_open" // Only probes pass.
+	StateOpen     State = "open"      // No call passes.
+)
+
+func (s State) String() string { return string(s) }
+
+// Settings declare a circuit. Only Name is required.
+type Settings struct {
+	// Name and Scope identify the circuit in the whole fleet. Each has at most 255 bytes, and no
+	// control characters.
+	Name, Scope string
+	// Policy and Metadata register the circuit. A circuit that the cluster has keeps its own.
+	Policy   Policy
+	Metadata map[string]string
+
+	// IsSuccessful reports whether a call with this error, which can be nil, is a success. Without
+	// it, only nil is.
+	IsSuccessful func(err error) bool
+	// IsExcluded reports whether a call is ignored. It is asked before IsSuccessful.
+	IsExcluded func(err error) bool
+	// OnStateChange follows each change of [Circuit.State], whichever process has caused it. One
+	// goroutine of the client makes all these calls, in order. It may use the circuit.
+	OnStateChange func(name string, from, to State)
+}
+
+// A Circuit guards the calls of one dependency.
+type Circuit struct {
+	gate         *gate
+	isSuccessful func(error) bool
+	isExcluded   func(error) bool
+}
+
+// Circuit declares a circuit, and registers it in the background. Each error matches [ErrConfig].
+//
+// All declarations of a name share one state. A later Policy, Metadata or OnStateChange replaces
+// the earlier one in this process. The client never forgets a circuit, so do not make names from
+// unbounded input.
+func (c *Client) Circuit(settings Settings) (*Circuit, error) {
+	circuit := name{settings.Scope, settings.Name}
+	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
+		return nil, configError("the name and the scope of %.300q must be 1 to 255 bytes without control characters", circuit)
+	}
+	g := c.findGate(circuit)
+	if g == nil {
+		declared, err := registration{}.with(&settings)
+		if err != nil {
+			return nil, err
+		}
+		g = c.addGate(circuit, declared, settings.OnStateChange)
+	}
+	if err := g.declare(&settings); err != nil {
+		return nil, err
+	}
+	if settings.OnStateChange != nil {
+		c.startCallbacks()
+	}
+	return &Circuit{g, settings.IsSuccessful, settings.IsExcluded}, nil
+}
+
+// MustCircuit is like [Client.Circuit], but panics if the settings are invalid.
+func (c *Client) MustCircuit(settings Settings) *Circuit {
+	circuit, err := c.Circuit(settings)
+	if err != nil {
+		panic(err)
+	}
+	return circuit
+}
+
+// Name is the name of the circuit, without its scope.
+func (c *Circuit) Name() string { return c.gate.name.Identifier }
+
+// Scope is the scope of the circuit, or "".
+func (c *Circuit) Scope() string { return c.gate.name.Scope }
+
+// State is the state by which this process decides now. It needs no request. It is closed until
+// the cluster has answered.
+func (c *Circuit) State() State { return c.gate.currentState() }
+
+func (g *gate) declare(settings *Settings) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	declared, err := g.registration.with(settings)
+	if err != nil {
+		return err
+	}
+	if settings.OnStateChange != nil {
+		g.onStateChange = settings.OnStateChange
+	}
+	if g.registration = declared; g.view.missing() {
+		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults)
+		g.refresh(clock())
+	}
+	return nil
+}
+
+// with is the registration after another declaration.
+func (r registration) with(settings *Settings) (registration, error) {
+	samePolicy := reflect.DeepEqual(settings.Policy, Policy{}) || reflect.DeepEqual(settings.Policy, r.policy)
+	sameMetadata := len(settings.Metadata) == 0 || maps.Equal(settings.Metadata, r.metadata)
+	if samePolicy && sameMetadata && r.encoded != nil {
+		return r, nil
+	}
+	if !samePolicy {
+		r.policy = settings.Policy
+		r.policy.Classes = maps.Clone(r.policy.Classes)
+	}
+	if !sameMetadata {
+		r.metadata = maps.Clone(settings.Metadata)
+	}
+	for key, value := range r.metadata {
+		if len(r.metadata) > 32 || key == "" || len(key) > 64 || len(value) > 1024 {
+			return r, configError("Metadata can have 32 entries, with keys of 1 to 64 bytes and values of 1 KiB")
+		}
+	}
+	policy, err := r.policy.encode()
+	if err != nil {
+		return r, err
+	}
+	r.encoded = encode(object{"policy": policy, "metadata": r.metadata})
+	return r, nil
+}
+
+func isName(text string) bool {
+	return text != "" && len(text) <= 255 && utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
+}

@@ -1,0 +1,167 @@
+package brama
+
+import (
+	"cmp"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Config has the settings of a [Client]. A field with its zero value is read from the environment
+// variable in its comment, or has its default.
+type Config struct {
+	// Endpoints are the nodes, each as host:port or https://host:port (BRAMA_ENDPOINTS, with
+	// commas). They are required, except with Standalone.
+	Endpoints []string
+	// Standalone makes the client work without a cluster (BRAMA_STANDALONE=1).
+	Standalone bool
+
+	// CA is the PEM file of the cluster's certificate authority (BRAMA_CA). It turns TLS on.
+	// Without it, https:// trusts the authorities of the system.
+	CA string
+	// Cert and Key are the PEM files of a client certificate (BRAMA_CERT, BRAMA_KEY). Each new
+	// connection reads all three files again.
+	Cert, Key string
+	// TokenFile has a token with the role report (BRAMA_TOKEN_FILE). Each request reads it again.
+	TokenFile string
+	// Token takes the place of TokenFile (BRAMA_TOKEN).
+	Token string
+
+	// Service is the name of this client for the nodes. The default is the name of the program.
+	Service string
+	// Timeout limits requests, Flush and Close if their context has no deadline (BRAMA_TIMEOUT).
+	// The default is 5 s.
+	Timeout time.Duration
+	// AcquireTimeout is the longest wait of a guarded call. The default is 1 s.
+	AcquireTimeout time.Duration
+	// ReportInterval is how long outcomes wait that cannot change a decision. The default is 1 s.
+	ReportInterval time.Duration
+	// UnreachableAfter is the time without a cluster after which OnUnreachable decides. The
+	// default is 3 s.
+	UnreachableAfter time.Duration
+	// OnUnreachable also decides about a circuit that the cluster refuses or does not have. The
+	// default is UnreachableLocal.
+	OnUnreachable Unreachable
+	// Logger gets the messages of the client. The default is that of package slog.
+	Logger *slog.Logger
+}
+
+// Unreachable says how a client decides without the cluster.
+type Unreachable string
+
+// The values of [Config.OnUnreachable].
+const (
+	UnreachableLocal  Unreachable = "local"  // A breaker in the process decides.
+	UnreachableAllow  Unreachable = "allow"  // All calls are admitted.
+	UnreachableReject Unreachable = "reject" // All calls are rejected.
+)
+
+// complete fills in variables and defaults, and checks all but endpoints and files.
+func (c Config) complete() (Config, error) {
+	c.Standalone = c.Standalone || slices.Contains([]string{"1", "true"}, os.Getenv("BRAMA_STANDALONE"))
+	if len(c.Endpoints) == 0 {
+		c.Endpoints = strings.Split(os.Getenv("BRAMA_ENDPOINTS"), ",")
+	}
+	if c.Token == "" && c.TokenFile == "" {
+		c.Token, c.TokenFile = os.Getenv("BRAMA_TOKEN"), os.Getenv("BRAMA_TOKEN_FILE")
+	}
+	c.CA = cmp.Or(c.CA, os.Getenv("BRAMA_CA"))
+	c.Cert = cmp.Or(c.Cert, os.Getenv("BRAMA_CERT"))
+	c.Key = cmp.Or(c.Key, os.Getenv("BRAMA_KEY"))
+	// The program can change its folder later.
+	for _, file := range []*string{&c.CA, &c.Cert, &c.Key, &c.TokenFile} {
+		if absolute, err := filepath.Abs(*file); *file != "" && err == nil {
+			*file = absolute
+		}
+	}
+	if c.Service == "" && len(os.Args) > 0 {
+		c.Service = filepath.Base(os.Args[0])
+	}
+	if text := os.Getenv("BRAMA_TIMEOUT"); c.Timeout == 0 && text != "" {
+		var err error
+		if c.Timeout, err = time.ParseDuration(shortUnits.Replace(text)); err != nil || c.Timeout == 0 {
+			return c, configError("BRAMA_TIMEOUT must be a time such as 5s or 500ms, not %q", text)
+		}
+	}
+	for _, limit := range []struct {
+		name         string
+		value        *time.Duration
+		preset, most time.Duration
+	}{
+		{"Timeout", &c.Timeout, 5 * time.Second, time.Minute},
+		{"AcquireTimeout", &c.AcquireTimeout, time.Second, time.Minute},
+		{"ReportInterval", &c.ReportInterval, time.Second, time.Minute},
+		{"UnreachableAfter", &c.UnreachableAfter, 3 * time.Second, time.Hour},
+	} {
+		*limit.value = cmp.Or(*limit.value, limit.preset)
+		if *limit.value < time.Millisecond || *limit.value > limit.most {
+			return c, configError("%s must be 1ms to %v, not %v", limit.name, limit.most, *limit.value)
+		}
+	}
+	switch c.OnUnreachable = cmp.Or(c.OnUnreachable, UnreachableLocal); c.OnUnreachable {
+	case UnreachableLocal, UnreachableAllow, UnreachableReject:
+		return c, nil
+	}
+	return c, configError("OnUnreachable must be local, allow or reject, not %q", c.OnUnreachable)
+}
+
+// The command line, which reads the same variable, also knows these units.
+var shortUnits = strings.NewReplacer(" ", "", "msec", "ms", "millis", "ms",
+	"seconds", "s", "second", "s", "secs", "s", "sec", "s", "minutes", "m", "minute", "m", "mins", "m", "min", "m")
+
+type endpoint struct {
+	host, address string
+	tls           bool
+}
+
+// nodes are the endpoints in a random order, so that clients spread over them.
+func (c Config) nodes() ([]endpoint, error) {
+	var nodes []endpoint
+	for _, text := range c.Endpoints {
+		if text = strings.TrimSpace(text); text == "" {
+			continue
+		}
+		node, ok := parseEndpoint(text)
+		if !ok {
+			return nil, configError("the endpoint %q must be host:port or https://host:port", withoutSecrets(text))
+		}
+		node.tls = node.tls || c.CA != ""
+		if !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
+	}
+	if len(nodes) == 0 {
+		return nil, configError("no endpoints: set Config.Endpoints or BRAMA_ENDPOINTS. " +
+			"To work without a cluster, set Config.Standalone or BRAMA_STANDALONE=1")
+	}
+	rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+	return nodes, nil
+}
+
+var endpointForm = regexp.MustCompile(`^(?:(https?)://)?([^\s/?#@]+)/?$`)
+
+func parseEndpoint(text string) (endpoint, bool) {
+	parts := endpointForm.FindStringSubmatch(text)
+	if parts == nil {
+		return endpoint{}, false
+	}
+	parsed, err := url.Parse("//" + parts[2])
+	if err != nil {
+		return endpoint{}, false
+	}
+	host, port := parsed.Hostname(), cmp.Or(parsed.Port(), map[string]string{"http": "80", "https": "443"}[parts[1]])
+	number, err := strconv.ParseUint(port, 10, 16)
+	return endpoint{host, net.JoinHostPort(host, port), parts[1] == "https"}, host != "" && err == nil && number != 0
+}
+
+func (e endpoint) keepsSecrets() bool {
+	return e.tls || e.host == "localhost" || net.ParseIP(e.host).IsLoopback()
+}

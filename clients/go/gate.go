@@ -1,0 +1,295 @@
+package brama
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// A rejected call that has no better hint can be tried again after this time.
+const retrySoon = 100 * time.Millisecond
+
+// A gate decides about the calls of one circuit in one process: "Decide" in docs/protocol.md.
+// gate_count.go has the ends of the calls, and gate_sync.go what concerns the cluster.
+//
+// The first methods of each file take the lock. The others need it held.
+type gate struct {
+	client *Client
+	name   name
+	// Set while calls need neither a decision nor timing. Then admission takes no lock.
+	fast atomic.Pointer[grant]
+
+	mu sync.Mutex
+	// The grant of ordinary calls.
+	current *grant
+	// Set to current while calls need no decision, and successes only need counting.
+	quiet *grant
+	// Those successes, which are in no item yet, and the time of the first.
+	successes      uint64
+	successesSince instant
+	// How many of them can wait, and the probability that one is picked.
+	room  uint64
+	share float64
+
+	view      view
+	report    reporting
+	streamed  bool    // A stream has sent report, and still runs.
+	offlineAt instant // never while there is a stream.
+	breaker   *breaker
+	outcomes  outcomes
+	timed     timedCalls
+	runs      []run
+	// Outcomes from before this time must not open the circuit.
+	recoveredAt       instant
+	lastPause         *pause
+	reportNextSuccess bool
+
+	holdUntil  instant // never without a hold.
+	holdReason string
+	holdSent   bool
+
+	suspended      bool
+	lastSuspension uint64
+
+	acquiring bool
+	permit    *grant // Granted, and not yet taken by a call.
+	askAt     instant
+
+	registration   registration
+	seen           uint64
+	unregistered   bool
+	registerAt     instant
+	awaitViewUntil instant
+
+	waiters       int
+	changes       broadcast
+	state         State
+	onStateChange func(name string, from, to State)
+	rejection     *RejectedError
+}
+
+// A grant says under which terms calls were admitted. It never changes. Each probe has its own.
+type grant struct {
+	generation int64
+	// Calls of an earlier epoch count in the totals only. See beginEpoch.
+	epoch  uint64
+	permit string
+}
+
+// A ticket stands for one admitted call.
+type ticket struct {
+	*grant
+	timer timerID
+}
+
+func newGate(client *Client, circuit name, declared registration) *gate {
+	return &gate{
+		client: client, name: circuit, registration: declared,
+		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
+		holdUntil: never, state: StateClosed, lastPause: client.timekeeper.lastPause.Load(),
+	}
+}
+
+// admit waits for at most AcquireTimeout. Its error is a *RejectedError, or that of ctx.
+func (g *gate) admit(ctx context.Context) (ticket, error) {
+	if current := g.fast.Load(); current != nil {
+		return ticket{grant: current}, nil
+	}
+	now := clock()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.quiet != nil {
+		return g.start(g.quiet, now), nil
+	}
+	defer g.returnUnusedPermit()
+	deadline := now.add(g.client.config.AcquireTimeout)
+	for {
+		granted, waitUntil := g.decide(now, deadline)
+		if granted != nil {
+			return g.start(granted, now), nil
+		} else if waitUntil == 0 {
+			g.outcomes.old.calls.add(rejected, 1)
+			return ticket{}, g.rejection
+		}
+		changed := g.changes.channel()
+		g.waiters++
+		g.mu.Unlock()
+		sleep(ctx, waitUntil.since(now), changed)
+		g.mu.Lock()
+		g.waiters--
+		if err := ctx.Err(); err != nil {
+			return ticket{}, err
+		}
+		now = clock()
+	}
+}
+
+func (g *gate) currentState() State {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.refresh(clock())
+	return g.state
+}
+
+// decide returns a grant, or the time until which the call waits for a change, or neither after
+// it has set g.rejection.
+func (g *gate) decide(now, deadline instant) (*grant, instant) {
+	v := &g.view
+	if v.missing() && now < g.offlineAt {
+		if until := min(deadline, g.awaitRegistration(now)); now < until {
+			return nil, until
+		}
+	}
+	g.refresh(now)
+	switch {
+	case g.breaker != nil:
+		return g.decideLocally(now)
+	case g.holdUntil != never && now < deadline:
+		return nil, min(deadline, g.holdUntil)
+	case g.holdUntil != never:
+		return g.reject(g.holdReason, retryHint{pause: retrySoon})
+	case v.admit == admitNone:
+		return g.reject(v.reason, retryHint{at: v.retryAt})
+	case v.admit == admitAsk:
+		return g.decideProbe(now, deadline)
+	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
+		return g.reject("the circuit has just closed", retryHint{pause: retrySoon})
+	}
+	return g.current, 0
+}
+
+func (g *gate) decideProbe(now, deadline instant) (*grant, instant) {
+	if permit := g.permit; permit != nil {
+		g.permit = nil
+		g.changes.send()
+		return permit, 0
+	}
+	if now < g.askAt || now >= deadline {
+		return g.reject(g.view.reason, retryHint{g.askAt, retrySoon})
+	}
+	if !g.acquiring {
+		g.acquiring = g.client.spawn(g.acquire)
+	}
+	return nil, deadline
+}
+
+func (g *gate) decideLocally(now instant) (*grant, instant) {
+	switch b, choice := g.breaker, g.localChoice(); {
+	case choice == UnreachableReject:
+		return g.reject("the cluster does not decide about this circuit now", retryHint{pause: time.Second})
+	case choice == UnreachableAllow || b.state == StateClosed:
+		return g.current, 0
+	case b.state == StateOpen:
+		return g.reject(b.reason, retryHint{at: b.retryAt})
+	case b.probe != nil:
+		return g.reject(b.reason, retryHint{pause: retrySoon})
+	default:
+		b.probe, b.retryAt = &grant{epoch: g.current.epoch}, now.add(localProbeTimeout)
+		return b.probe, 0
+	}
+}
+
+func (g *gate) localChoice() Unreachable {
+	if g.suspended || g.client.alone.Load() {
+		return UnreachableLocal
+	}
+	return g.client.config.OnUnreachable
+}
+
+// reject allocates only if the error differs from the last one.
+func (g *gate) reject(reason string, retry retryHint) (*grant, instant) {
+	if last := g.rejection; last == nil || last.State != g.state || last.Reason != reason || last.retry != retry {
+		g.rejection = &RejectedError{g.name.Identifier, g.name.Scope, g.state, reason, retry}
+	}
+	return nil, 0
+}
+
+func (g *gate) start(granted *grant, now instant) ticket {
+	if g.view.slow == 0 {
+		return ticket{grant: granted}
+	}
+	slowAt := now.add(g.view.slow)
+	g.checkSlowCallsAt(slowAt)
+	return ticket{granted, g.timed.start(granted, slowAt)}
+}
+
+// refresh derives from the other fields and the time: the breaker, the state and the fast paths.
+func (g *gate) refresh(now instant) {
+	g.refreshBreaker(now)
+	v, b := &g.view, g.breaker
+	state, reason := v.state, v.reason
+	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never && now >= v.rampUntil
+	if b != nil {
+		switch g.localChoice() {
+		case UnreachableLocal:
+			state, reason = b.state, b.reason
+		case UnreachableAllow:
+			state = StateClosed
+		case UnreachableReject:
+			state = StateOpen
+		}
+		steady = state == StateClosed && now >= g.offlineAt
+	}
+	// Without a view, a call waits for the cluster. So the state is not known yet.
+	if state != g.state && (!v.missing() || g.decidesWithoutView(now)) {
+		g.client.announce(g, g.state, state, reason)
+		g.state = state
+	}
+
+	var fast *grant
+	if steady && v.slow == 0 {
+		fast = g.current
+	}
+	if g.fast.Load() != fast {
+		g.fast.Store(fast)
+	}
+	g.quiet = nil
+	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) {
+		g.quiet = g.current
+	}
+	g.share = 0
+	if g.report.Share != nil {
+		g.share = min(*g.report.Share, g.client.pace.Load().MaxShare)
+	}
+	// The call that makes a report due is not quiet. Afterwards the report is due already.
+	g.room = 1 << 29 // The longest run of an order is twice as long.
+	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.calls(); limit > calls {
+		g.room = limit - calls - 1
+	}
+}
+
+func (g *gate) decidesWithoutView(now instant) bool {
+	return now >= g.offlineAt || g.unregistered || now < g.registerAt ||
+		(g.awaitViewUntil != 0 && now >= g.awaitViewUntil)
+}
+
+// refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
+func (g *gate) refreshBreaker(now instant) {
+	v := &g.view
+	offline := now >= g.offlineAt && now >= v.modeUntil
+	if !offline && !v.missing() && !g.suspended && now < g.holdUntil {
+		g.breaker = nil
+		return
+	}
+	if g.breaker == nil {
+		g.breaker = &breaker{state: StateClosed}
+		switch {
+		case g.holdUntil != never:
+			g.breaker.open(g.holdReason, now.add(v.offline.open))
+		case v.modeUntil != 0: // The view does not have the state below a mode.
+		case v.admit == admitNone:
+			g.breaker.open(v.reason, v.retryAt)
+		case v.admit == admitAsk:
+			g.breaker.open(v.reason, now)
+		}
+	}
+	g.breaker.advance(now)
+}
+
+// changed lets waiting calls decide again.
+func (g *gate) changed(now instant) {
+	g.refresh(now)
+	g.changes.send()
+}

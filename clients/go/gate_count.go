@@ -1,0 +1,265 @@
+package brama
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// A run is the consecutive failures of this process for one count of the hold.
+type run struct {
+	rule     string // A class with a rule of its own, or "" for all other failures.
+	began    instant
+	failures int
+	unpicked uint64
+}
+
+// end counts the end of a call.
+func (g *gate) end(t ticket, o outcome) {
+	var now instant
+	if t.timer.serial != 0 {
+		now = clock()
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	becomesSlow := false
+	if t.timer.serial != 0 {
+		slowAt, running := g.timed.stop(t.timer)
+		becomesSlow = running && now >= slowAt
+		o.wasSlow = becomesSlow || !running
+	}
+	draw := 0.0
+	if g.share > 0 {
+		draw = rand.Float64()
+	}
+	if t.grant == g.quiet && o.kind == succeeded && !o.wasSlow && draw >= g.share && g.successes < g.room {
+		if g.successes++; g.successes == 1 {
+			g.successesSince = clock()
+		}
+		return
+	}
+
+	now = clock()
+	g.settle(now)
+	g.refreshBreaker(now)
+	if becomesSlow {
+		g.countSlow(t.grant, now)
+	}
+	switch {
+	case o.kind == ignored || (o.kind == failed && g.view.classes[o.class].Ignored):
+		if b := g.breaker; b != nil && b.probe == t.grant {
+			b.probe = nil
+		}
+		if !o.wasSlow {
+			g.record(t.grant, &outcome{kind: ignored}, 1, now)
+		}
+	case !o.wasSlow || t.permit == "":
+		g.countResult(t.grant, &o, draw, now)
+	}
+	g.refresh(now)
+}
+
+// countSlowCalls counts the running calls that have passed their limit.
+func (g *gate) countSlowCalls() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now, next := clock(), never
+	g.settle(now)
+	for slot, call := range g.timed.slots {
+		if call.serial != 0 && call.slowAt <= now {
+			g.timed.stop(timerID{slot, call.serial})
+			g.countSlow(call.grant, now)
+		} else if call.serial != 0 {
+			next = min(next, call.slowAt)
+		}
+	}
+	if g.timed.checkAt = 0; next != never {
+		// Thousands of calls that hang must not cause a pass each.
+		g.checkSlowCallsAt(max(next, now.add(time.Millisecond)))
+	}
+	g.refresh(now)
+}
+
+func (g *gate) checkSlowCallsAt(at instant) {
+	if g.timed.checkAt == 0 || at < g.timed.checkAt {
+		g.timed.checkAt = at
+		g.client.timekeeper.checkAt(g, at)
+	}
+}
+
+func (g *gate) countSlow(granted *grant, now instant) {
+	g.record(granted, &outcome{kind: slow}, 1, now)
+	if g.report.SlowCalls {
+		g.client.reporter.hurry(g, urgent)
+	}
+}
+
+// countResult counts a success or a failure. It is picked if the random draw is below the share.
+func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant) {
+	report, reporter, isFailure := &g.report, g.client.reporter, o.kind == failed
+	share := g.share
+	if isFailure {
+		share *= max(report.FailureFactor, 1)
+	}
+	picked := report.Share == nil || draw < share || granted.permit != ""
+	i := g.record(granted, o, 1, now)
+	if picked {
+		i.picked.add(o.kind, 1)
+	}
+	if o.retryAfter > 0 && report.RetryAfter {
+		i.complete = true
+		reporter.hurry(g, urgent)
+	}
+	b := g.breaker
+	if b != nil && b.probe == granted {
+		g.endLocalProbe(o, now)
+		return
+	}
+	if !g.isOrdinary(granted) {
+		return
+	}
+	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
+		reporter.hurry(g, urgent)
+	} else if picked && report.Share != nil {
+		reporter.hurry(g, early)
+	}
+	if isFailure {
+		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
+		g.extendRun(i, o, picked, now)
+	} else {
+		g.reportNextSuccess, g.runs = false, g.runs[:0]
+	}
+	rules := &g.view.offline
+	if b != nil && b.state == StateClosed && rules.rate > 0 && b.reachesRate(isFailure, rules, now) {
+		b.open("too many calls fail", now.add(rules.open))
+	}
+}
+
+// isOrdinary reports whether the call counts for the rules of the current generation.
+func (g *gate) isOrdinary(granted *grant) bool {
+	return granted.epoch == g.current.epoch && granted.permit == "" &&
+		(granted.generation == g.current.generation || granted.generation == noGeneration)
+}
+
+func (g *gate) ruleOf(o *outcome) string {
+	if _, own := g.view.classes[o.class]; own {
+		return o.class
+	}
+	return ""
+}
+
+func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
+	v, b := &g.view, g.breaker
+	rule, index := g.ruleOf(o), 0
+	for index < len(g.runs) && g.runs[index].rule != rule {
+		index++
+	}
+	if index == len(g.runs) {
+		g.runs = append(g.runs, run{rule: rule, began: now})
+	}
+	r := &g.runs[index]
+	if r.failures++; !picked {
+		r.unpicked++
+	}
+	limit := v.holdAfter
+	if rule != "" {
+		limit = toInt(v.classes[rule].HoldAfter)
+	} else if b != nil {
+		limit = v.offline.failures
+	}
+	switch {
+	case limit == 0 || r.failures < limit:
+	case b != nil && b.state == StateClosed:
+		b.open(publicReason(o.reason), now.add(v.offline.open))
+	case b == nil && g.holdUntil == never:
+		if now.since(r.began)/time.Duration(limit) <= g.report.Burst.duration() {
+			i.picked.add(failed, min(r.unpicked, i.results.Failures-i.picked.Failures))
+		}
+		g.client.reporter.hurry(g, urgent)
+		if config := &g.client.config; config.OnUnreachable == UnreachableAllow {
+			g.runs = g.runs[:0]
+		} else {
+			g.holdUntil, g.holdReason = now.add(config.AcquireTimeout), publicReason(o.reason)
+		}
+	}
+}
+
+func (g *gate) endHold() {
+	g.holdUntil, g.holdSent, g.runs = never, false, g.runs[:0]
+}
+
+func (g *gate) endLocalProbe(o *outcome, now instant) {
+	if o.kind == failed {
+		g.breaker.open(publicReason(o.reason), now.add(g.view.offline.open))
+		return
+	}
+	g.breaker.close()
+	g.suspended = false
+	g.beginEpoch(now)
+}
+
+// beginEpoch makes all calls so far count in the totals only, also those that still run. Their
+// failures say nothing about the present: the dependency has recovered, the process was
+// suspended, or the cluster was replaced.
+func (g *gate) beginEpoch(now instant) {
+	g.settleSuccesses()
+	g.current = &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
+	g.recoveredAt, g.runs = now, g.runs[:0]
+	g.outcomes.expire(never)
+}
+
+// record adds outcomes to their item, and returns it.
+func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *item {
+	w, reporter := &g.outcomes, g.client.reporter
+	if granted.epoch != g.current.epoch && granted.permit != "" {
+		granted = &grant{epoch: g.current.epoch, permit: granted.permit}
+	}
+	// Late calls between current ones would use up the items.
+	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
+	i, rule := &w.old, g.ruleOf(o)
+	if !g.client.alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.retryAfter > 0) {
+		i = w.itemFor(granted, o.kind, rule, now)
+	}
+	i.count(o, count, g.report.Order && i != &w.old)
+	if o.kind == failed {
+		i.rule = rule
+	}
+	if granted.permit != "" {
+		reporter.hurry(g, urgent)
+	} else if granted.generation > 0 && g.isOrdinary(granted) && (g.report.Rates || g.report.EveryCalls > 0) {
+		if w.period.began == 0 {
+			w.period.began = now
+		}
+		w.period.count(o, count, g.report.Order)
+		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.calls() >= limit {
+			reporter.hurry(g, regular)
+		}
+	}
+	return i
+}
+
+// settle must precede each use of the outcomes, and each change of the current grant.
+func (g *gate) settle(now instant) {
+	g.settleSuccesses()
+	if p := g.client.timekeeper.pauseBefore(now); p != g.lastPause {
+		if g.lastPause = p; p.length > g.maxAge() {
+			g.beginEpoch(now)
+		}
+	}
+	g.outcomes.expire(g.oldBefore(now))
+}
+
+func (g *gate) settleSuccesses() {
+	if count := g.successes; count > 0 {
+		g.successes = 0
+		if i := g.record(g.current, &outcome{kind: succeeded}, count, g.successesSince); g.report.Share == nil {
+			i.picked.add(succeeded, count)
+		}
+	}
+}
+
+// maxAge is the time after which an outcome must not open the circuit.
+func (g *gate) maxAge() time.Duration {
+	return max(g.view.offline.window, 2*g.report.limit(g.client.reportInterval()))
+}
+
+func (g *gate) oldBefore(now instant) instant { return max(g.recoveredAt, now.add(-g.maxAge())) }

@@ -1,0 +1,165 @@
+package brama
+
+import (
+	"encoding/json"
+	"slices"
+	"time"
+)
+
+// The pause after the cluster has refused a registration.
+const registerPause = 10 * time.Second
+
+// A registration is what the program has declared about a circuit.
+type registration struct {
+	policy   Policy
+	metadata map[string]string
+	encoded  json.RawMessage
+}
+
+// update runs change with the lock held and the outcomes settled. Then calls decide again.
+func (g *gate) update(change func(now instant)) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := clock()
+	g.settle(now)
+	change(now)
+	g.changed(now)
+}
+
+// wanted is the entry of the circuit in a Sync.
+func (g *gate) wanted() wantedCircuit {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	entry := wantedCircuit{Name: g.name, Tag: g.view.tag, Seen: g.seen}
+	if !g.unregistered && clock() >= g.registerAt {
+		entry.Register = g.registration.encoded
+	}
+	return entry
+}
+
+// watched is the entry of the circuit in a Watch.
+func (g *gate) watched() wantedCircuit {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	entry := wantedCircuit{Name: g.name, Seen: g.seen}
+	if g.streamed {
+		entry.Tag = g.view.tag
+	}
+	return entry
+}
+
+// take removes the outcomes for a report. It also returns the longest interval of regular reports.
+func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := clock()
+	g.settle(now)
+	g.holdSent = g.holdUntil != never
+	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
+	g.refresh(now)
+	return items, g.report.limit(forever)
+}
+
+// age gives generation 0 to the items of a batch that have become old.
+func (g *gate) age(items []takenItem) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	before := g.oldBefore(clock())
+	for _, taken := range items {
+		if taken.began < before && taken.PermitID == "" {
+			taken.Generation = new(int64)
+		}
+	}
+}
+
+// onReported follows the answer to the items of the last take.
+func (g *gate) onReported() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.holdSent {
+		g.endHold()
+		g.changed(clock())
+	}
+}
+
+// onRegistered follows the answer to a registration, and its views.
+func (g *gate) onRegistered() {
+	g.update(func(now instant) {
+		if g.view.missing() && !g.unregistered {
+			g.registerAt, g.awaitViewUntil = now.add(registerPause), 0
+		}
+	})
+}
+
+func (g *gate) setOfflineAt(at instant) {
+	g.update(func(instant) {
+		g.offlineAt, g.streamed = at, g.streamed && at == never
+	})
+}
+
+func (g *gate) onNewCluster() {
+	g.update(func(now instant) {
+		// The view still decides, but its generation means nothing in the new cluster.
+		g.current = &grant{generation: min(g.current.generation, 0), epoch: g.current.epoch}
+		g.beginEpoch(now)
+		g.view.tag, g.view.revision, g.streamed = "", 0, false
+		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
+	})
+}
+
+func (g *gate) onView(message *circuitView, fromStream bool) {
+	g.update(func(now instant) {
+		if message.Report != nil && (fromStream || !g.streamed) {
+			g.report, g.streamed = *message.Report, fromStream
+			g.reportNextSuccess = g.reportNextSuccess || g.report.NextSuccess
+			g.client.reporter.reportWithin(g.report.limit(forever), now)
+		}
+		if message.Revision >= g.view.revision {
+			g.replaceView(newView(message, &g.registration.policy, now), now)
+			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
+			if g.unregistered || !g.view.missing() {
+				g.registerAt, g.awaitViewUntil = 0, 0
+			}
+			g.obey(message.Suspension, now)
+		}
+		if message.Error != nil {
+			g.registerAt, g.awaitViewUntil = now.add(registerPause), 0
+		}
+	})
+}
+
+func (g *gate) replaceView(v view, now instant) {
+	isNew := v.generation != g.current.generation
+	if isNew || v.modeUntil != 0 {
+		g.endHold()
+		g.breaker, g.suspended, g.askAt = nil, false, 0
+	}
+	if isNew {
+		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
+	}
+	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
+		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))
+	}
+	if g.view = v; !v.missing() {
+		g.seen = v.revision
+	}
+	g.returnUnusedPermit()
+}
+
+func (g *gate) obey(s *suspension, now instant) {
+	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.client.reporter.isOwn) {
+		return
+	}
+	g.suspended, g.lastSuspension = true, s.Revision
+	g.refreshBreaker(now)
+	g.breaker.open(s.Reason, now.add(s.Remaining.orForever()))
+}
+
+// awaitRegistration registers a missing circuit. It returns until when calls wait for its view.
+func (g *gate) awaitRegistration(now instant) instant {
+	if !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt {
+		g.awaitViewUntil = now.add(g.client.config.AcquireTimeout)
+		g.client.registrar.add(g)
+	}
+	return g.awaitViewUntil
+}

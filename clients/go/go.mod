@@ -1,0 +1,3 @@
+module brama.example/brama.git/clients/go
+
+go 1.23

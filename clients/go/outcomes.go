@@ -1,0 +1,249 @@
+package brama
+
+import "slices"
+
+const (
+	maxItems   = 128
+	maxClasses = 16
+	// A longer order is left out. The node can do without it.
+	maxRuns = 256
+)
+
+// A kind is that of an outcome. The first three are the codes of ReportItem.order.
+type kind uint32
+
+const (
+	succeeded kind = iota
+	failed
+	slow
+	ignored
+	rejected
+)
+
+func (s *summary) add(k kind, count uint64) {
+	switch {
+	case count == 0:
+	case k == succeeded:
+		s.Successes += count
+		s.TrailingFailures = 0
+		if s.Failures == 0 {
+			s.LeadingSuccesses += count
+		}
+	case k == failed:
+		s.Failures += count
+		s.TrailingFailures += count
+		s.LongestFailures = max(s.LongestFailures, s.TrailingFailures)
+		if s.Successes == 0 {
+			s.LeadingFailures += count
+		}
+	case k == slow:
+		s.Slow += count
+	case k == ignored:
+		s.Ignored += count
+	case k == rejected:
+		s.Rejected += count
+	}
+}
+
+// addTotals loses the order of the other summary.
+func (s *summary) addTotals(other *summary) {
+	s.add(failed, other.Failures)
+	s.add(succeeded, other.Successes)
+	s.add(slow, other.Slow)
+	s.add(ignored, other.Ignored)
+	s.add(rejected, other.Rejected)
+}
+
+// calls are those that count for rates.
+func (s *summary) calls() uint64 { return s.Successes + s.Failures + s.Slow }
+
+func (s *summary) total() uint64 { return s.calls() + s.Ignored + s.Rejected }
+
+// A tally describes a sequence of calls.
+type tally struct {
+	summary
+	classes map[string]uint64
+	order   []uint32
+}
+
+func (t *tally) count(o *outcome, count uint64, withOrder bool) {
+	t.add(o.kind, count)
+	if _, known := t.classes[o.class]; o.class != "" && (known || len(t.classes) < maxClasses) {
+		if t.classes == nil {
+			t.classes = map[string]uint64{}
+		}
+		t.classes[o.class] += count
+	}
+	if last := len(t.order) - 1; !withOrder || o.kind > slow || last >= maxRuns {
+		return
+	} else if last >= 0 && kind(t.order[last]%4) == o.kind {
+		t.order[last] += 4 * uint32(count)
+	} else {
+		t.order = append(t.order, 4*uint32(count)+uint32(o.kind))
+	}
+}
+
+// encode takes the sample from period, which can be nil.
+func (t *tally) encode(period *tally) callResults {
+	results, ordered := callResults{Summary: t.summary, Classes: t.classes}, t
+	if period != nil {
+		results.Sample, ordered = &sample{period.calls(), period.Failures, period.Slow}, period
+	}
+	var listed uint64
+	for _, run := range ordered.order {
+		listed += uint64(run / 4)
+	}
+	if listed == ordered.calls() {
+		results.Order = ordered.order
+	}
+	return results
+}
+
+// An outcome is the end of a call, or the moment at which it becomes slow.
+type outcome struct {
+	kind kind
+	failure
+	wasSlow bool
+}
+
+// An item has outcomes that wait for their report: "Items" in docs/protocol.md.
+type item struct {
+	generation int64
+	began      instant
+	permit     string
+	// calls has each call once, a slow one at the limit. results has each call at its end.
+	calls, results tally
+	picked         summary
+	hasSlow        bool
+	lastFailure    failure
+	// With results.Failures: the count of the hold to which they belong.
+	rule string
+	// No further outcome belongs into the item.
+	complete bool
+}
+
+func (i *item) count(o *outcome, count uint64, withOrder bool) {
+	if !o.wasSlow {
+		i.calls.count(o, count, withOrder)
+	}
+	if o.kind <= failed {
+		i.results.count(o, count, withOrder)
+	}
+	if o.kind == failed {
+		i.lastFailure = o.failure
+	}
+	i.hasSlow = i.hasSlow || o.wasSlow || o.kind == slow
+}
+
+func (i *item) isEmpty() bool { return i.calls.total() == 0 && !i.hasSlow }
+
+// encode takes the samples from period, which can be nil. The reason still has its secrets.
+func (i *item) encode(circuit name, report *reporting, period *item) *reportItem {
+	var calls, results *tally
+	if period != nil {
+		calls, results = &period.calls, &period.results
+	}
+	encoded := &reportItem{
+		Name: circuit, callResults: i.calls.encode(calls), PermitID: i.permit,
+		Reason: i.lastFailure.reason, RetryAfterMs: i.lastFailure.retryAfter.Milliseconds(),
+	}
+	if i.generation != noGeneration {
+		encoded.Generation = &i.generation
+	}
+	if i.hasSlow || (period != nil && period.hasSlow) {
+		ended := i.results.encode(results)
+		encoded.Results = &ended
+	}
+	if i.generation != 0 && (report.Share != nil || i.picked.calls() != i.results.calls()) {
+		encoded.Consecutive = &i.picked
+	}
+	return encoded
+}
+
+// outcomes are all that a circuit has not reported. Their size is bounded.
+type outcomes struct {
+	items []item
+	// The calls of the current generation since the last regular report.
+	period item
+	// What counts in the totals only.
+	old item
+}
+
+// itemFor is the item that takes the next outcome. The pointer is valid until the next call.
+func (w *outcomes) itemFor(g *grant, k kind, rule string, now instant) *item {
+	if count := len(w.items); count > 0 && g.permit == "" {
+		last := &w.items[count-1]
+		sameRule := k != failed || last.results.Failures == 0 || last.rule == rule || count >= maxItems/2
+		if last.generation == g.generation && sameRule && !last.complete {
+			return last
+		}
+	}
+	if len(w.items) >= maxItems {
+		return &w.old
+	}
+	w.items = append(w.items, item{generation: g.generation, began: now, permit: g.permit, complete: g.permit != ""})
+	return &w.items[len(w.items)-1]
+}
+
+// expire gives old outcomes generation 0. Probes stay: the node knows whether their permits hold.
+func (w *outcomes) expire(before instant) {
+	if w.period.began != 0 && w.period.began < before {
+		w.period = item{}
+	}
+	for index := 0; index < len(w.items) && w.items[index].began < before; {
+		i := &w.items[index]
+		if i.permit != "" {
+			index++
+			continue
+		}
+		w.old.calls.addTotals(&i.calls.summary)
+		w.old.results.addTotals(&i.results.summary)
+		w.old.hasSlow = w.old.hasSlow || i.hasSlow
+		if i.results.Failures > 0 {
+			w.old.lastFailure = i.lastFailure
+		}
+		w.items = slices.Delete(w.items, index, index+1)
+	}
+}
+
+// A takenItem is on its way to the cluster.
+type takenItem struct {
+	*reportItem
+	began instant
+}
+
+// take removes all items. Only a regular report has the sample of the current generation.
+func (w *outcomes) take(circuit name, report *reporting, generation int64, regular bool) []takenItem {
+	items := slices.Clone(w.items)
+	clear(w.items)
+	w.items = w.items[:0]
+	if !w.old.isEmpty() {
+		w.old.lastFailure.retryAfter = 0
+		items, w.old = slices.Insert(items, 0, w.old), item{}
+	}
+	period, carrier := w.period, -1
+	if regular {
+		w.period = item{}
+	}
+	if regular && report.Rates && !period.isEmpty() {
+		for index := range items {
+			if items[index].generation == generation && items[index].permit == "" {
+				carrier = index
+			}
+		}
+		if carrier < 0 {
+			carrier, items = len(items), append(items, item{generation: generation, began: period.began})
+		}
+	}
+	taken := make([]takenItem, len(items))
+	for index := range items {
+		var samples *item
+		if index == carrier {
+			samples = &period
+		} else if report.Rates && items[index].generation > 0 {
+			samples = &item{}
+		}
+		taken[index] = takenItem{items[index].encode(circuit, report, samples), items[index].began}
+	}
+	return taken
+}

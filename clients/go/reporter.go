@@ -1,0 +1,261 @@
+package brama
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	earlyBurst = 8
+	earlyGap   = 15 * time.Millisecond
+	// The cluster forgets a session after ten minutes. Then a repeated batch could count twice.
+	retryLimit = 8 * time.Minute
+	// These leave room in a request for all items of one more circuit.
+	batchItems = 1000 - maxItems - 2
+	batchBytes = 128 << 10
+)
+
+// An urgency says why a circuit is reported before its time.
+type urgency uint8
+
+const (
+	early   urgency = 1 << iota // The node can hold the report for a moment.
+	urgent                      // A decision depends on the report.
+	regular                     // The report ends a period of the rates.
+)
+
+// The reporter sends outcomes exactly once: "Report" in docs/protocol.md.
+type reporter struct {
+	client  *Client
+	wake    signal
+	dropped atomic.Uint64
+
+	mu        sync.Mutex
+	due       map[*gate]urgency
+	isUrgent  bool
+	regularAt instant
+	earlyAt   instant
+	// Reports that can wait do so until this time.
+	patientUntil instant
+	// The numbers of the last flush that was asked for, and of the last one that is done.
+	flushes, flushed uint64
+	progress         broadcast
+	session          session
+	previousSession  string
+}
+
+// A batch has the items of some circuits, in the order of gates.
+type batch struct {
+	gates   []*gate
+	items   [][]takenItem
+	request syncRequest
+}
+
+func newReporter(c *Client) *reporter {
+	return &reporter{
+		client: c, wake: newSignal(), due: map[*gate]urgency{}, session: session{randomID(), 1},
+		regularAt: clock().add(jitter(c.config.ReportInterval, 0, 1)),
+	}
+}
+
+func (r *reporter) hurry(g *gate, why urgency) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if before := r.due[g]; before&why == 0 {
+		r.due[g], r.isUrgent = before|why, r.isUrgent || why == urgent
+		r.wake.send()
+	}
+}
+
+// reportWithin moves the next regular report into this time.
+func (r *reporter) reportWithin(limit time.Duration, now instant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now.add(limit) < r.regularAt {
+		r.regularAt = now.add(jitter(limit, 0, 1))
+		r.wake.send()
+	}
+}
+
+func (r *reporter) bePatient(until instant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.patientUntil = until
+}
+
+func (r *reporter) isOwn(session string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return session == r.session.ID || session == r.previousSession
+}
+
+func (r *reporter) flush(ctx context.Context) error {
+	dropped := r.dropped.Load()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.flushes++
+	r.wake.send()
+	for wanted := r.flushes; r.flushed < wanted; {
+		if ctx.Err() != nil {
+			return fmt.Errorf("brama: the cluster has not acknowledged all outcomes: %w", context.Cause(ctx))
+		}
+		progress := r.progress.channel()
+		r.mu.Unlock()
+		sleep(ctx, forever, progress)
+		r.mu.Lock()
+	}
+	if r.dropped.Load() != dropped {
+		return ErrDropped
+	}
+	return nil
+}
+
+func (r *reporter) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		if wait := r.step(ctx); wait > 0 {
+			sleep(ctx, wait, r.wake)
+		}
+	}
+}
+
+// step sends what is due, or returns the time until something is.
+func (r *reporter) step(ctx context.Context) time.Duration {
+	r.mu.Lock()
+	now, flushes := clock(), r.flushes
+	isFlush := flushes > r.flushed
+	canWait, next := !isFlush && !r.isUrgent, r.regularAt
+	if len(r.due) > 0 {
+		next = min(next, r.earlyAt)
+	}
+	if canWait {
+		next = max(next, r.patientUntil)
+	}
+	if now < next && !isFlush {
+		r.mu.Unlock()
+		return next.since(now)
+	}
+	isRegular, due := isFlush || now >= r.regularAt, r.due
+	r.due, r.isUrgent = map[*gate]urgency{}, false
+	if isRegular {
+		r.regularAt = now.add(jitter(r.client.reportInterval(), 0.75, 1))
+	} else {
+		r.earlyAt = max(r.earlyAt, now.add(-(earlyBurst-1)*earlyGap)).add(earlyGap)
+	}
+	r.mu.Unlock()
+
+	// Those that were due go first, since calls can be waiting for them.
+	gates := make([]*gate, 0, len(due))
+	for g := range due {
+		gates = append(gates, g)
+	}
+	if isRegular {
+		for _, g := range r.client.allGates() {
+			if due[g] == 0 {
+				gates = append(gates, g)
+			}
+			due[g] |= regular
+		}
+	}
+	every := forever
+	for len(gates) > 0 {
+		b, limit := r.take(gates, due)
+		gates, every = gates[len(b.gates):], min(every, limit)
+		if b.request.CanWait = canWait; len(b.request.Items) > 0 {
+			r.deliver(ctx, &b)
+		}
+		for _, g := range b.gates {
+			g.onReported()
+		}
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if isRegular && every != forever {
+		r.regularAt = min(r.regularAt, now.add(jitter(every, 0.75, 1)))
+	}
+	if ctx.Err() == nil {
+		r.flushed = flushes
+		r.progress.send()
+	}
+	return 0
+}
+
+// take makes a batch of the first gates. It also returns the longest interval that they allow.
+func (r *reporter) take(gates []*gate, due map[*gate]urgency) (b batch, every time.Duration) {
+	b.request.ClusterID, every = r.client.clusterID(), forever
+	for size := 0; len(b.gates) < len(gates) && len(b.request.Items) < batchItems && size < batchBytes; {
+		g := gates[len(b.gates)]
+		items, limit := g.take(due[g]&regular != 0)
+		b.gates, b.items, every = append(b.gates, g), append(b.items, items), min(every, limit)
+		for _, taken := range items {
+			taken.Reason = publicReason(taken.Reason)
+			b.request.Items = append(b.request.Items, taken.reportItem)
+			size += len(encode(taken.reportItem))
+		}
+		if len(items) > 0 {
+			size += len(encode(g.wanted()))
+		}
+	}
+	return b, every
+}
+
+// deliver repeats the batch until it is answered or given up: "Sessions" in docs/protocol.md.
+func (r *reporter) deliver(ctx context.Context, b *batch) {
+	c, giveUpAt, stamp := r.client, never, r.session
+	b.request.Session = &stamp
+	var cause error = ErrClosed
+	for route := c.route(); ctx.Err() == nil && clock() < giveUpAt; {
+		b.request.Circuits = b.request.Circuits[:0]
+		for index, g := range b.gates {
+			if items := b.items[index]; len(items) > 0 {
+				g.age(items)
+				b.request.Circuits = append(b.request.Circuits, g.wanted())
+			}
+		}
+		sentAt := clock()
+		response, err := c.sync(ctx, route.node(), b.request)
+		if err == nil {
+			r.setSession(session{stamp.ID, stamp.Sequence + 1})
+			for index, result := range response.Results {
+				if result.Error != nil && index < len(b.request.Items) {
+					r.drop(b.request.Items[index:index+1], result.Error.from(route.node()))
+				}
+			}
+			return
+		}
+		if cause = err; err.MaybeApplied() {
+			giveUpAt = min(giveUpAt, sentAt.add(retryLimit))
+		}
+		if err.Reason == "SESSION_EXPIRED" && giveUpAt == never {
+			stamp = session{randomID(), 1}
+			r.setSession(stamp)
+		} else if !err.temporary() {
+			break
+		}
+		route.next(ctx, err)
+	}
+	r.drop(b.request.Items, cause)
+	r.setSession(session{randomID(), 1})
+}
+
+// setSession is for the reporter's own goroutine, which therefore reads the session without a lock.
+func (r *reporter) setSession(next session) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if next.ID != r.session.ID {
+		r.previousSession = r.session.ID
+	}
+	r.session = next
+}
+
+func (r *reporter) drop(items []*reportItem, cause error) {
+	var count uint64
+	for _, i := range items {
+		count += i.Summary.total()
+	}
+	r.dropped.Add(count)
+	r.client.warn("outcomes are dropped", "count", count, "error", cause)
+}

@@ -1,0 +1,105 @@
+package brama
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+)
+
+// sync makes one attempt of a Sync, and applies the views of the response.
+func (c *Client) sync(ctx context.Context, node endpoint, message syncRequest) (*syncResponse, *ClusterError) {
+	ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout())
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	message.Client, message.TimeoutMs = c.info, nodeTimeout(time.Until(deadline))
+	var response syncResponse
+	if err := c.network.exchange(ctx, node, request{http.MethodPost, "/v1/client/sync", encode(message), true}, &response); err != nil {
+		return nil, err
+	}
+	if response.HasQuorum {
+		c.apply(&response, false)
+	} else if len(message.Items) == 0 && len(message.Acquire) == 0 {
+		return nil, noQuorum(node)
+	}
+	return &response, nil
+}
+
+// apply passes the views of a message with a quorum to their gates. It returns c.cluster.
+func (c *Client) apply(message *syncResponse, fromStream bool) *string {
+	var refused *circuitView
+	c.applying.Lock()
+	cluster := c.cluster.Load()
+	id := message.Header.ClusterID
+	replaced := *cluster != id && *cluster != ""
+	if replaced {
+		// The gates go first: no batch may have the new id and an old generation.
+		for _, g := range c.allGates() {
+			g.onNewCluster()
+		}
+	}
+	if *cluster != id {
+		cluster = &id
+		c.cluster.Store(cluster)
+	}
+	next := message.Pace
+	if !fromStream {
+		next = *c.pace.Load()
+		next.MaxShare = message.Pace.MaxShare
+	}
+	if next != *c.pace.Load() {
+		c.pace.Store(&next)
+	}
+	for index := range message.Views {
+		sent := &message.Views[index]
+		if g := c.findGate(sent.Name); g != nil {
+			g.onView(sent, fromStream)
+		}
+		if sent.Error != nil {
+			refused = sent
+		}
+	}
+	c.applying.Unlock()
+
+	if replaced {
+		c.warn("the cluster was replaced", "cluster_id", id)
+	}
+	if refused != nil {
+		c.warn("the cluster refuses a circuit", "circuit", refused.Name.String(), "error", refused.Error.Message)
+	}
+	return cluster
+}
+
+// retry repeats attempt on the nodes until it succeeds, fails for good, or ctx ends. ctx comes
+// from limit.
+func (c *Client) retry(ctx context.Context, repeatable bool, attempt func(endpoint) *ClusterError) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	for route := c.route(); ; {
+		err := attempt(route.node())
+		if err == nil {
+			return nil
+		}
+		refusedByAll := err.Status == http.StatusUnauthorized && route.failures >= len(c.nodes)-1
+		if !err.temporary() || refusedByAll || (err.MaybeApplied() && !repeatable) || ctx.Err() != nil {
+			return err
+		}
+		if route.next(ctx, err); ctx.Err() != nil {
+			err.Err = fmt.Errorf("%w (%w)", err.Err, context.Cause(ctx))
+			return err
+		}
+	}
+}
+
+// call makes a request of the general API.
+func (c *Client) call(ctx context.Context, r request, answer any) error {
+	return c.retry(ctx, r.repeatable, func(node endpoint) *ClusterError {
+		if !r.repeatable {
+			return c.network.exchange(ctx, node, r, answer)
+		}
+		attempt, cancel := context.WithTimeout(ctx, c.attemptTimeout())
+		defer cancel()
+		return c.network.exchange(attempt, node, r, answer)
+	})
+}

@@ -1,0 +1,67 @@
+package brama
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+const (
+	firstPause   = 20 * time.Millisecond
+	longestPause = 500 * time.Millisecond
+	// From this spread_ms on, "Fleets of thousands" in docs/protocol.md applies.
+	crowdedSpread = 100 * time.Millisecond
+)
+
+// A route chooses the nodes for the attempts of one request or stream.
+type route struct {
+	client   *Client
+	index    int
+	failures int
+	// The route of a request begins at the node of the stream. In a crowd it stays there.
+	followsStream bool
+	token         string
+}
+
+func (c *Client) route() route {
+	return route{client: c, index: int(c.streamNode.Load()), followsStream: true}
+}
+
+func (r *route) node() endpoint { return r.client.nodes[r.index] }
+
+// next follows a failed attempt. It pauses after each round.
+func (r *route) next(ctx context.Context, err *ClusterError) {
+	c := r.client
+	c.logger().Debug("brama: a request has failed", "error", err)
+	r.failures++
+	stays := r.followsStream && err.Reason == reasonNoLeader && c.crowdDelay() > 0
+	if rounds := r.failures / len(c.nodes); stays || r.failures%len(c.nodes) == 0 {
+		sleep(ctx, jitter(min(firstPause<<min(max(rounds-1, 0), 5), longestPause), 0.5, 1), nil)
+	}
+	if err.Status == http.StatusUnauthorized {
+		c.warn("the cluster does not accept the token", "error", err)
+		if token := c.network.token(); token == r.token {
+			sleep(ctx, time.Second, nil)
+		} else {
+			r.token = token
+		}
+	}
+	if r.index = (r.index + 1) % len(c.nodes); stays {
+		r.index = int(c.streamNode.Load())
+	}
+}
+
+// crowdDelay is what a client of a large fleet adds to its timeouts, and else 0.
+func (c *Client) crowdDelay() time.Duration {
+	if spread := c.pace.Load().Spread.duration(); spread >= crowdedSpread {
+		return 2 * spread
+	}
+	return 0
+}
+
+func (c *Client) attemptTimeout() time.Duration { return 2*time.Second + c.crowdDelay() }
+
+// nodeTimeout is timeout_ms: a little less than the client waits.
+func nodeTimeout(timeout time.Duration) int64 {
+	return min(max((timeout-timeout/20).Milliseconds(), 1), 60_000)
+}

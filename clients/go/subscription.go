@@ -1,0 +1,239 @@
+package brama
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A node sends its progress every three seconds.
+const eventSilence = 7 * time.Second
+
+// EventGap is the type of an [Event] that stands for lost ones: the cluster has removed them, or
+// was replaced.
+const EventGap = "gap"
+
+// An Event is something that happened in the cluster.
+type Event struct {
+	// Type is such as "circuit_opened": see events.proto.
+	Type                    string
+	Circuit, Scope          string
+	PreviousState, NewState State
+	Reason                  string
+	// Cursor is for [Filter.After].
+	Cursor string
+	// Data has all fields of the message Event in events.proto. It is nil without a cluster.
+	Data json.RawMessage
+}
+
+// A Filter chooses events. The zero value chooses the changes of state of all circuits from now on.
+type Filter struct {
+	// Circuits and Scopes limit the events if they are not empty. The scope "" has the circuits
+	// without a scope.
+	Circuits []*Circuit
+	Scopes   []string
+	// Types has types of events, or the group "state_change", which is the default.
+	Types []string
+	// AllTypes takes the place of Types.
+	AllTypes bool
+	// After is the cursor of an earlier event.
+	After string
+}
+
+// A Subscription delivers events to a callback. See [Client.Subscribe].
+type Subscription struct {
+	client   *Client
+	callback func(Event)
+	names    []name
+	query    url.Values
+	local    *mailbox[Event]
+
+	stop        context.CancelFunc
+	started     chan struct{}
+	markStarted func()
+	done        chan struct{}
+	err         error
+}
+
+// Subscribe calls callback in a goroutine of its own, for each event once and in order. It resumes
+// on any node. A standalone client delivers the changes of its own circuits.
+//
+// ctx limits only the wait for the start. If no node answers in time, Subscribe returns all the
+// same, and the events begin when one does. The error is a [*ClusterError] if the cluster refuses.
+func (c *Client) Subscribe(ctx context.Context, filter Filter, callback func(Event)) (*Subscription, error) {
+	if callback == nil {
+		return nil, configError("a subscription needs a callback")
+	}
+	s := newSubscription(c, filter, callback)
+	life, stop := context.WithCancel(c.ctx)
+	s.stop = stop
+	c.mu.Lock()
+	c.subscriptions = append(slices.Clip(c.subscriptions), s)
+	c.mu.Unlock()
+	if !c.spawn(func(context.Context) { s.run(life) }) {
+		s.end()
+		return nil, ErrClosed
+	}
+
+	wait, cancel := c.limit(ctx)
+	defer cancel()
+	select {
+	case <-s.started:
+	case <-s.done:
+		if s.err != nil {
+			return nil, s.err
+		}
+	case <-wait.Done():
+		if ctx.Err() == context.Canceled {
+			s.Close()
+			return nil, ctx.Err()
+		}
+		c.warn("the subscription begins when the cluster answers")
+	}
+	return s, nil
+}
+
+// Close ends the subscription. It does not wait, so the callback can call it.
+func (s *Subscription) Close() { s.stop() }
+
+// Done is closed when the subscription has ended and the last callback has returned.
+func (s *Subscription) Done() <-chan struct{} { return s.done }
+
+// Err is a [*ClusterError] if the cluster has ended the subscription for good, and else nil.
+func (s *Subscription) Err() error {
+	select {
+	case <-s.done:
+		return s.err
+	default:
+		return nil
+	}
+}
+
+func newSubscription(c *Client, filter Filter, callback func(Event)) *Subscription {
+	s := &Subscription{
+		client: c, callback: callback, query: url.Values{"scopes": slices.Clone(filter.Scopes)},
+		local: newMailbox[Event](), started: make(chan struct{}), done: make(chan struct{}),
+	}
+	s.markStarted = sync.OnceFunc(func() { close(s.started) })
+	for _, circuit := range filter.Circuits {
+		s.names = append(s.names, circuit.gate.name)
+	}
+	if len(s.names) > 0 {
+		s.query.Set("names", string(encode(s.names)))
+	}
+	if !filter.AllTypes {
+		if s.query["events"] = slices.Clone(filter.Types); len(filter.Types) == 0 {
+			s.query.Set("events", "state_change")
+		}
+	}
+	if filter.After != "" {
+		s.query.Set("from", "after:"+filter.After)
+	}
+	return s
+}
+
+func (s *Subscription) run(ctx context.Context) {
+	defer s.end()
+	c := s.client
+	if c.config.Standalone {
+		s.markStarted()
+		s.local.drain(ctx, s.deliver, func() { s.deliver(Event{Type: EventGap}) })
+		return
+	}
+	for route := c.route(); ; {
+		switch err := s.follow(ctx, &route); {
+		case ctx.Err() != nil:
+			return
+		case err.Reason == "EVENTS_COMPACTED" || err.Reason == "CURSOR_FOREIGN":
+			s.query.Set("from", "oldest")
+			s.markStarted()
+			s.deliver(Event{Type: EventGap, Reason: err.Err.Error()})
+		case err.temporary():
+			route.next(ctx, err)
+		default:
+			c.logger().Error("brama: the subscription has ended", "error", err)
+			s.err = err
+			return
+		}
+	}
+}
+
+func (s *Subscription) end() {
+	c := s.client
+	s.stop()
+	c.mu.Lock()
+	c.subscriptions = slices.DeleteFunc(slices.Clone(c.subscriptions), func(other *Subscription) bool { return other == s })
+	c.mu.Unlock()
+	close(s.done)
+}
+
+// follow reads one stream. It returns nil only after the end of ctx.
+func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
+	c, node := s.client, route.node()
+	events, err := c.network.openStream(ctx, node, http.MethodGet, "/v1/events?"+s.query.Encode(), nil, c.attemptTimeout())
+	if err != nil {
+		return err
+	}
+	defer events.close()
+	for ctx.Err() == nil {
+		data, err := events.next(clock().add(eventSilence))
+		if err != nil {
+			return err
+		}
+		var message struct {
+			Cursor   string
+			Event    json.RawMessage
+			Progress *struct {
+				HasQuorum bool `json:"has_quorum"`
+			}
+		}
+		var fields struct {
+			Type, Reason  string
+			Name          name
+			PreviousState State `json:"previous_state"`
+			NewState      State `json:"new_state"`
+		}
+		if err := json.Unmarshal(data, &message); err != nil {
+			return broken(node, err)
+		} else if message.Progress != nil && !message.Progress.HasQuorum {
+			return noQuorum(node)
+		} else if message.Event != nil {
+			if err := json.Unmarshal(message.Event, &fields); err != nil {
+				return broken(node, err)
+			}
+		}
+		s.query.Set("from", "after:"+message.Cursor)
+		route.failures = 0
+		s.markStarted()
+		if fields.Type != "" {
+			s.deliver(Event{
+				fields.Type, fields.Name.Identifier, fields.Name.Scope, fields.PreviousState, fields.NewState,
+				fields.Reason, message.Cursor, message.Event,
+			})
+		}
+	}
+	return nil
+}
+
+var transitions = map[State]string{
+	StateOpen: "circuit_opened", StateHalfOpen: "circuit_half_opened", StateClosed: "circuit_closed",
+}
+
+// offer takes a change of a standalone client's circuit.
+func (s *Subscription) offer(circuit name, from, to State, reason string) {
+	scopes, types := s.query["scopes"], s.query["events"]
+	if (len(s.names) == 0 || slices.Contains(s.names, circuit)) &&
+		(len(scopes) == 0 || slices.Contains(scopes, circuit.Scope)) &&
+		(len(types) == 0 || slices.Contains(types, "state_change") || slices.Contains(types, transitions[to])) {
+		s.local.put(Event{
+			Type: transitions[to], Circuit: circuit.Identifier, Scope: circuit.Scope,
+			PreviousState: from, NewState: to, Reason: reason,
+		})
+	}
+}
+
+func (s *Subscription) deliver(event Event) { s.client.protect(func() { s.callback(event) }) }

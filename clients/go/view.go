@@ -1,0 +1,86 @@
+package brama
+
+import (
+	"math"
+	"time"
+)
+
+const (
+	admitAll     = "all"
+	admitNone    = "none"
+	admitAsk     = "ask"
+	admitMissing = "missing"
+
+	// The generation of calls without a view. The node counts them for its current one.
+	noGeneration = -1
+)
+
+// A view is what a node has said about a circuit, with points in time in place of durations.
+type view struct {
+	tag        string
+	revision   uint64
+	admit      string
+	state      State
+	generation int64
+	reason     string
+	retryAt    instant
+	modeUntil  instant // 0 without a mode.
+	rampUntil  instant
+	rampTotal  time.Duration
+	rampMin    float64
+	holdAfter  int
+	slow       time.Duration
+	classes    map[string]classRule
+	offline    offlineRules
+	// Of a missing circuit: the rules below its own policy.
+	defaults offlineRules
+}
+
+// offlineRules are those of a breaker. failures and rate are off if they are 0.
+type offlineRules struct {
+	failures, minCalls int
+	rate               float64
+	window, open       time.Duration
+}
+
+var builtInRules = offlineRules{failures: 5, minCalls: 20, window: 10 * time.Second, open: time.Minute}
+
+// newView uses own only if the cluster does not have the circuit.
+func newView(message *circuitView, own *Policy, now instant) view {
+	rules := builtInRules
+	if sent := message.Offline; sent != nil {
+		rules = offlineRules{toInt(sent.Failures), toInt(sent.MinCalls), sent.Rate, sent.Window.duration(), sent.Open.orForever()}
+	}
+	switch message.Admit {
+	case admitAll, admitNone, admitAsk:
+	default:
+		return view{
+			revision: message.Revision, admit: admitMissing, state: StateClosed, generation: noGeneration,
+			classes: own.classRules(), offline: own.offlineRules(rules), defaults: rules,
+		}
+	}
+	ramp := message.Ramp
+	v := view{
+		tag: message.Tag, revision: message.Revision, admit: message.Admit, state: message.State,
+		generation: message.Generation, reason: message.Reason, retryAt: now.add(message.RetryAfter.orForever()),
+		rampTotal: ramp.Total.duration(), rampMin: ramp.Min,
+		holdAfter: toInt(message.HoldAfter), slow: message.Slow.duration(), classes: message.Classes, offline: rules,
+	}
+	if ramp.Elapsed < ramp.Total {
+		v.rampUntil = now.add((ramp.Total - ramp.Elapsed).duration())
+	}
+	if message.Mode != nil {
+		v.modeUntil = now.add(message.Mode.Remaining.orForever())
+	}
+	return v
+}
+
+func (v *view) missing() bool { return v.admit == admitMissing }
+
+// rampShare is the share of admitted calls before rampUntil.
+func (v *view) rampShare(now instant) float64 {
+	return max(v.rampMin, 1-float64(v.rampUntil.since(now))/float64(v.rampTotal))
+}
+
+// An int can have 32 bits.
+func toInt(count uint32) int { return int(min(count, math.MaxInt32)) }

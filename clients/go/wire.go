@@ -1,0 +1,237 @@
+package brama
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"time"
+)
+
+// The messages of fleet.proto, as far as the client needs them.
+
+type object = map[string]any
+
+type name struct {
+	Scope      string `json:"scope,omitempty"`
+	Identifier string `json:"identifier"`
+}
+
+func (n name) String() string {
+	if n.Scope == "" {
+		return n.Identifier
+	}
+	return n.Scope + " / " + n.Identifier
+}
+
+type millis uint64
+
+func (m millis) duration() time.Duration {
+	return time.Duration(min(m, millis(forever/time.Millisecond))) * time.Millisecond
+}
+
+// orForever is for optional fields whose absence means that there is no end.
+func (m *millis) orForever() time.Duration {
+	if m == nil {
+		return forever
+	}
+	return m.duration()
+}
+
+type clientInfo struct {
+	Instance string `json:"instance"`
+	Service  string `json:"service"`
+	Host     string `json:"host"`
+	Version  string `json:"version"`
+}
+
+type syncRequest struct {
+	Client    clientInfo       `json:"client"`
+	ClusterID string           `json:"cluster_id,omitempty"`
+	TimeoutMs int64            `json:"timeout_ms"`
+	Circuits  []wantedCircuit  `json:"circuits,omitempty"`
+	Session   *session         `json:"session,omitempty"`
+	Items     []*reportItem    `json:"items,omitempty"`
+	CanWait   bool             `json:"can_wait,omitempty"`
+	Acquire   []acquireRequest `json:"acquire,omitempty"`
+}
+
+type wantedCircuit struct {
+	Name     name            `json:"name"`
+	Tag      string          `json:"tag,omitempty"`
+	Seen     uint64          `json:"seen,omitempty"`
+	Register json.RawMessage `json:"register,omitempty"`
+}
+
+type session struct {
+	ID       string `json:"id"`
+	Sequence uint64 `json:"sequence"`
+}
+
+type acquireRequest struct {
+	Name     name   `json:"name"`
+	PermitID string `json:"permit_id"`
+}
+
+type reportItem struct {
+	Name       name   `json:"name"`
+	Generation *int64 `json:"generation,omitempty"`
+	callResults
+	PermitID     string       `json:"permit_id,omitempty"`
+	Reason       string       `json:"reason,omitempty"`
+	RetryAfterMs int64        `json:"retry_after_ms,omitempty"`
+	Results      *callResults `json:"results,omitempty"`
+	Consecutive  *summary     `json:"consecutive,omitempty"`
+}
+
+type callResults struct {
+	Summary summary           `json:"summary"`
+	Classes map[string]uint64 `json:"classes,omitempty"`
+	Sample  *sample           `json:"sample,omitempty"`
+	Order   []uint32          `json:"order,omitempty"`
+}
+
+type summary struct {
+	Successes        uint64 `json:"successes,omitempty"`
+	Failures         uint64 `json:"failures,omitempty"`
+	Slow             uint64 `json:"slow,omitempty"`
+	Ignored          uint64 `json:"ignored,omitempty"`
+	Rejected         uint64 `json:"rejected,omitempty"`
+	LeadingSuccesses uint64 `json:"leading_successes,omitempty"`
+	LeadingFailures  uint64 `json:"leading_failures,omitempty"`
+	LongestFailures  uint64 `json:"longest_failures,omitempty"`
+	TrailingFailures uint64 `json:"trailing_failures,omitempty"`
+}
+
+type sample struct {
+	Calls    uint64 `json:"calls,omitempty"`
+	Failures uint64 `json:"failures,omitempty"`
+	Slow     uint64 `json:"slow,omitempty"`
+}
+
+type syncResponse struct {
+	Header struct {
+		ClusterID string `json:"cluster_id"`
+	} `json:"header"`
+	HasQuorum bool          `json:"has_quorum"`
+	Pace      pace          `json:"pace"`
+	Views     []circuitView `json:"views"`
+	More      bool          `json:"more"`
+	Results   []struct {
+		Error *entryError `json:"error"`
+	} `json:"results"`
+	Permits []permitResult `json:"permits"`
+}
+
+type pace struct {
+	Report    millis  `json:"report_ms"`
+	MaxShare  float64 `json:"max_share"`
+	Heartbeat millis  `json:"heartbeat_ms"`
+	Spread    millis  `json:"spread_ms"`
+}
+
+type permitResult struct {
+	Answer *struct {
+		Admitted   bool   `json:"admitted"`
+		Generation int64  `json:"generation"`
+		PermitID   string `json:"permit_id"`
+	} `json:"answer"`
+	Pause millis      `json:"pause_ms"`
+	Error *entryError `json:"error"`
+}
+
+type entryError struct {
+	Reason  string `json:"reason"`
+	Message string `json:"message"`
+}
+
+func (e *entryError) from(node endpoint) *ClusterError {
+	return &ClusterError{Node: node.address, Reason: e.Reason, Err: errors.New(e.Message)}
+}
+
+type circuitView struct {
+	Name       name    `json:"name"`
+	Tag        string  `json:"tag"`
+	Revision   uint64  `json:"revision"`
+	Admit      string  `json:"admit"`
+	State      State   `json:"state"`
+	Generation int64   `json:"generation"`
+	Reason     string  `json:"reason"`
+	RetryAfter *millis `json:"retry_after_ms"`
+	Mode       *struct {
+		Remaining *millis `json:"remaining_ms"`
+	} `json:"mode"`
+	Ramp struct {
+		Elapsed millis  `json:"elapsed_ms"`
+		Total   millis  `json:"total_ms"`
+		Min     float64 `json:"min"`
+	} `json:"ramp"`
+	Suspension *suspension          `json:"suspension"`
+	HoldAfter  uint32               `json:"hold_after"`
+	Slow       millis               `json:"slow_ms"`
+	Classes    map[string]classRule `json:"classes"`
+	Report     *reporting           `json:"report"`
+	Offline    *struct {
+		Failures uint32  `json:"failures"`
+		Rate     float64 `json:"rate"`
+		MinCalls uint32  `json:"min_calls"`
+		Window   millis  `json:"window_ms"`
+		Open     *millis `json:"open_ms"`
+	} `json:"offline"`
+	Unregistered bool        `json:"unregistered"`
+	Error        *entryError `json:"error"`
+}
+
+type suspension struct {
+	Revision  uint64   `json:"revision"`
+	Sessions  []string `json:"sessions"`
+	Remaining *millis  `json:"remaining_ms"`
+	Reason    string   `json:"reason"`
+}
+
+type classRule struct {
+	Ignored   bool   `json:"ignored"`
+	HoldAfter uint32 `json:"hold_after"`
+}
+
+type reporting struct {
+	Failures      bool     `json:"failures"`
+	NextSuccess   bool     `json:"next_success"`
+	SlowCalls     bool     `json:"slow_calls"`
+	RetryAfter    bool     `json:"retry_after"`
+	Share         *float64 `json:"share"`
+	FailureFactor float64  `json:"failure_factor"`
+	Burst         millis   `json:"burst_ms"`
+	Every         millis   `json:"every_ms"`
+	EveryCalls    uint64   `json:"every_calls"`
+	Rates         bool     `json:"rates"`
+	Order         bool     `json:"order"`
+}
+
+// limit is the interval of regular reports if the client wants this one.
+func (r *reporting) limit(interval time.Duration) time.Duration {
+	if r.Every == 0 {
+		return interval
+	}
+	return min(interval, r.Every.duration())
+}
+
+// encode takes only values that JSON can express: Policy.encode lets no NaN pass.
+func encode(message any) []byte {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(message); err != nil {
+		panic(err)
+	}
+	return bytes.TrimSpace(text.Bytes())
+}
+
+func randomID() string {
+	var id [16]byte
+	if _, err := rand.Read(id[:]); err != nil {
+		panic(err) // As rand.Read itself does from Go 1.24 on.
+	}
+	return hex.EncodeToString(id[:])
+}
