@@ -106,7 +106,7 @@ func (c *Call) end(o outcome) {
 	}
 }
 
-// Many libraries, such as gRPC, have an error of their own for a cancellation. So ctx decides first.
+// Libraries such as gRPC have an error of their own for a cancellation, so ctx matters too.
 func isCancelled(ctx context.Context, err error) bool {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):

@@ -54,7 +54,7 @@ type Circuit struct {
 func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	circuit := name{settings.Scope, settings.Name}
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
-		return nil, configError("the name and the scope of %.300q must be 1 to 255 bytes without control characters", circuit)
+		return nil, configError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit)
 	}
 	g := c.findGate(circuit)
 	if g == nil {

@@ -29,11 +29,14 @@ type Client struct {
 	ctx  context.Context
 	stop context.CancelCauseFunc
 	// It is closed when the last goroutine ends after stop.
-	done chan struct{}
+	done    chan struct{}
+	closing atomic.Bool
 
 	// The client is standalone or closed.
-	alone        atomic.Bool
-	streamNode   atomic.Int32
+	alone atomic.Bool
+	// The number of complete streams, and the index of the node that has begun the last one.
+	streams, streamNode atomic.Int32
+	// The goroutine for OnStateChange was started.
 	hasCallbacks atomic.Bool
 	// These change only with applying held. The pointer to the id changes only with the id.
 	applying sync.Mutex
@@ -67,8 +70,11 @@ func NewClient(config Config) (*Client, error) {
 		return nil, err
 	}
 	host, _ := os.Hostname() // The name is only for people.
+	info := clientInfo{
+		Instance: randomID(), Service: cmp.Or(config.Service, "go"), Host: cmp.Or(host, "unknown"), Version: "go/" + Version,
+	}
 	c := &Client{
-		config: config, info: clientInfo{randomID(), cmp.Or(config.Service, "go"), cmp.Or(host, "unknown"), "go/" + Version},
+		config: config, info: info,
 		timekeeper: &timekeeper{wake: newSignal(), checks: map[*gate]instant{}},
 		callbacks:  newMailbox[func()](), acquiring: make(chan struct{}, maxAcquiring), done: make(chan struct{}),
 		gates: map[name]*gate{}, warnedAt: map[string]instant{},
@@ -118,30 +124,33 @@ func (c *Client) Flush(ctx context.Context) error {
 // Close flushes, ends all subscriptions, and returns when the goroutines and connections of the
 // client have ended. The error says that outcomes are lost, or that a callback still runs. Local
 // breakers decide about later calls. Close can be called more than once.
-func (c *Client) Close(ctx context.Context) error {
-	err := c.Flush(ctx)
-	c.declaring.Lock()
-	c.mu.Lock()
-	if c.ctx.Err() == nil {
-		c.alone.Store(true)
-		if c.stop(ErrClosed); c.goroutines == 0 {
-			close(c.done)
-		}
-	}
-	c.mu.Unlock()
-	c.declaring.Unlock()
-	c.network.close()
-
-	// The goroutines end at once, even if the flush has used up the time. Only a callback can block.
+func (c *Client) Close(ctx context.Context) (err error) {
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
+	if c.closing.CompareAndSwap(false, true) {
+		err = c.Flush(ctx)
+		c.shutDown()
+	}
 	sleep(ctx, forever, c.done)
+	// The flush can have used up the time. The goroutines end at once, unless a callback blocks.
 	sleep(context.Background(), time.Second, c.done)
 	select {
 	case <-c.done:
 		return err
 	default:
-		return cmp.Or(err, fmt.Errorf("brama: a callback still runs: %w", ctx.Err()))
+		return cmp.Or(err, fmt.Errorf("brama: a callback or another Close still runs: %w", ctx.Err()))
+	}
+}
+
+func (c *Client) shutDown() {
+	c.network.close()
+	c.declaring.Lock()
+	defer c.declaring.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.alone.Store(true)
+	if c.stop(ErrClosed); c.goroutines == 0 {
+		close(c.done)
 	}
 }
 
@@ -238,6 +247,12 @@ func (c *Client) connect(g *gate) {
 		c.spawn(w.run)
 	}
 	c.registrar.add(g)
+}
+
+func (c *Client) identity() clientInfo {
+	info := c.info
+	info.Dropped = c.reporter.dropped.Load()
+	return info
 }
 
 func (c *Client) clusterID() string { return *c.cluster.Load() }

@@ -75,7 +75,7 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 	})
 }
 
-// Reset closes the circuit for all clients, and clears its failure count. It needs the role operate.
+// Reset closes the circuit for all clients, and clears its failures. It needs the role operate.
 func (c *Circuit) Reset(ctx context.Context, reason string) error {
 	return c.command(ctx, "/reset", reason, object{}, func(g *gate, now instant) {
 		g.breaker.close()
@@ -103,7 +103,7 @@ func (c *Circuit) command(ctx context.Context, path, reason string, body object,
 	if err := client.call(ctx, request{http.MethodPost, c.path(path), encode(body), false}, &struct{}{}); err != nil {
 		return err
 	}
-	// The next call of this process must see the command. If this fails, the stream brings the view.
+	// The next call must see the command. If this fails, the stream brings the view.
 	_ = c.syncView(ctx, g.wanted)
 	return nil
 }

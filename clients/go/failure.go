@@ -45,7 +45,15 @@ type failure struct {
 	retryAfter    time.Duration
 }
 
-// describe allocates only what err.Error does, and the class of a status.
+// statusClasses has the class of each HTTP status.
+var statusClasses = func() (classes [600]string) {
+	for status := 100; status < len(classes); status++ {
+		classes[status] = strconv.Itoa(status)
+	}
+	return classes
+}()
+
+// describe allocates only for the methods of err, and to shorten a very long text.
 func describe(ctx context.Context, err error) failure {
 	if err == nil {
 		return failure{reason: "the call was not successful"}
@@ -63,8 +71,8 @@ func describe(ctx context.Context, err error) failure {
 		f.class = cut(f.class, maxClassBytes)
 	case found.timeout || (hasDeadline && time.Until(deadline) <= 0) || errors.Is(err, context.DeadlineExceeded):
 		f.class = "timeout"
-	case found.status >= 100 && found.status < 600:
-		f.class = strconv.Itoa(found.status)
+	case found.status >= 100 && found.status < len(statusClasses):
+		f.class = statusClasses[found.status]
 	default:
 		f.class = cut(found.typeName, maxClassBytes)
 	}

@@ -20,6 +20,9 @@ type gate struct {
 	name   name
 	// Set while calls need neither a decision nor timing. Then admission takes no lock.
 	fast atomic.Pointer[grant]
+	// The same while the cluster rejects all calls, and those calls, which are in no item yet.
+	fastRejection atomic.Pointer[RejectedError]
+	rejections    atomic.Uint64
 
 	mu sync.Mutex
 	// The grant of ordinary calls.
@@ -96,6 +99,9 @@ func newGate(client *Client, circuit name, declared registration) *gate {
 func (g *gate) admit(ctx context.Context) (ticket, error) {
 	if current := g.fast.Load(); current != nil {
 		return ticket{grant: current}, nil
+	} else if rejection := g.fastRejection.Load(); rejection != nil {
+		g.rejections.Add(1)
+		return ticket{}, rejection
 	}
 	now := clock()
 	g.mu.Lock()
@@ -110,7 +116,7 @@ func (g *gate) admit(ctx context.Context) (ticket, error) {
 		if granted != nil {
 			return g.start(granted, now), nil
 		} else if waitUntil == 0 {
-			g.outcomes.old.calls.add(rejected, 1)
+			g.rejections.Add(1)
 			return ticket{}, g.rejection
 		}
 		changed := g.changes.channel()
@@ -151,7 +157,10 @@ func (g *gate) decide(now, deadline instant) (*grant, instant) {
 	case g.holdUntil != never:
 		return g.reject(g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
-		return g.reject(v.reason, retryHint{at: v.retryAt})
+		if g.reject(v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
+			g.fastRejection.Store(g.rejection)
+		}
+		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, deadline)
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
@@ -245,6 +254,9 @@ func (g *gate) refresh(now instant) {
 	if g.fast.Load() != fast {
 		g.fast.Store(fast)
 	}
+	if g.fastRejection.Load() != nil {
+		g.fastRejection.Store(nil) // The next call sets it again.
+	}
 	g.quiet = nil
 	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) {
 		g.quiet = g.current
@@ -254,7 +266,7 @@ func (g *gate) refresh(now instant) {
 		g.share = min(*g.report.Share, g.client.pace.Load().MaxShare)
 	}
 	// The call that makes a report due is not quiet. Afterwards the report is due already.
-	g.room = 1 << 29 // The longest run of an order is twice as long.
+	g.room = maxCount / 4
 	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.calls(); limit > calls {
 		g.room = limit - calls - 1
 	}

@@ -45,7 +45,7 @@ func (g *gate) end(t ticket, o outcome) {
 		g.countSlow(t.grant, now)
 	}
 	switch {
-	case o.kind == ignored || (o.kind == failed && g.view.classes[o.class].Ignored):
+	case o.kind == ignored || g.isOldProbe(t.grant) || (o.kind == failed && g.view.classes[o.class].Ignored):
 		if b := g.breaker; b != nil && b.probe == t.grant {
 			b.probe = nil
 		}
@@ -140,6 +140,11 @@ func (g *gate) isOrdinary(granted *grant) bool {
 		(granted.generation == g.current.generation || granted.generation == noGeneration)
 }
 
+// isOldProbe reports whether the call must only return its permit.
+func (g *gate) isOldProbe(granted *grant) bool {
+	return granted.permit != "" && granted.epoch != g.current.epoch
+}
+
 func (g *gate) ruleOf(o *outcome) string {
 	if _, own := g.view.classes[o.class]; own {
 		return o.class
@@ -172,7 +177,7 @@ func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 		b.open(publicReason(o.reason), now.add(v.offline.open))
 	case b == nil && g.holdUntil == never:
 		if now.since(r.began)/time.Duration(limit) <= g.report.Burst.duration() {
-			i.picked.add(failed, min(r.unpicked, i.results.Failures-i.picked.Failures))
+			i.picked.add(failed, r.unpicked)
 		}
 		g.client.reporter.hurry(g, urgent)
 		if config := &g.client.config; config.OnUnreachable == UnreachableAllow {
@@ -210,8 +215,8 @@ func (g *gate) beginEpoch(now instant) {
 // record adds outcomes to their item, and returns it.
 func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *item {
 	w, reporter := &g.outcomes, g.client.reporter
-	if granted.epoch != g.current.epoch && granted.permit != "" {
-		granted = &grant{epoch: g.current.epoch, permit: granted.permit}
+	if g.isOldProbe(granted) {
+		granted, o = &grant{granted.generation, g.current.epoch, granted.permit}, &outcome{kind: ignored}
 	}
 	// Late calls between current ones would use up the items.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
@@ -240,9 +245,13 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 // settle must precede each use of the outcomes, and each change of the current grant.
 func (g *gate) settle(now instant) {
 	g.settleSuccesses()
+	if g.rejections.Load() > 0 {
+		g.outcomes.old.calls.add(rejected, g.rejections.Swap(0))
+	}
 	if p := g.client.timekeeper.pauseBefore(now); p != g.lastPause {
 		if g.lastPause = p; p.length > g.maxAge() {
 			g.beginEpoch(now)
+			g.endHold()
 		}
 	}
 	g.outcomes.expire(g.oldBefore(now))

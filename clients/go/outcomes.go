@@ -7,6 +7,10 @@ const (
 	maxClasses = 16
 	// A longer order is left out. The node can do without it.
 	maxRuns = 256
+	// The node's limit for each count of an item. A busy process reaches it in a long outage.
+	maxCount = 1_000_000_000
+	// The most items into which one report splits the old outcomes.
+	maxOldItems = 32
 )
 
 // A kind is that of an outcome. The first three are the codes of ReportItem.order.
@@ -54,6 +58,17 @@ func (s *summary) addTotals(other *summary) {
 	s.add(rejected, other.Rejected)
 }
 
+// takeTotals removes as many outcomes as fit into an item. It loses their order.
+func (s *summary) takeTotals() (part summary) {
+	var rest summary
+	for k, count := range [...]uint64{s.Successes, s.Failures, s.Slow, s.Ignored, s.Rejected} {
+		part.add(kind(k), min(count, maxCount))
+		rest.add(kind(k), count-min(count, maxCount))
+	}
+	*s = rest
+	return part
+}
+
 // calls are those that count for rates.
 func (s *summary) calls() uint64 { return s.Successes + s.Failures + s.Slow }
 
@@ -87,13 +102,14 @@ func (t *tally) count(o *outcome, count uint64, withOrder bool) {
 func (t *tally) encode(period *tally) callResults {
 	results, ordered := callResults{Summary: t.summary, Classes: t.classes}, t
 	if period != nil {
-		results.Sample, ordered = &sample{period.calls(), period.Failures, period.Slow}, period
+		scale := period.calls()/maxCount + 1
+		results.Sample, ordered = &sample{period.calls() / scale, period.Failures / scale, period.Slow / scale}, period
 	}
 	var listed uint64
 	for _, run := range ordered.order {
 		listed += uint64(run / 4)
 	}
-	if listed == ordered.calls() {
+	if listed == ordered.calls() && listed < maxCount {
 		results.Order = ordered.order
 	}
 	return results
@@ -174,7 +190,7 @@ func (w *outcomes) itemFor(g *grant, k kind, rule string, now instant) *item {
 	if count := len(w.items); count > 0 && g.permit == "" {
 		last := &w.items[count-1]
 		sameRule := k != failed || last.results.Failures == 0 || last.rule == rule || count >= maxItems/2
-		if last.generation == g.generation && sameRule && !last.complete {
+		if last.generation == g.generation && sameRule && !last.complete && last.calls.total() < maxCount/2 {
 			return last
 		}
 	}
@@ -214,13 +230,9 @@ type takenItem struct {
 
 // take removes all items. Only a regular report has the sample of the current generation.
 func (w *outcomes) take(circuit name, report *reporting, generation int64, regular bool) []takenItem {
-	items := slices.Clone(w.items)
+	items := append(w.takeOld(), w.items...)
 	clear(w.items)
 	w.items = w.items[:0]
-	if !w.old.isEmpty() {
-		w.old.lastFailure.retryAfter = 0
-		items, w.old = slices.Insert(items, 0, w.old), item{}
-	}
 	period, carrier := w.period, -1
 	if regular {
 		w.period = item{}
@@ -246,4 +258,16 @@ func (w *outcomes) take(circuit name, report *reporting, generation int64, regul
 		taken[index] = takenItem{items[index].encode(circuit, report, samples), items[index].began}
 	}
 	return taken
+}
+
+func (w *outcomes) takeOld() (items []item) {
+	for old := &w.old; !old.isEmpty() && len(items) < maxOldItems; {
+		part := item{hasSlow: old.hasSlow, lastFailure: failure{reason: old.lastFailure.reason}}
+		part.calls, part.results = tally{summary: old.calls.takeTotals()}, tally{summary: old.results.takeTotals()}
+		if old.calls.total() == 0 {
+			*old = item{}
+		}
+		items = append(items, part)
+	}
+	return items
 }

@@ -49,11 +49,9 @@ func (c *Client) requestPermit(ctx context.Context, g *gate, id string) (result 
 	}
 	for route := c.route(); ctx.Err() == nil; {
 		response, err := c.sync(ctx, route.node(), request)
-		if err == nil && len(response.Permits) == 1 {
+		if err == nil {
 			result = response.Permits[0]
 			return result, unsure || (result.Error != nil && result.Error.Reason == reasonUnknown)
-		} else if err == nil {
-			break
 		} else if !err.temporary() {
 			c.warn("cannot get the permit for a probe", "circuit", g.name.String(), "error", err)
 			break

@@ -14,7 +14,7 @@ const (
 	// The cluster forgets a session after ten minutes. Then a repeated batch could count twice.
 	retryLimit = 8 * time.Minute
 	// These leave room in a request for all items of one more circuit.
-	batchItems = 1000 - maxItems - 2
+	batchItems = 1000 - maxItems - maxOldItems - 1
 	batchBytes = 128 << 10
 )
 
@@ -220,7 +220,7 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 		if err == nil {
 			r.setSession(session{stamp.ID, stamp.Sequence + 1})
 			for index, result := range response.Results {
-				if result.Error != nil && index < len(b.request.Items) {
+				if result.Error != nil {
 					r.drop(b.request.Items[index:index+1], result.Error.from(route.node()))
 				}
 			}

@@ -2,6 +2,7 @@ package brama
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"time"
@@ -12,10 +13,14 @@ func (c *Client) sync(ctx context.Context, node endpoint, message syncRequest) (
 	ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout())
 	defer cancel()
 	deadline, _ := ctx.Deadline()
-	message.Client, message.TimeoutMs = c.info, nodeTimeout(time.Until(deadline))
+	message.Client, message.TimeoutMs = c.identity(), nodeTimeout(time.Until(deadline))
 	var response syncResponse
-	if err := c.network.exchange(ctx, node, request{http.MethodPost, "/v1/client/sync", encode(message), true}, &response); err != nil {
+	post := request{method: http.MethodPost, path: "/v1/client/sync", body: encode(message), repeatable: true}
+	if err := c.network.exchange(ctx, node, post, &response); err != nil {
 		return nil, err
+	}
+	if len(response.Results) != len(message.Items) || len(response.Permits) != len(message.Acquire) {
+		return nil, broken(node, errors.New("the response lacks results"))
 	}
 	if response.HasQuorum {
 		c.apply(&response, false)

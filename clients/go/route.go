@@ -34,7 +34,7 @@ func (r *route) next(ctx context.Context, err *ClusterError) {
 	c := r.client
 	c.logger().Debug("brama: a request has failed", "error", err)
 	r.failures++
-	stays := r.followsStream && err.Reason == reasonNoLeader && c.crowdDelay() > 0
+	stays := r.followsStream && err.Reason == reasonNoLeader && c.crowdDelay() > 0 && c.streams.Load() > 0
 	if rounds := r.failures / len(c.nodes); stays || r.failures%len(c.nodes) == 0 {
 		sleep(ctx, jitter(min(firstPause<<min(max(rounds-1, 0), 5), longestPause), 0.5, 1), nil)
 	}

@@ -49,7 +49,10 @@ var builtInRules = offlineRules{failures: 5, minCalls: 20, window: 10 * time.Sec
 func newView(message *circuitView, own *Policy, now instant) view {
 	rules := builtInRules
 	if sent := message.Offline; sent != nil {
-		rules = offlineRules{toInt(sent.Failures), toInt(sent.MinCalls), sent.Rate, sent.Window.duration(), sent.Open.orForever()}
+		rules = offlineRules{
+			failures: toInt(sent.Failures), minCalls: toInt(sent.MinCalls), rate: sent.Rate,
+			window: sent.Window.duration(), open: sent.Open.orForever(),
+		}
 	}
 	switch message.Admit {
 	case admitAll, admitNone, admitAsk:

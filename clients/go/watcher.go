@@ -75,7 +75,7 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 	gates := slices.Clone(w.gates)
 	w.mu.Unlock()
 	timeout := c.attemptTimeout()
-	request := syncRequest{Client: c.info, ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
+	request := syncRequest{Client: c.identity(), ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
 	for _, g := range gates {
 		request.Circuits = append(request.Circuits, g.watched())
 	}
@@ -105,7 +105,8 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 		}
 		if !message.HasQuorum {
 			// The node does not send the views of this message again.
-			if leaveAt = min(leaveAt, now.add(noQuorumLimit)); !complete || len(message.Views) > 0 || now >= leaveAt {
+			leaveAt = min(leaveAt, now.add(noQuorumLimit+c.crowdDelay()))
+			if !complete || len(message.Views) > 0 || now >= leaveAt {
 				return noQuorum(node)
 			}
 			continue
@@ -131,6 +132,7 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 // onComplete follows the last of the first messages.
 func (w *watcher) onComplete(s *stream, circuits int, now instant) {
 	w.client.streamNode.Store(int32(w.route.index))
+	w.client.streams.Add(1)
 	w.setOfflineAt(never)
 	w.mu.Lock()
 	w.stream, w.watched, w.reopenAt = s, circuits, now.add(time.Duration(circuits)*lifePerCircuit)
@@ -146,7 +148,10 @@ func (w *watcher) onComplete(s *stream, circuits int, now instant) {
 
 func (w *watcher) close(s *stream) {
 	w.mu.Lock()
-	w.stream = nil
+	if w.stream != nil {
+		w.stream = nil
+		w.client.streams.Add(-1)
+	}
 	w.mu.Unlock()
 	s.close()
 }
@@ -154,7 +159,7 @@ func (w *watcher) close(s *stream) {
 func (w *watcher) leave(ctx context.Context, err *ClusterError) {
 	c, now := w.client, clock()
 	if w.connected() {
-		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter))
+		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter + c.crowdDelay()))
 	}
 	if now >= w.offlineAt && !w.warned {
 		w.warned = true

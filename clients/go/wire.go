@@ -44,6 +44,7 @@ type clientInfo struct {
 	Service  string `json:"service"`
 	Host     string `json:"host"`
 	Version  string `json:"version"`
+	Dropped  uint64 `json:"dropped_outcomes,omitempty"`
 }
 
 type syncRequest struct {

@@ -1,0 +1,211 @@
+package brama
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// The tests wait for so long for what must happen.
+const patience = time.Minute
+
+var (
+	background  = context.Background()
+	errBoom     = errors.New("boom")
+	nodeProgram = os.Getenv("BRAMA_BIN")
+	// What TestMain does after the tests, last first.
+	cleanups []func()
+	// One node from `brama init`, with TLS and a token. The first test that needs it starts it.
+	sharedNode = sync.OnceValues(startNode)
+)
+
+func TestMain(m *testing.M) {
+	for _, entry := range os.Environ() {
+		if key, _, _ := strings.Cut(entry, "="); strings.HasPrefix(key, "BRAMA_") {
+			os.Unsetenv(key)
+		}
+	}
+	m.Run()
+	for index := range cleanups {
+		cleanups[len(cleanups)-1-index]()
+	}
+}
+
+func startNode() (Config, error) {
+	folder, err := os.MkdirTemp("", "brama-")
+	if err != nil {
+		return Config{}, err
+	}
+	cleanups = append(cleanups, func() { os.RemoveAll(folder) })
+	port, release := reservePort(0, 10)
+	cleanups = append(cleanups, release)
+	setup := exec.Command(nodeProgram, "init", folder, "--host", "127.0.0.1", "--port", fmt.Sprint(port))
+	if output, err := setup.CombinedOutput(); err != nil {
+		return Config{}, fmt.Errorf("%w: %s", err, output)
+	}
+	node := exec.Command(nodeProgram, "serve", "--config", filepath.Join(folder, "node1.toml"), "--log-level", "error")
+	node.Stderr = os.Stderr
+	if err := node.Start(); err != nil {
+		return Config{}, err
+	}
+	cleanups = append(cleanups, func() {
+		node.Process.Kill()
+		node.Wait()
+	})
+	config := Config{
+		Endpoints: []string{fmt.Sprintf("127.0.0.1:%d", port)},
+		CA:        filepath.Join(folder, "ca.crt"), TokenFile: filepath.Join(folder, "admin.token"),
+		// A busy machine must not make a client decide offline.
+		Timeout: patience, AcquireTimeout: patience, UnreachableAfter: time.Hour, Logger: silent,
+	}
+	client, err := NewClient(config)
+	if err != nil {
+		return config, err
+	}
+	defer client.Close(background)
+	// Unlike a request, a report also waits for the node to know its first token.
+	if err := client.MustCircuit(Settings{Name: "start"}).Do(background, succeed); err != nil {
+		return config, err
+	}
+	return config, client.Flush(background)
+}
+
+// reservePort finds a port from which all offsets are free. As in the other test suites of the
+// project, UDP sockets mark them until release.
+func reservePort(offsets ...int) (first int, release func()) {
+	for {
+		first := 20_000 + rand.IntN(11_900)
+		var marks []io.Closer
+		release := func() {
+			for _, mark := range marks {
+				mark.Close()
+			}
+		}
+		free := 0
+		for _, offset := range offsets {
+			address := fmt.Sprintf("127.0.0.1:%d", first+offset)
+			if mark, err := net.ListenPacket("udp", address); err == nil {
+				marks = append(marks, mark)
+				if trial, err := net.Listen("tcp", address); err == nil && trial.Close() == nil {
+					free++
+				}
+			}
+		}
+		if free == len(offsets) {
+			return first, release
+		}
+		release()
+	}
+}
+
+var silent = slog.New(slog.NewTextHandler(io.Discard, nil))
+
+func clusterConfig(t testing.TB) Config {
+	t.Helper()
+	if nodeProgram == "" {
+		t.Skip("BRAMA_BIN must name the node's program: run clients/go/check")
+	}
+	config, err := sharedNode()
+	must(t, err)
+	return config
+}
+
+// unreachableConfig names a port on which nothing listens.
+func unreachableConfig(t testing.TB) Config {
+	port, release := reservePort(0)
+	t.Cleanup(release)
+	return Config{Endpoints: []string{fmt.Sprintf("127.0.0.1:%d", port)}, Timeout: 50 * time.Millisecond, Logger: silent}
+}
+
+func newClient(t testing.TB, config Config) *Client {
+	t.Helper()
+	client, err := NewClient(config)
+	must(t, err)
+	t.Cleanup(func() { client.Close(background) })
+	return client
+}
+
+func standalone(t testing.TB, settings Settings) *Circuit {
+	settings.Name = "pay"
+	return newClient(t, Config{Standalone: true, Timeout: patience, Logger: silent}).MustCircuit(settings)
+}
+
+// connected is a new circuit of a new client, once the stream has brought its view.
+func connected(t testing.TB, settings Settings) *Circuit {
+	t.Helper()
+	client := newClient(t, clusterConfig(t))
+	if settings.Name == "" {
+		settings.Name = randomID()
+	}
+	circuit := client.MustCircuit(settings)
+	must(t, circuit.Register(background))
+	eventually(t, "the stream", func() bool {
+		circuit.gate.mu.Lock()
+		defer circuit.gate.mu.Unlock()
+		return circuit.gate.streamed && circuit.gate.offlineAt == never
+	})
+	return circuit
+}
+
+func succeed(context.Context) error { return nil }
+
+func fail(context.Context) error { return errBoom }
+
+func status(t testing.TB, circuit *Circuit) Status {
+	t.Helper()
+	found, err := circuit.Status(background)
+	must(t, err)
+	return found
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func equal[T comparable](t testing.TB, found, expected T) {
+	t.Helper()
+	if found != expected {
+		t.Fatalf("found %+v, expected %+v", found, expected)
+	}
+}
+
+func matches(t testing.TB, err, target error) {
+	t.Helper()
+	if !errors.Is(err, target) {
+		t.Fatalf("found the error %v, expected %v", err, target)
+	}
+}
+
+func eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(patience); !holds(); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("waited in vain for %s", what)
+		}
+	}
+}
+
+func receive[T any](t testing.TB, values <-chan T) T {
+	t.Helper()
+	select {
+	case value := <-values:
+		return value
+	case <-time.After(patience):
+		t.Fatal("nothing was sent")
+		panic("unreachable")
+	}
+}
