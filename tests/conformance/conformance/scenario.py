@@ -64,15 +64,19 @@ class Run:
             self._step("flush", client)
 
     def _step(self, op: str, client: str = "a", scope: str = "", times: int = 1, **fields: object) -> None:
-        self._client = client
-        self._name = {"identifier": self._id} | ({"scope": scope} if scope else {})
         patience = self._patience if "until" in fields else 0
         expected = fields.pop("until", None) or fields.pop("expect", {})
         assert isinstance(expected, dict)
         calls = str(fields.pop("calls", "")) * int(str(fields.pop("calls_repeat", 1)))
+        before = fields.pop("before", {})
+        assert isinstance(before, dict)
         action = getattr(self, f"do_{op}", partial(self._ask, op))
 
         def answer() -> Json:
+            if before:
+                self._step(**before)
+            self._client = client
+            self._name = {"identifier": self._id} | ({"scope": scope} if scope else {})
             if calls:
                 self.do_calls(calls)
             began = time.monotonic()
