@@ -155,6 +155,8 @@ func TestCallsFromBeforeASuspensionOpenNothing(t *testing.T) {
 	keeper.mu.Lock()
 	keeper.lastTick.Add(-int64(2 * time.Minute))
 	keeper.mu.Unlock()
+	fresh, err := circuit.Allow(background)
+	must(t, err)
 	for index := range calls {
 		calls[index].Done(context.DeadlineExceeded)
 	}
@@ -162,7 +164,8 @@ func TestCallsFromBeforeASuspensionOpenNothing(t *testing.T) {
 	equal(t, found.State, StateClosed)
 	equal(t, found.Totals, Totals{Failures: 3})
 
-	circuit.Do(background, fail)
+	// The first call after the pause counts, as that of a serverless function must.
+	fresh.Done(errBoom)
 	circuit.Do(background, fail)
 	equal(t, status(t, circuit).State, StateOpen)
 }

@@ -23,6 +23,8 @@ type gate struct {
 	// The same while the cluster rejects all calls, and those calls, which are in no item yet.
 	fastRejection atomic.Pointer[RejectedError]
 	rejections    atomic.Uint64
+	// The last pause of the process that the fast paths have taken into account.
+	lastPause atomic.Pointer[pause]
 
 	mu sync.Mutex
 	// The grant of ordinary calls.
@@ -40,13 +42,15 @@ type gate struct {
 	report    reporting
 	streamed  bool    // A stream has sent report, and still runs.
 	offlineAt instant // never while there is a stream.
-	breaker   *breaker
-	outcomes  outcomes
-	timed     timedCalls
-	runs      []run
+	// After a pause of the process, calls wait for a new stream until this time.
+	staleUntil   instant
+	settledPause *pause
+	breaker      *breaker
+	outcomes     outcomes
+	timed        timedCalls
+	runs         []run
 	// Outcomes from before this time must not open the circuit.
 	recoveredAt       instant
-	lastPause         *pause
 	reportNextSuccess bool
 
 	holdUntil  instant // never without a hold.
@@ -91,19 +95,22 @@ func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
 		client: client, name: circuit, registration: declared,
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
-		holdUntil: never, state: StateClosed, lastPause: client.timekeeper.lastPause.Load(),
+		holdUntil: never, state: StateClosed, settledPause: client.timekeeper.lastPause.Load(),
 	}
 }
 
 // admit waits for at most AcquireTimeout. Its error is a *RejectedError, or that of ctx.
 func (g *gate) admit(ctx context.Context) (ticket, error) {
+	now := clock()
+	if g.client.timekeeper.pauseBefore(now) != g.lastPause.Load() {
+		g.update(func(instant) {})
+	}
 	if current := g.fast.Load(); current != nil {
 		return ticket{grant: current}, nil
 	} else if rejection := g.fastRejection.Load(); rejection != nil {
 		g.rejections.Add(1)
 		return ticket{}, rejection
 	}
-	now := clock()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
@@ -147,6 +154,9 @@ func (g *gate) decide(now, deadline instant) (*grant, instant) {
 		if until := min(deadline, g.awaitRegistration(now)); now < until {
 			return nil, until
 		}
+	}
+	if until := min(deadline, g.staleUntil, g.offlineAt); now < until {
+		return nil, until
 	}
 	g.refresh(now)
 	switch {
@@ -229,7 +239,8 @@ func (g *gate) refresh(now instant) {
 	g.refreshBreaker(now)
 	v, b := &g.view, g.breaker
 	state, reason := v.state, v.reason
-	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never && now >= v.rampUntil
+	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never &&
+		now >= max(v.rampUntil, g.staleUntil)
 	if b != nil {
 		switch g.localChoice() {
 		case UnreachableLocal:
@@ -256,6 +267,9 @@ func (g *gate) refresh(now instant) {
 	}
 	if g.fastRejection.Load() != nil {
 		g.fastRejection.Store(nil) // The next call sets it again.
+	}
+	if g.lastPause.Load() != g.settledPause {
+		g.lastPause.Store(g.settledPause)
 	}
 	g.quiet = nil
 	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) {

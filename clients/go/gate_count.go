@@ -248,8 +248,9 @@ func (g *gate) settle(now instant) {
 	if g.rejections.Load() > 0 {
 		g.outcomes.old.calls.add(rejected, g.rejections.Swap(0))
 	}
-	if p := g.client.timekeeper.pauseBefore(now); p != g.lastPause {
-		if g.lastPause = p; p.length > g.maxAge() {
+	if p := g.client.timekeeper.pauseBefore(now); p != g.settledPause {
+		if g.settledPause = p; p.length > g.maxAge() {
+			g.staleUntil = now.add(g.client.config.AcquireTimeout)
 			g.beginEpoch(now)
 			g.endHold()
 		}

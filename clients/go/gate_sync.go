@@ -109,6 +109,9 @@ func (g *gate) onNewCluster() {
 
 func (g *gate) onView(message *circuitView, fromStream bool) {
 	g.update(func(now instant) {
+		if fromStream {
+			g.staleUntil = 0
+		}
 		if message.Report != nil && (fromStream || !g.streamed) {
 			g.report, g.streamed = *message.Report, fromStream
 			g.reportNextSuccess = g.reportNextSuccess || g.report.NextSuccess

@@ -111,11 +111,16 @@ func reservePort(offsets ...int) (first int, release func()) {
 
 var silent = slog.New(slog.NewTextHandler(io.Discard, nil))
 
-func clusterConfig(t testing.TB) Config {
+func needNodeProgram(t testing.TB) {
 	t.Helper()
 	if nodeProgram == "" {
 		t.Skip("BRAMA_BIN must name the node's program: run clients/go/check")
 	}
+}
+
+func clusterConfig(t testing.TB) Config {
+	t.Helper()
+	needNodeProgram(t)
 	config, err := sharedNode()
 	must(t, err)
 	return config

@@ -32,7 +32,11 @@ import (
 // The commands of the README install the module from a git URL, and its examples run against a
 // cluster from `brama init`.
 func TestTheReadmeWorksAfterAnInstallation(t *testing.T) {
-	config, folder := clusterConfig(t), t.TempDir()
+	needNodeProgram(t)
+	// The examples have fixed names, so each run needs a new cluster.
+	config, err := startNode()
+	must(t, err)
+	folder := t.TempDir()
 	readme, err := os.ReadFile("README.md")
 	must(t, err)
 	blocks := func(language string) (texts []string) {
@@ -83,5 +87,5 @@ func TestTheReadmeWorksAfterAnInstallation(t *testing.T) {
 			t.Errorf("the output lacks %q:\n%s", line, output)
 		}
 	}
-	equal(t, status(t, connected(t, Settings{Name: "payments"})).Totals, Totals{Successes: 1})
+	equal(t, status(t, newClient(t, config).MustCircuit(Settings{Name: "payments"})).Totals, Totals{Successes: 1})
 }

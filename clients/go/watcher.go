@@ -27,6 +27,7 @@ type watcher struct {
 	spread     time.Duration
 	expectedAt instant // When the next message is due.
 	warned     bool
+	lastPause  *pause
 
 	mu        sync.Mutex
 	gates     []*gate
@@ -75,6 +76,7 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 	gates := slices.Clone(w.gates)
 	w.mu.Unlock()
 	timeout := c.attemptTimeout()
+	w.notePause(clock())
 	request := syncRequest{Client: c.identity(), ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
 	for _, g := range gates {
 		request.Circuits = append(request.Circuits, g.watched())
@@ -90,11 +92,7 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 	for cluster, complete := (*string)(nil), false; ; {
 		data, err := s.next(min(silentAt, leaveAt))
 		now := clock()
-		if now.since(silentAt) > shortestPause {
-			// The process was suspended. The node is not at fault, but its messages are old.
-			w.setOfflineAt(now.add(c.config.UnreachableAfter))
-			return nil
-		} else if s.hasEnded(now) || (cluster != nil && cluster != c.cluster.Load()) {
+		if w.notePause(now) || s.hasEnded(now) || (cluster != nil && cluster != c.cluster.Load()) {
 			return nil
 		} else if err != nil {
 			return err
@@ -127,6 +125,19 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 			w.route.failures = 0
 		}
 	}
+}
+
+// notePause reports whether the process was suspended since the last call. Then the node is not at
+// fault, but the messages of its stream are old, and the gates wait for all views.
+func (w *watcher) notePause(now instant) bool {
+	p := w.client.timekeeper.pauseBefore(now)
+	if p == w.lastPause {
+		return false
+	}
+	if w.lastPause = p; w.connected() {
+		w.setOfflineAt(now.add(w.client.config.UnreachableAfter))
+	}
+	return true
 }
 
 // onComplete follows the last of the first messages.
