@@ -1,0 +1,252 @@
+/** A guarded function with the interface of opossum. */
+
+import { captureRejectionSymbol, EventEmitter } from "node:events";
+
+import type { Circuit, CircuitOptions } from "./circuit.js";
+import { CIRCUIT_OPTIONS, Client } from "./client.js";
+import { checkNumber, messageOf, refuseUnknown, RejectedError, type State, TimeoutError } from "./errors.js";
+import type { Admission, Gate, Ticket } from "./gate.js";
+import type { Policy } from "./policy.js";
+import { now } from "./time.js";
+
+/** Times are in milliseconds. */
+export interface BreakerOptions<Args extends unknown[] = unknown[]> extends CircuitOptions<Args> {
+  /** All breakers of the fleet with this name and scope share one circuit. */
+  name: string;
+  /** Default: `Client.shared`. */
+  client?: Client | undefined;
+  /** A call fails with a `TimeoutError` after this time. `false` or 0: never. Default: 10,000. */
+  timeout?: number | false | undefined;
+  /** opossum's name for `policy.expiry`. */
+  resetTimeout?: number | undefined;
+  /** opossum's name for `policy.failureRateThreshold`, from 0 to 100. */
+  errorThresholdPercentage?: number | undefined;
+  /** opossum's name for `policy.window`. */
+  rollingCountTimeout?: number | undefined;
+  /** opossum's name for `policy.minimumCalls`. */
+  volumeThreshold?: number | undefined;
+}
+
+/** The first three are about the circuit of the fleet, the others about calls of this breaker. */
+export interface BreakerEvents<Args extends unknown[], Result> {
+  open: [];
+  halfOpen: [];
+  close: [];
+  fire: [args: Args];
+  /** Also for an error that `errorFilter` accepts. Then `result` is that error. */
+  success: [result: unknown, latency: number];
+  failure: [error: unknown, latency: number, args: Args];
+  timeout: [error: TimeoutError, latency: number, args: Args];
+  reject: [error: RejectedError];
+  fallback: [result: Result | PromiseLike<Result>, error: unknown];
+}
+
+type Action<Args extends unknown[], Result> = (...args: Args) => Result | PromiseLike<Result>;
+
+/** Only the action decides the arguments. With `NoInfer`, a filter would have to name them all. */
+type OfAction<Args> = [Args][Args extends unknown ? 0 : never];
+
+const OPTIONS = [
+  ...["name", "client", "timeout", ...CIRCUIT_OPTIONS],
+  ...["resetTimeout", "errorThresholdPercentage", "rollingCountTimeout", "volumeThreshold"],
+];
+const STATE_EVENTS = { open: "open", half_open: "halfOpen", closed: "close" } as const;
+
+/** Calls an action if a circuit of the fleet admits that. Errors of listeners are logged. */
+export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown> extends EventEmitter<
+  BreakerEvents<Args, Result>
+> {
+  /** For the status and for commands. */
+  readonly circuit: Circuit;
+  #action: (context: unknown, args: Args, signal: () => AbortSignal) => Result | PromiseLike<Result>;
+  #fallback: Action<[...Args, unknown], Result> | undefined;
+  readonly #timeout: number;
+
+  /** Throws a `ConfigError` for invalid options. */
+  constructor(action: Action<Args, Result>, options: BreakerOptions<OfAction<Args>>) {
+    super({ captureRejections: true });
+    if (typeof action !== "function") throw new TypeError("the action of a breaker must be a function");
+    refuseUnknown({ ...options }, OPTIONS, "a breaker");
+    const {
+      name,
+      client = Client.shared,
+      timeout = 10_000,
+      scope,
+      metadata,
+      errorFilter,
+      ignore,
+    } = { ...options };
+    const forCircuit = { scope, metadata, errorFilter, ignore, policy: policyOf({ ...options }) };
+    this.#timeout = timeout === false ? 0 : checkNumber("timeout", timeout, 0, 2 ** 31 - 1);
+    this.#action = (context, args) => action.apply(context, args);
+    this.circuit = client.circuit(name, forCircuit as CircuitOptions);
+    this.#awaitListeners();
+  }
+
+  /** A breaker whose action first gets a signal. The `timeout` of that one call aborts it. */
+  static withSignal<Args extends unknown[], Result>(
+    action: (signal: AbortSignal, ...args: Args) => Result | PromiseLike<Result>,
+    options: BreakerOptions<OfAction<Args>>,
+  ): CircuitBreaker<Args, Result> {
+    const breaker = new CircuitBreaker(action as unknown as Action<Args, Result>, options);
+    breaker.#action = (context, args, signal) => action.call(context, signal(), ...args);
+    return breaker;
+  }
+
+  get name(): string {
+    return this.circuit.name;
+  }
+
+  get closed(): boolean {
+    return this.circuit.state === "closed";
+  }
+
+  get opened(): boolean {
+    return this.circuit.state === "open";
+  }
+
+  get halfOpen(): boolean {
+    return this.circuit.state === "half_open";
+  }
+
+  /** Calls the action. Without a fallback, it rejects with the action's error or one of ours. */
+  fire(...args: Args): Promise<Result> {
+    return this.#admit(undefined, args);
+  }
+
+  /** Like `fire`, with `context` as `this` of the action. */
+  call(context: unknown, ...args: Args): Promise<Result> {
+    return this.#admit(context, args);
+  }
+
+  /**
+   * Sets what answers a call that is rejected, fails or times out. It gets the arguments and then
+   * the error. Errors that `errorFilter` accepts, and cancellations, go to the caller.
+   */
+  fallback(fallback: Action<[...Args, error: unknown], Result> | CircuitBreaker<Args, Result>): this {
+    this.#fallback =
+      fallback instanceof CircuitBreaker
+        ? (...args) => fallback.fire(...(args.slice(0, -1) as Args))
+        : fallback;
+    return this;
+  }
+
+  /** Removes all listeners, so that the client no longer refers to this breaker. */
+  shutdown(): void {
+    this.removeAllListeners();
+  }
+
+  override removeAllListeners(...event: [name?: unknown]): this {
+    EventEmitter.prototype.removeAllListeners.apply(this, event as [string]);
+    if (event.length === 0) {
+      this.circuit.declaration.observers.delete(this.#observe);
+      this.#awaitListeners();
+    }
+    return this;
+  }
+
+  /** @internal */
+  override [captureRejectionSymbol](...[error]: unknown[]): void {
+    this.circuit.client.runtime.log.warn("a listener of a breaker failed", messageOf(error));
+  }
+
+  /** A breaker with listeners for the state follows the circuit, also without calls. */
+  #awaitListeners(): void {
+    (this as EventEmitter).on("newListener", (event: unknown) => {
+      if (!Object.values<unknown>(STATE_EVENTS).includes(event)) return;
+      this.circuit.gate.declaration.observers.add(this.#observe);
+    });
+  }
+
+  readonly #observe = (state: State): void => this.#emit(STATE_EVENTS[state]);
+
+  #emit<Event extends keyof BreakerEvents<Args, Result>>(
+    event: Event,
+    ...details: BreakerEvents<Args, Result>[Event]
+  ): void {
+    try {
+      (this as EventEmitter).emit(event, ...details);
+    } catch (error) {
+      this[captureRejectionSymbol](error);
+    }
+  }
+
+  #admit(context: unknown, args: Args): Promise<Result> {
+    this.#emit("fire", args);
+    const { gate } = this.circuit;
+    const answer = gate.admit();
+    if (answer instanceof Promise)
+      return answer.then((admission) => this.#obey(gate, admission, context, args));
+    return this.#obey(gate, answer, context, args);
+  }
+
+  #obey(gate: Gate, admission: Admission, context: unknown, args: Args): Promise<Result> {
+    if (!(admission instanceof RejectedError)) return this.#run(gate, admission, context, args);
+    this.#emit("reject", admission);
+    return this.#recover(admission, args);
+  }
+
+  #run(gate: Gate, ticket: Ticket, context: unknown, args: Args): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      let ended = false;
+      // It costs more than all the rest, so only `withSignal` gets one.
+      let controller: AbortController | undefined;
+      const succeed = (result: Result): void => {
+        if (ended) return;
+        ended = true;
+        clearTimeout(timer);
+        this.#emit("success", result, gate.end(ticket, "successes") - ticket.began);
+        resolve(result);
+      };
+      const fail = (error: unknown): void => {
+        if (ended) return;
+        ended = true;
+        clearTimeout(timer);
+        const verdict = this.circuit.endWithError(gate, ticket, error, args);
+        if (verdict === "success") this.#emit("success", error, now() - ticket.began);
+        if (verdict === "failure") this.#emit("failure", error, now() - ticket.began, args);
+        if (verdict === "success" || verdict === "cancelled") reject(error);
+        else resolve(this.#recover(error, args));
+      };
+      const expire = (): void => {
+        const error = new TimeoutError(this.#timeout);
+        this.#emit("timeout", error, now() - ticket.began, args);
+        fail(error);
+        controller?.abort(error);
+      };
+      const timer = this.#timeout > 0 ? setTimeout(expire, this.#timeout) : undefined;
+      try {
+        const result = this.#action(context, args, () => (controller = new AbortController()).signal);
+        Promise.resolve(result).then(succeed, fail);
+      } catch (error) {
+        fail(error);
+      }
+    });
+  }
+
+  async #recover(error: unknown, args: Args): Promise<Result> {
+    const fallback = this.#fallback;
+    if (!fallback) throw error;
+    const result = fallback(...args, error);
+    this.#emit("fallback", result, error);
+    return result;
+  }
+}
+
+/** `options.policy`, over the options of opossum. Undefined if there are neither. */
+function policyOf(options: Omit<BreakerOptions, "errorFilter" | "ignore">): Policy | undefined {
+  const { errorThresholdPercentage: percentage, volumeThreshold: volume } = options;
+  const policy: Policy = {
+    expiry: options.resetTimeout,
+    window: options.rollingCountTimeout,
+    minimumCalls: volume === 0 ? 1 : volume,
+  };
+  if (percentage !== undefined) {
+    // In opossum, only the rate opens the circuit.
+    policy.maxAttempts = "off";
+    policy.failureRateThreshold =
+      Math.max(checkNumber("errorThresholdPercentage", percentage, 0, 100), 0.1) / 100;
+  }
+  const isSet = Object.values(policy).some((value) => value !== undefined);
+  return isSet ? { ...policy, ...options.policy } : options.policy;
+}

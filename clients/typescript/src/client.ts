@@ -1,0 +1,151 @@
+/** The client: its settings, and the circuits that the program has declared. */
+
+import { Circuit, type CircuitOptions } from "./circuit.js";
+import { checkNumber, ConfigError, refuseUnknown } from "./errors.js";
+import { NO_TEXT } from "./failure.js";
+import type { Declaration } from "./gate.js";
+import { encodePolicy } from "./policy.js";
+import { Runtime } from "./runtime.js";
+import { type ClientOptions, Settings } from "./settings.js";
+import { type CircuitEvent, Subscription } from "./subscription.js";
+import * as wire from "./wire.js";
+
+export interface Health {
+  /** Whether the circuits in use get updates. */
+  readonly connected: boolean;
+  /** The number of outcomes that were given up. */
+  readonly dropped: number;
+}
+
+export interface SubscribeOptions {
+  /** Default: all circuits. */
+  circuits?: readonly Circuit[] | undefined;
+  scope?: string | undefined;
+  /** The types of events, or `[]` for all. Default: `["state_change"]`. */
+  events?: readonly string[] | undefined;
+  /** The cursor of an earlier event. Default: from now on. */
+  after?: string | undefined;
+}
+
+/** @internal */
+export const CIRCUIT_OPTIONS = ["scope", "policy", "metadata", "errorFilter", "ignore"];
+const MAX_METADATA_ENTRIES = 32;
+const MAX_METADATA_BYTES = 1024;
+
+/** During `isolate`: the runtimes that take the place of the real ones. */
+let isolated: Map<Client, Runtime> | undefined;
+let shared: Client | undefined;
+
+/** A client for all circuits of a process. It connects at its first use. */
+export class Client {
+  readonly #runtime: Runtime;
+  readonly #declarations = new Map<string, Declaration>();
+
+  /** Throws a `ConfigError` for an invalid setting, and without endpoints unless it is standalone. */
+  constructor(options: ClientOptions = {}) {
+    this.#runtime = new Runtime(new Settings(options, !isolated), false);
+  }
+
+  /** The client of all breakers that name none. It has its settings from the environment. */
+  static get shared(): Client {
+    return (shared ??= new Client());
+  }
+
+  /**
+   * Declares a circuit. Its first use registers it, unless the cluster has it already. Throws a
+   * `ConfigError` for an invalid name or policy, or for too much metadata.
+   */
+  circuit(name: string, options: CircuitOptions = {}): Circuit {
+    refuseUnknown(options, CIRCUIT_OPTIONS, "a circuit");
+    const fullName: wire.Name = { identifier: checkName("name", name) };
+    if (options.scope !== undefined) fullName.scope = checkName("scope", options.scope);
+    const policy = options.policy && encodePolicy(options.policy);
+    const metadata = options.metadata && checkMetadata(options.metadata);
+    const key = wire.keyOf(fullName);
+    const declaration = this.#declarations.get(key) ?? {
+      name: fullName,
+      registration: { policy: {}, metadata: {} },
+      observers: new Set(),
+    };
+    this.#declarations.set(key, declaration);
+    if (policy) declaration.registration.policy = policy;
+    if (metadata) declaration.registration.metadata = metadata;
+    return new Circuit(this, declaration, options);
+  }
+
+  /**
+   * Calls `callback` for each event, once and in order. A promise that it returns is awaited.
+   *
+   * Waits for at most `timeout` for the cluster, and keeps trying after that. Rejects with a
+   * `ClusterError` if the cluster refuses. A subscription does not keep the process alive.
+   */
+  async subscribe(
+    callback: (event: CircuitEvent) => unknown,
+    options: SubscribeOptions = {},
+  ): Promise<Subscription> {
+    refuseUnknown(options, ["circuits", "scope", "events", "after"], "a subscription");
+    const { circuits = [], scope, events = ["state_change"], after } = options;
+    const names = circuits.map((circuit) => circuit.declaration.name);
+    const filter = { names, scopes: scope === undefined ? [] : [scope], events: [events].flat() };
+    return new Subscription(this.runtime, callback, filter, after).start();
+  }
+
+  /** What this process knows, without a request. */
+  health(): Health {
+    const { connected, reporter } = this.runtime;
+    return { connected, dropped: reporter.dropped };
+  }
+
+  /** Reports all outcomes so far. Says whether the cluster took them within `timeout` ms. */
+  flush(timeout?: number): Promise<boolean> {
+    return this.runtime.reporter.flush(this.#limit(timeout));
+  }
+
+  /** Like `flush`, and ends all connections and subscriptions. Later calls are decided locally. */
+  close(timeout?: number): Promise<boolean> {
+    return this.runtime.close(this.#limit(timeout));
+  }
+
+  /** @internal */
+  get runtime(): Runtime {
+    if (!isolated) return this.#runtime;
+    const runtime = isolated.get(this) ?? new Runtime(this.#runtime.settings, true);
+    isolated.set(this, runtime);
+    return runtime;
+  }
+
+  #limit(timeout = this.#runtime.settings.timeout): number {
+    return checkNumber("timeout", timeout, 0, Infinity);
+  }
+}
+
+/**
+ * For tests: makes all clients standalone, with closed circuits, until the returned function is
+ * called. Clients that are created meanwhile need no endpoints.
+ */
+export function isolate(): () => void {
+  const [previous, runtimes] = [isolated, new Map<Client, Runtime>()];
+  isolated = runtimes;
+  return () => {
+    if (isolated === runtimes) isolated = previous;
+    for (const runtime of runtimes.values()) void runtime.close(0);
+  };
+}
+
+function checkName(part: string, text: unknown): string {
+  if (typeof text === "string" && text && text.search(NO_TEXT) < 0 && Buffer.byteLength(text) <= 255) {
+    return text;
+  }
+  throw new ConfigError(
+    `the ${part} of a circuit must be a text of 1 to 255 bytes without control characters`,
+  );
+}
+
+function checkMetadata(metadata: Readonly<Record<string, string>>): Record<string, string> {
+  const texts: unknown[] = Object.entries(metadata).flat();
+  const fits = (text: unknown): boolean => {
+    return typeof text === "string" && Buffer.byteLength(text) <= MAX_METADATA_BYTES;
+  };
+  if (texts.length <= 2 * MAX_METADATA_ENTRIES && texts.every(fits)) return { ...metadata };
+  throw new ConfigError("metadata can have at most 32 entries, each a text of at most 1 KiB");
+}

@@ -1,0 +1,109 @@
+/** The errors of the package. */
+
+export type State = "closed" | "open" | "half_open";
+
+const NOT_APPLIED = new Set([
+  "NOT_CONNECTED",
+  "NO_LEADER",
+  "NO_ROOM",
+  "OVERLOADED",
+  "STOPPING",
+  "TOO_MANY_SESSIONS",
+]);
+
+/** The base of all errors of this package. */
+export abstract class BramaError extends Error {
+  abstract readonly code: string;
+}
+
+/** A setting, a name or a policy is invalid. */
+export class ConfigError extends BramaError {
+  override readonly name = "ConfigError";
+  readonly code = "ECONFIG";
+}
+
+/** The circuit did not admit a call, so it was not made. */
+export class RejectedError extends BramaError {
+  override readonly name = "RejectedError";
+  readonly code = "EOPENBREAKER";
+
+  constructor(
+    readonly circuit: string,
+    readonly state: State = "open",
+    /** Mostly the last failure. It can come from another program, so the message leaves it out. */
+    readonly reason?: string,
+    /** Milliseconds. Undefined if only an operator ends the rejections. */
+    readonly retryAfter?: number,
+  ) {
+    super(`the circuit ${circuit} (${state}) rejected the call`);
+  }
+}
+
+/** A call has passed the `timeout` of its breaker, in milliseconds. */
+export class TimeoutError extends BramaError {
+  override readonly name = "TimeoutError";
+  readonly code = "ETIMEDOUT";
+
+  constructor(readonly timeout: number) {
+    super(`timed out after ${timeout} ms`);
+  }
+}
+
+/** The cluster refused a request or did not answer. A guarded call never throws this. */
+export class ClusterError extends BramaError {
+  override readonly name = "ClusterError";
+  readonly code = "ECLUSTER";
+
+  constructor(
+    message: string,
+    /** A reason of errors.proto, or `NOT_CONNECTED`. */
+    readonly reason = "OUTCOME_UNKNOWN",
+    /** The HTTP status, or 0 without one. */
+    readonly status = 0,
+    cause?: unknown,
+  ) {
+    super(message, cause === undefined ? {} : { cause });
+  }
+
+  /** Whether the request can have had its effect. */
+  get maybeApplied(): boolean {
+    return !NOT_APPLIED.has(this.reason) && !(this.status >= 300 && this.status < 500);
+  }
+
+  /** Whether the same request can succeed later or on another node. */
+  get temporary(): boolean {
+    return this.maybeApplied || NOT_APPLIED.has(this.reason) || [401, 408, 429].includes(this.status);
+  }
+}
+
+/** @internal Any other error in the handling of a response means that the response is invalid. */
+export function asClusterError(error: unknown): ClusterError {
+  if (error instanceof ClusterError) return error;
+  return new ClusterError(`invalid response: ${messageOf(error)}`, "OUTCOME_UNKNOWN", 0, error);
+}
+
+/** @internal Works for all that can be thrown. */
+export function messageOf(error: unknown): string {
+  try {
+    const { message, code } = Object(error) as { message?: unknown; code?: unknown };
+    return (
+      [message, code].find((text): text is string => typeof text === "string" && !!text) ?? String(error)
+    );
+  } catch {
+    return "an error without a text";
+  }
+}
+
+/** @internal A misspelt option would have no effect otherwise. */
+export function refuseUnknown(options: object, known: readonly string[], owner: string): void {
+  const unknown = Object.keys(options).find((key) => !known.includes(key));
+  if (unknown !== undefined) {
+    throw new ConfigError(`${owner} has no option ${unknown}. Its options are ${known.join(", ")}`);
+  }
+}
+
+/** @internal */
+export function checkNumber(name: string, value: unknown, least: number, most: number): number {
+  if (typeof value === "number" && value >= least && value <= most) return value;
+  throw new ConfigError(`${name} must be a number from ${least} to ${most}, not ${messageOf(value)}`);
+}

@@ -1,0 +1,80 @@
+/** What the two ways to get views have in common. */
+
+import type { ClusterError } from "./errors.js";
+import type { Gate } from "./gate.js";
+import type { Runtime } from "./runtime.js";
+import type { Endpoint } from "./settings.js";
+import { now, Signal } from "./time.js";
+
+/** The most circuits in a request. */
+export const MAX_CIRCUITS = 1000;
+
+/** Keeps the views of up to `MAX_CIRCUITS` circuits current. */
+export abstract class Feed {
+  readonly gates: Gate[] = [];
+  /** When the circuits begin to decide offline. Infinite while a node answers. */
+  offlineAt: number;
+  /** Until this time, calls wait for current views. */
+  protected awaitUntil = 0;
+  protected readonly work = new Signal();
+  private warned = false;
+
+  constructor(protected readonly runtime: Runtime) {
+    this.offlineAt = now() + runtime.settings.unreachableAfter;
+  }
+
+  /** One round of the feed's task. */
+  abstract step(): Promise<void>;
+
+  /** A call needs a view. Returns the time until which it waits for a more current one. */
+  abstract need(now: number): number;
+
+  /** The process stood still from `since` until `now`. */
+  abstract resume(since: number, now: number): void;
+
+  add(gate: Gate): void {
+    this.gates.push(gate);
+    gate.feed = this;
+    this.work.notify();
+  }
+
+  stop(): void {
+    for (const gate of this.gates) gate.feed = undefined;
+    this.setOfflineAt(-Infinity);
+    this.work.notify();
+  }
+
+  /** The views are old, which is not the fault of the cluster. It gets its full time to answer. */
+  protected awaitViews(now: number): void {
+    const { acquireTimeout, unreachableAfter } = this.runtime.settings;
+    this.awaitUntil = now + acquireTimeout;
+    this.setOfflineAt(now + unreachableAfter);
+  }
+
+  protected onCurrent(node: Endpoint): void {
+    if (this.warned) this.runtime.log.write("info", `the cluster decides again, through ${node.label}`);
+    this.warned = false;
+    this.awaitUntil = 0;
+    this.setOfflineAt(Infinity);
+  }
+
+  /** `since` is when the node was last expected to answer. */
+  protected onLost(error: ClusterError, since: number): void {
+    const { settings, log, alone } = this.runtime;
+    if (alone) return;
+    if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter);
+    if (now() >= this.offlineAt && !this.warned) {
+      this.warned = true;
+      log.write("warn", `deciding without the cluster (${settings.onUnreachable}): ${error.message}`);
+    }
+  }
+
+  private setOfflineAt(at: number): void {
+    if (at === this.offlineAt) return;
+    this.offlineAt = at;
+    for (const gate of this.gates) {
+      gate.streamed &&= at === Infinity;
+      gate.changed();
+    }
+  }
+}

@@ -1,0 +1,205 @@
+/** Reports outcomes exactly once: "Report" in docs/protocol.md. */
+
+import { randomBytes } from "node:crypto";
+
+import type { Connection } from "./connection.js";
+import { asClusterError, messageOf } from "./errors.js";
+import type { Gate } from "./gate.js";
+import { KINDS, type Taken } from "./outcomes.js";
+import type { Runtime } from "./runtime.js";
+import { awaited, between, now as clock, Signal } from "./time.js";
+import type * as wire from "./wire.js";
+
+const BURST = 8;
+const GAP = 15;
+const RETRY_LIMIT = 8 * 60_000;
+// These leave room for all items of one more circuit in a request.
+const BATCH_ITEMS = 800;
+const BATCH_BYTES = 150_000;
+
+type Batch = Map<Gate, Taken[]>;
+
+/** 16 random bytes, as sessions, permits and instances have them. */
+export function randomId(): string {
+  return randomBytes(16).toString("hex");
+}
+
+export class Reporter {
+  /** The current session, and the previous one. */
+  sessions: [string, ...string[]] = [randomId()];
+  dropped = 0;
+  private sequence = 1;
+  /** The value says whether the report is a regular one. */
+  private due = new Map<Gate, boolean>();
+  private canWait = true;
+  private regularAt: number;
+  private earlyAt = 0;
+  private flushes = 0;
+  private flushed = 0;
+  private sending = false;
+  /** No node has taken the batch in flight. */
+  private stuck = false;
+  private readonly work = new Signal();
+  private readonly progress = new Signal();
+
+  constructor(private readonly runtime: Runtime) {
+    this.regularAt = clock() + Math.random() * runtime.settings.reportInterval;
+  }
+
+  get interval(): number {
+    return Math.max(this.runtime.settings.reportInterval, this.runtime.pace);
+  }
+
+  get hasWork(): boolean {
+    return this.sending || [...this.runtime.gates.values()].some((gate) => !gate.outcomes.isEmpty);
+  }
+
+  hurry(gate: Gate, { canWait = false, regular = false } = {}): void {
+    if (this.due.size === 0 || (this.canWait && !canWait)) this.work.notify();
+    this.due.set(gate, regular || !!this.due.get(gate));
+    this.canWait &&= canWait;
+  }
+
+  reportWithin(limit: number): void {
+    if (clock() + limit >= this.regularAt) return;
+    this.regularAt = clock() + Math.random() * limit;
+    this.work.notify();
+  }
+
+  /** Whether the cluster took all outcomes so far in time. Without patience, it tries each node once. */
+  async flush(timeout: number, patient = true): Promise<boolean> {
+    const { runtime, dropped } = this;
+    if (runtime.alone || runtime.gates.size === 0) return true;
+    const deadline = clock() + timeout;
+    const wanted = ++this.flushes;
+    this.work.notify();
+    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck)) {
+      await awaited(this.progress.wait(deadline - clock()));
+    }
+    return this.flushed >= wanted && dropped === this.dropped;
+  }
+
+  stop(): void {
+    this.work.notify();
+  }
+
+  async step(connection: Connection): Promise<void> {
+    const wait = this.schedule(clock());
+    if (wait > 0) return this.work.wait(wait);
+    const { due, flushes } = this;
+    const canWait = this.canWait && flushes === this.flushed;
+    this.due = new Map();
+    this.canWait = true;
+    this.sending = true;
+    while (due.size > 0) {
+      const batch = take(due);
+      const items = [...batch.values()].flat().map((taken) => taken.item);
+      if (items.length === 0) break;
+      try {
+        await this.deliver(connection, batch, { items, cluster_id: this.runtime.cluster, can_wait: canWait });
+      } catch (error) {
+        this.drop(items, messageOf(error));
+        this.beginSession();
+      }
+      for (const gate of batch.keys()) gate.onReported();
+    }
+    this.sending = this.stuck = false;
+    this.flushed = flushes;
+    this.progress.notify();
+  }
+
+  /** Returns the time until there is work, or 0 if `due` is to be sent now. */
+  private schedule(now: number): number {
+    const flushing = this.flushes > this.flushed;
+    if (this.canWait && !flushing && now < this.runtime.reconnectAt) return this.runtime.reconnectAt - now;
+    if (flushing || now >= this.regularAt) {
+      let interval = this.interval;
+      for (const gate of this.runtime.gates.values()) {
+        this.due.set(gate, true);
+        interval = Math.min(interval, gate.report.every);
+      }
+      this.regularAt = now + interval * between(0.75, 1);
+      return 0;
+    }
+    if (this.due.size > 0 && now >= this.earlyAt) {
+      this.earlyAt = Math.max(this.earlyAt, now - (BURST - 1) * GAP) + GAP;
+      return 0;
+    }
+    return Math.min(this.regularAt, this.due.size > 0 ? this.earlyAt : Infinity) - now;
+  }
+
+  private async deliver(connection: Connection, batch: Batch, request: wire.SyncRequest): Promise<void> {
+    const { runtime } = this;
+    let giveUpAt = Infinity;
+    for (;;) {
+      const sentAt = runtime.time();
+      age(batch, sentAt);
+      request.circuits = Array.from(batch.keys(), (gate) => gate.wanted());
+      request.session = { id: this.sessions[0], sequence: this.sequence };
+      try {
+        const { results } = await runtime.sync(connection, request);
+        this.sequence++;
+        request.items?.forEach((item, index) => {
+          const error = results?.[index]?.error;
+          if (error) this.drop([item], messageOf(error));
+        });
+        return;
+      } catch (thrown) {
+        const error = asClusterError(thrown);
+        if (error.maybeApplied) giveUpAt = Math.min(giveUpAt, sentAt + RETRY_LIMIT);
+        if (error.reason === "SESSION_EXPIRED" && giveUpAt === Infinity && this.sequence > 1) {
+          this.beginSession();
+          continue;
+        }
+        if (!error.temporary || runtime.alone || clock() >= giveUpAt) throw error;
+        this.stuck = connection.failures + 1 >= runtime.nodes.length;
+        this.progress.notify();
+        await connection.failOver(error);
+        if (request.can_wait) await this.awaitReconnection();
+      }
+    }
+  }
+
+  /** After the loss of a crowded node, a batch that can wait does so until something cannot. */
+  private async awaitReconnection(): Promise<void> {
+    const { runtime } = this;
+    while (clock() < runtime.reconnectAt && this.canWait && this.flushes === this.flushed && !runtime.alone) {
+      await this.work.wait(runtime.reconnectAt - clock());
+    }
+  }
+
+  private beginSession(): void {
+    this.sessions = [randomId(), this.sessions[0]];
+    this.sequence = 1;
+  }
+
+  private drop(items: wire.Item[], cause: string): void {
+    for (const { summary } of items) for (const kind of KINDS) this.dropped += summary[kind] ?? 0;
+    this.runtime.log.warn("outcomes are dropped", cause);
+  }
+}
+
+/** Takes the outcomes of as many circuits from `due` as fit into a request. */
+function take(due: Map<Gate, boolean>): Batch {
+  const batch: Batch = new Map();
+  let [items, bytes] = [0, 0];
+  for (const [gate, regular] of due) {
+    if (items >= BATCH_ITEMS || bytes >= BATCH_BYTES) break;
+    due.delete(gate);
+    const taken = gate.take(regular);
+    if (taken.length === 0) continue;
+    batch.set(gate, taken);
+    items += taken.length;
+    bytes += Buffer.byteLength(JSON.stringify([taken, gate.wanted()]));
+  }
+  return batch;
+}
+
+/** A node ignores the content of a repeated batch, so that still counts once. */
+function age(batch: Batch, now: number): void {
+  for (const [gate, taken] of batch) {
+    for (const { began, item } of taken) {
+      if (began < gate.oldBefore(now) && !item.permit_id) item.generation = 0;
+    }
+  }
+}

@@ -1,0 +1,92 @@
+/** Asks for what calls wait for: "Probes" and "Register" in docs/protocol.md. */
+
+import type { Connection } from "./connection.js";
+import { asClusterError } from "./errors.js";
+import { type Gate, Ticket } from "./gate.js";
+import { randomId } from "./reporter.js";
+import type { Runtime } from "./runtime.js";
+import { now, Signal } from "./time.js";
+import type * as wire from "./wire.js";
+
+const PER_REQUEST = 16;
+const MIN_PAUSE = 20;
+
+export class Requester {
+  private readonly missing = new Set<Gate>();
+  private readonly permits = new Map<Gate, string>();
+  private readonly work = new Signal();
+
+  constructor(private readonly runtime: Runtime) {}
+
+  register(gate: Gate): void {
+    this.missing.add(gate);
+    this.work.notify();
+  }
+
+  acquire(gate: Gate): void {
+    if (!this.permits.has(gate)) this.permits.set(gate, randomId());
+    this.work.notify();
+  }
+
+  stop(): void {
+    this.work.notify();
+  }
+
+  async step(connection: Connection): Promise<void> {
+    if (this.permits.size + this.missing.size === 0) await this.work.wait();
+    if (this.permits.size > 0) await this.askForPermits(connection, [...this.permits].slice(0, PER_REQUEST));
+    if (this.missing.size > 0) await this.askForViews(connection, [...this.missing].slice(0, PER_REQUEST));
+  }
+
+  private async askForViews(connection: Connection, gates: Gate[]): Promise<void> {
+    try {
+      await this.runtime.sync(connection, { circuits: gates.map((gate) => gate.wanted()) });
+    } catch (thrown) {
+      const error = asClusterError(thrown);
+      if (error.temporary) return connection.failOver(error);
+      this.runtime.log.warn("cannot register circuits", error.message);
+    }
+    for (const gate of gates) {
+      this.missing.delete(gate);
+      if (gate.view.missing) gate.onRefused();
+    }
+  }
+
+  private async askForPermits(connection: Connection, permits: [Gate, string][]): Promise<void> {
+    const { runtime } = this;
+    const request = {
+      circuits: permits.map(([gate]) => gate.wanted()),
+      acquire: permits.map(([gate, permit]) => ({ name: gate.name, permit_id: permit })),
+    };
+    const deadline = now() + runtime.settings.acquireTimeout;
+    let results: wire.Permit[] | undefined;
+    let unsure = false;
+    while (!results && !runtime.alone && now() < deadline) {
+      try {
+        results = (await runtime.sync(connection, request, deadline - now())).permits ?? [];
+      } catch (thrown) {
+        const error = asClusterError(thrown);
+        unsure ||= error.maybeApplied;
+        await connection.failOver(error, deadline);
+      }
+    }
+    // That this short time has passed says nothing against a crowded node.
+    if (runtime.patience > 0) connection.failures = 0;
+    permits.forEach(([gate, permit], index) => {
+      this.permits.delete(gate);
+      this.answer(gate, permit, results?.[index] ?? {}, unsure);
+    });
+  }
+
+  private answer(gate: Gate, permit: string, result: wire.Permit, unsure: boolean): void {
+    const { answer } = result;
+    if (answer?.admitted) {
+      return gate.onPermit(new Ticket(answer.generation, this.runtime.cluster, now(), answer.permit_id));
+    }
+    if (!answer && (unsure || result.error?.reason === "OUTCOME_UNKNOWN")) {
+      gate.end(new Ticket(undefined, "", now(), permit), "ignored");
+    }
+    const pause = answer?.generation === gate.view.generation ? result.pause_ms : 0;
+    gate.onPermit(undefined, Math.max(MIN_PAUSE, pause ?? 0));
+  }
+}

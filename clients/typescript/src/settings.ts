@@ -1,0 +1,181 @@
+/** The settings of a client, and how they are read and checked. */
+
+import { X509Certificate } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { isIPv4 } from "node:net";
+import { basename, resolve } from "node:path";
+import { createSecureContext, type SecureContext } from "node:tls";
+
+import { checkNumber, ConfigError, messageOf, refuseUnknown } from "./errors.js";
+import { Log, type Logger } from "./log.js";
+
+/** Times are in milliseconds. An option precedes its environment variable. */
+export interface ClientOptions {
+  /** `host:port` or `https://host:port` of all nodes, as a list or with commas. `BRAMA_ENDPOINTS`. */
+  endpoints?: string | readonly string[] | undefined;
+  /** Work without a cluster. `BRAMA_STANDALONE=1`. */
+  standalone?: boolean | undefined;
+  /** `false`: keep no stream, and ask for the states when calls need them. `BRAMA_STREAM=0`. */
+  stream?: boolean | undefined;
+  /** The name of this client for the nodes. `BRAMA_SERVICE`, or the name of the program. */
+  service?: string | undefined;
+  /** The PEM file with the CA of the cluster. It turns TLS on. `BRAMA_CA`. */
+  ca?: string | undefined;
+  /** The PEM file with a client certificate. `BRAMA_CERT`. */
+  cert?: string | undefined;
+  /** The PEM file with the key of `cert`. `BRAMA_KEY`. */
+  key?: string | undefined;
+  /** A token with the role `report`. `BRAMA_TOKEN`. */
+  token?: string | undefined;
+  /** A file with the token, which can be replaced at any time. `BRAMA_TOKEN_FILE`. */
+  tokenFile?: string | undefined;
+  /** The limit for requests, `flush` and `close`. `BRAMA_TIMEOUT`, or 5,000. */
+  timeout?: number | undefined;
+  /** The longest wait of a guarded call for the cluster. Default: 1,000. */
+  acquireTimeout?: number | undefined;
+  /** How long outcomes wait that cannot change a decision. Default: 1,000. */
+  reportInterval?: number | undefined;
+  /** The time without a cluster after which `onUnreachable` decides. Default: 3,000. */
+  unreachableAfter?: number | undefined;
+  /** Use a breaker of this process (the default), allow all calls, or reject all calls. */
+  onUnreachable?: "local" | "allow" | "reject" | undefined;
+  /** Default: standard error, with debug messages if `NODE_DEBUG` has `brama`. */
+  logger?: Logger | undefined;
+}
+
+/** @internal */
+export interface Endpoint {
+  readonly host: string;
+  readonly port: number;
+  readonly tls: boolean;
+  readonly label: string;
+}
+
+const OPTIONS = [
+  ...["endpoints", "standalone", "stream", "service", "ca", "cert", "key", "token", "tokenFile", "timeout"],
+  ...["acquireTimeout", "reportInterval", "unreachableAfter", "onUnreachable", "logger"],
+];
+const ENDPOINT = /^(?:(https?):\/\/)?(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d+))?\/?$/i;
+const DURATION = /(\d+(?:\.\d+)?) *(?:(ms|msec|millis)|(s|secs?|seconds?)|m|mins?|minutes?)(?![a-z])/g;
+
+/** @internal The constructor throws a `ConfigError` for all that it can check without a node. */
+export class Settings {
+  /** Empty for a standalone client. */
+  readonly endpoints: readonly Endpoint[];
+  readonly stream: boolean;
+  readonly service: string;
+  readonly timeout: number;
+  readonly acquireTimeout: number;
+  readonly reportInterval: number;
+  readonly unreachableAfter: number;
+  readonly onUnreachable: "local" | "allow" | "reject";
+  readonly log: Log;
+  private readonly files: Record<"ca" | "cert" | "key" | "token", string | undefined>;
+  // Truly private, so that it is not printed with the client.
+  readonly #token: string | undefined;
+
+  constructor(options: ClientOptions, needsEndpoints: boolean) {
+    if (typeof options !== "object") throw new ConfigError("a client takes options, such as { endpoints }");
+    refuseUnknown(options, OPTIONS, "a client");
+    this.#token = options.token ?? variable("TOKEN");
+    this.files = {
+      ca: absolute(options.ca ?? variable("CA")),
+      cert: absolute(options.cert ?? variable("CERT")),
+      key: absolute(options.key ?? variable("KEY")),
+      token: absolute(options.tokenFile ?? (options.token ? undefined : variable("TOKEN_FILE"))),
+    };
+    const standalone = options.standalone ?? ["1", "true"].includes(variable("STANDALONE") ?? "");
+    const list = standalone ? "" : [options.endpoints ?? variable("ENDPOINTS")].flat().join(",");
+    const texts = new Set(list.split(",").map((text) => text.trim()));
+    this.endpoints = [...texts].filter(Boolean).map((text) => parseEndpoint(text, !!this.files.ca));
+    if (this.endpoints.length === 0 && !standalone && needsEndpoints) {
+      throw new ConfigError(
+        "no endpoints: pass them or set BRAMA_ENDPOINTS. To work without a cluster, " +
+          "pass { standalone: true } or set BRAMA_STANDALONE=1",
+      );
+    }
+    this.stream = options.stream ?? !["0", "false"].includes(variable("STREAM") ?? "");
+    this.service = options.service ?? variable("SERVICE") ?? basename(process.argv[1] ?? "node");
+    this.timeout = checkNumber("timeout", options.timeout ?? defaultTimeout(), 1, 60_000);
+    this.acquireTimeout = checkNumber("acquireTimeout", options.acquireTimeout ?? 1000, 1, 60_000);
+    this.reportInterval = checkNumber("reportInterval", options.reportInterval ?? 1000, 1, 60_000);
+    this.unreachableAfter = checkNumber("unreachableAfter", options.unreachableAfter ?? 3000, 1, 3_600_000);
+    this.onUnreachable = options.onUnreachable ?? "local";
+    if (!["local", "allow", "reject"].includes(this.onUnreachable)) {
+      throw new ConfigError("onUnreachable must be local, allow or reject");
+    }
+    this.log = new Log(options.logger);
+    if (this.endpoints.length > 0) this.checkCredentials();
+  }
+
+  readToken(): string {
+    const token = (this.files.token ? read(this.files.token) : (this.#token ?? "")).trim();
+    if (/[^ -~]/.test(token)) {
+      throw new ConfigError("the token must be one line, as `brama token create` prints it");
+    }
+    return token;
+  }
+
+  readTls(): SecureContext {
+    const files = [this.files.ca, this.files.cert, this.files.key ?? this.files.cert];
+    const [ca, cert, key] = files.map((file) => file && read(file));
+    try {
+      // `createSecureContext` accepts any text as a CA.
+      if (ca !== undefined) new X509Certificate(ca);
+      return createSecureContext({ ca, cert, key });
+    } catch (cause) {
+      const names = [...new Set(files.filter(Boolean))].join(", ");
+      throw new ConfigError(`cannot use the PEM files ${names}: ${messageOf(cause)}`, { cause });
+    }
+  }
+
+  private checkCredentials(): void {
+    const advice = "needs an encrypted connection: set BRAMA_CA, or use https://";
+    if (this.readToken() && !this.endpoints.every(keepsSecrets)) throw new ConfigError(`a token ${advice}`);
+    if (this.endpoints.some((endpoint) => endpoint.tls)) this.readTls();
+    else if (this.files.cert) throw new ConfigError(`a certificate ${advice}`);
+  }
+}
+
+function variable(name: string): string | undefined {
+  const value = process.env[`BRAMA_${name}`];
+  return value === "" ? undefined : value;
+}
+
+function absolute(file: string | undefined): string | undefined {
+  return file ? resolve(file) : undefined;
+}
+
+function read(file: string): string {
+  try {
+    return readFileSync(file, "utf8");
+  } catch (cause) {
+    throw new ConfigError(`cannot read a file of the credentials: ${messageOf(cause)}`, { cause });
+  }
+}
+
+function parseEndpoint(text: string, hasCa: boolean): Endpoint {
+  const [, scheme, ipv6, name, digits] = ENDPOINT.exec(text.toLowerCase()) ?? [];
+  const host = ipv6 ?? name;
+  const port = Number(digits ?? (scheme && (scheme === "https" ? 443 : 80)));
+  if (!host || !(port >= 1 && port <= 65_535)) {
+    throw new ConfigError(`the endpoint ${JSON.stringify(text)} must be host:port or https://host:port`);
+  }
+  return { host, port, tls: hasCa || scheme === "https", label: `${ipv6 ? `[${host}]` : host}:${port}` };
+}
+
+function keepsSecrets({ host, tls }: Endpoint): boolean {
+  return tls || host === "localhost" || host === "::1" || (isIPv4(host) && host.startsWith("127."));
+}
+
+function defaultTimeout(): number {
+  const text = variable("TIMEOUT") ?? "5s";
+  if (text.replace(DURATION, "").trim()) {
+    throw new ConfigError("BRAMA_TIMEOUT must be a time such as 5s or 500ms");
+  }
+  let total = 0;
+  for (const [, amount, ms, seconds] of text.matchAll(DURATION)) {
+    total += Number(amount) * (ms ? 1 : seconds ? 1000 : 60_000);
+  }
+  return total;
+}

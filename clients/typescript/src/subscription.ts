@@ -1,0 +1,146 @@
+/** Delivers the events of the cluster to a callback, and resumes on any node. */
+
+import { Connection } from "./connection.js";
+import { asClusterError, ClusterError, messageOf, type State } from "./errors.js";
+import type { Runtime } from "./runtime.js";
+import { awaited, Signal } from "./time.js";
+import * as wire from "./wire.js";
+
+export interface CircuitEvent {
+  /** Such as `circuit_opened`. `gap` says that events are lost: removed, or of a replaced cluster. */
+  readonly type: string;
+  readonly circuit: string | undefined;
+  readonly scope: string | undefined;
+  readonly previousState: State | undefined;
+  readonly newState: State | undefined;
+  readonly reason: string | undefined;
+  /** For the option `after` of `subscribe`. */
+  readonly cursor: string;
+  /** All fields of events.proto. */
+  readonly data: Readonly<Record<string, unknown>>;
+}
+
+/** @internal An empty list chooses all. */
+export interface Filter {
+  readonly names: readonly wire.Name[];
+  readonly scopes: readonly string[];
+  readonly events: readonly string[];
+}
+
+const SILENCE = 7000;
+const MAX_LOCAL_EVENTS = 10_000;
+const TRANSITIONS = { open: "circuit_opened", half_open: "circuit_half_opened", closed: "circuit_closed" };
+
+/** See `Client.subscribe`. */
+export class Subscription {
+  /** Set if the cluster has ended the subscription for good. */
+  error: ClusterError | undefined;
+  readonly #runtime: Runtime;
+  readonly #callback: (event: CircuitEvent) => unknown;
+  readonly #filter: Filter;
+  /** Undefined for a client without a cluster. Its events wait in `#local`. */
+  readonly #connection: Connection | undefined;
+  readonly #local: wire.Event[] = [];
+  readonly #changes = new Signal();
+  #from: string | undefined;
+  #started = false;
+  #closed = false;
+
+  /** @internal */
+  constructor(runtime: Runtime, callback: (event: CircuitEvent) => unknown, filter: Filter, after?: string) {
+    this.#runtime = runtime;
+    this.#callback = callback;
+    this.#filter = filter;
+    this.#from = after && `after:${after}`;
+    this.#connection = runtime.alone ? undefined : new Connection(runtime, runtime.node);
+  }
+
+  /** Ends the subscription. The callback is not called again. */
+  close(): void {
+    this.#closed = true;
+    this.#runtime.subscriptions.delete(this);
+    this.#connection?.close();
+    this.#changes.notify();
+  }
+
+  /** @internal */
+  async start(): Promise<this> {
+    const runtime = this.#runtime;
+    runtime.subscriptions.add(this);
+    void this.#run();
+    if (this.#connection) await awaited(this.#changes.wait(runtime.settings.timeout));
+    if (this.error) throw this.error;
+    if (this.#connection && !this.#started && !this.#closed) {
+      runtime.log.write("warn", "the subscription begins when the cluster answers");
+    }
+    return this;
+  }
+
+  /** @internal A transition of a local breaker. */
+  offer(name: wire.Name, previous: State, state: State, reason: string | undefined): void {
+    const { names, scopes, events } = this.#filter;
+    const type = TRANSITIONS[state];
+    if (names.length > 0 && !names.some((wanted) => wire.keyOf(wanted) === wire.keyOf(name))) return;
+    if (scopes.length > 0 && !scopes.includes(name.scope ?? "")) return;
+    if (events.length > 0 && !events.includes(type) && !events.includes("state_change")) return;
+    if (this.#local.length > MAX_LOCAL_EVENTS) return;
+    const event = { type, name, previous_state: previous, new_state: state, reason };
+    this.#local.push(this.#local.length < MAX_LOCAL_EVENTS ? event : { type: "gap" });
+    this.#changes.notify();
+  }
+
+  async #run(): Promise<void> {
+    const connection = this.#connection;
+    while (!this.#closed) {
+      const event = this.#local.shift();
+      if (event) await this.#deliver(event);
+      else if (!connection) await this.#changes.wait();
+      else await this.#follow(connection).catch((error: unknown) => this.#recover(connection, error));
+    }
+  }
+
+  async #follow(connection: Connection): Promise<void> {
+    const { names, scopes, events } = this.#filter;
+    const query = new URLSearchParams();
+    if (names.length > 0) query.append("names", JSON.stringify(names));
+    for (const scope of scopes) query.append("scopes", scope);
+    for (const type of events) query.append("events", type);
+    if (this.#from) query.append("from", this.#from);
+    connection.silence = SILENCE;
+    for await (const [cursor, message] of connection.stream<wire.EventMessage>(`/v1/events?${query}`)) {
+      if (!message.event && !(message.progress ?? message).has_quorum) {
+        throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
+      }
+      this.#from = `after:${cursor}`;
+      this.#started = true;
+      this.#changes.notify();
+      connection.failures = 0;
+      if (message.event) await this.#deliver(message.event, cursor);
+    }
+  }
+
+  async #recover(connection: Connection, thrown: unknown): Promise<void> {
+    const error = asClusterError(thrown);
+    if (this.#closed) return;
+    if (error.reason === "EVENTS_COMPACTED" || error.reason === "CURSOR_FOREIGN") {
+      this.#from = "oldest";
+      await this.#deliver({ type: "gap", reason: error.message });
+    } else if (error.temporary) {
+      await connection.failOver(error);
+    } else {
+      if (this.#started) this.#runtime.log.write("warn", `a subscription has ended: ${error.message}`);
+      this.error = error;
+      this.close();
+    }
+  }
+
+  async #deliver(data: wire.Event, cursor = ""): Promise<void> {
+    const { type, name, previous_state: previousState, new_state: newState, reason } = data;
+    const names = { circuit: name?.identifier, scope: name?.scope };
+    try {
+      await this.#callback({ type, ...names, previousState, newState, reason, cursor, data });
+    } catch (error) {
+      this.#runtime.log.warn("the callback of a subscription failed", messageOf(error));
+    }
+  }
+}

@@ -1,0 +1,167 @@
+/** The JSON of the nodes. fleet.proto documents the fields. */
+
+import type { State } from "./errors.js";
+
+export interface Name {
+  scope?: string;
+  identifier: string;
+}
+
+export interface Problem {
+  reason?: string;
+  message?: string;
+}
+
+export interface Policy {
+  [option: string]: unknown;
+  max_attempts?: number;
+  failure_rate_threshold?: number;
+  minimum_calls?: number;
+  window?: { ms?: number; calls?: number };
+  expiry?: { ms?: number; never?: boolean };
+  classes?: { rules: Record<string, { ignored?: boolean; max_attempts?: number }> };
+}
+
+export interface Registration {
+  policy: Policy;
+  metadata: Record<string, string>;
+}
+
+export interface Wanted {
+  name: Name;
+  tag?: string;
+  seen?: number;
+  register?: Registration | undefined;
+}
+
+export interface Reporting {
+  failures?: boolean;
+  next_success?: boolean;
+  slow_calls?: boolean;
+  retry_after?: boolean;
+  share?: number;
+  failure_factor?: number;
+  burst_ms?: number;
+  every_ms?: number;
+  every_calls?: number;
+  rates?: boolean;
+  order?: boolean;
+}
+
+export interface OfflineRules {
+  failures?: number;
+  rate?: number;
+  min_calls?: number;
+  window_ms?: number;
+  open_ms?: number;
+}
+
+export interface Suspension {
+  revision: number;
+  sessions?: string[];
+  remaining_ms?: number;
+  reason?: string;
+}
+
+export interface View {
+  name: Name;
+  tag?: string;
+  revision?: number;
+  admit?: string;
+  state?: State;
+  generation?: number;
+  reason?: string;
+  retry_after_ms?: number;
+  mode?: { remaining_ms?: number };
+  ramp?: { elapsed_ms?: number; total_ms?: number; min?: number };
+  suspension?: Suspension;
+  hold_after?: number;
+  slow_ms?: number;
+  classes?: Record<string, { ignored?: boolean | undefined; hold_after?: number | undefined }>;
+  report?: Reporting;
+  offline?: OfflineRules;
+  unregistered?: boolean;
+  error?: Problem;
+}
+
+export type Counts = Record<string, number>;
+
+export interface Tally {
+  summary: Counts;
+  classes?: Counts;
+  sample?: Counts;
+  order?: number[];
+}
+
+export interface Item extends Tally {
+  name: Name;
+  generation?: number;
+  permit_id?: string;
+  results?: Tally;
+  consecutive?: Counts;
+  reason?: string;
+  retry_after_ms?: number | undefined;
+}
+
+export interface Permit {
+  answer?: { admitted?: boolean; generation?: number; permit_id?: string };
+  pause_ms?: number;
+  error?: Problem;
+}
+
+export interface SyncRequest {
+  cluster_id?: string;
+  circuits?: Wanted[];
+  session?: { id: string; sequence: number };
+  items?: Item[];
+  can_wait?: boolean;
+  acquire?: { name: Name; permit_id: string }[];
+}
+
+export interface SyncResponse {
+  header: { cluster_id: string };
+  has_quorum?: boolean;
+  more?: boolean;
+  pace?: { report_ms?: number; max_share?: number; heartbeat_ms?: number; spread_ms?: number };
+  views?: View[];
+  results?: { error?: Problem }[];
+  permits?: Permit[];
+}
+
+export interface Status {
+  [field: string]: unknown;
+  state: State;
+  generation?: number;
+  failure_count?: number;
+  totals?: Counts;
+}
+
+export interface Event {
+  [field: string]: unknown;
+  type: string;
+  name?: Name;
+  previous_state?: State;
+  new_state?: State;
+  reason?: string | undefined;
+}
+
+/** An event, or the progress between events. */
+export interface EventMessage {
+  event?: Event;
+  progress?: { has_quorum?: boolean };
+  has_quorum?: boolean;
+}
+
+/** Names have no control characters, so this is unique. */
+export function keyOf(name: Name): string {
+  return `${name.scope ?? ""}\n${name.identifier}`;
+}
+
+export function labelOf(name: Name): string {
+  return name.scope ? `${name.scope} / ${name.identifier}` : name.identifier;
+}
+
+/** For the fields in which 0 means "no limit". */
+export function limit(value: number | undefined): number {
+  return value === undefined || value === 0 ? Infinity : value;
+}

@@ -1,0 +1,221 @@
+/** Guarded calls of a standalone client. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { describe, test } from "node:test";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+
+import {
+  type Circuit,
+  CircuitBreaker,
+  Client,
+  guardFetch,
+  isolate,
+  type Logger,
+  RejectedError,
+  TimeoutError,
+} from "../src/index.js";
+import { HOST, listen, reservePort, until } from "./support.js";
+
+const boom = new Error("boom");
+const name = "pay";
+
+function standalone(warnings: string[] = []): Client {
+  const logger: Logger = { debug: String, info: String, warn: (message) => warnings.push(message) };
+  return new Client({ standalone: true, logger });
+}
+
+function work(outcome: unknown): Promise<unknown> {
+  return outcome instanceof Error ? Promise.reject(outcome) : Promise.resolve(outcome);
+}
+
+async function totals(circuit: Circuit): Promise<number[]> {
+  const { successes, failures, ignored, rejected } = await circuit.status();
+  return [successes, failures, ignored, rejected];
+}
+
+describe("a breaker", () => {
+  test("passes arguments, results and errors, and then rejects", async () => {
+    const breaker = new CircuitBreaker(work, { client: standalone(), name, policy: { maxAttempts: 2 } });
+    assert.equal(await breaker.fire(7), 7);
+    await assert.rejects(breaker.fire(boom), boom);
+    assert(breaker.closed);
+    await assert.rejects(breaker.fire(boom), boom);
+    const error = await breaker.fire(7).catch((thrown: unknown) => thrown);
+    assert(error instanceof RejectedError && breaker.opened);
+    assert.deepEqual([error.code, error.circuit, error.reason], ["EOPENBREAKER", name, "Error: boom"]);
+    assert(error.retryAfter !== undefined && error.retryAfter <= 60_000);
+    assert.deepEqual(await totals(breaker.circuit), [1, 2, 0, 1]);
+  });
+
+  test("takes functions that are not async, and a context", async () => {
+    function divide(this: { by: bigint }, number: bigint): bigint {
+      return number / this.by;
+    }
+    const breaker = new CircuitBreaker(divide, { client: standalone(), name });
+    assert.equal(await breaker.call({ by: 2n }, 6n), 3n);
+    await assert.rejects(breaker.call({ by: 0n }, 6n), RangeError);
+    assert.deepEqual(await totals(breaker.circuit), [1, 1, 0, 0]);
+  });
+
+  test("answers failures and rejections with its fallback", async () => {
+    const client = standalone();
+    const breaker = new CircuitBreaker(work, { client, name, policy: { maxAttempts: 1 } });
+    breaker.fallback((argument, error) => [argument, error instanceof RejectedError]);
+    assert.deepEqual(await breaker.fire(boom), [boom, false]);
+    assert.deepEqual(await breaker.fire(1), [1, true]);
+    breaker.fallback(new CircuitBreaker(work, { client, name: "spare" }));
+    assert.equal(await breaker.fire(2), 2);
+    await assert.rejects(breaker.fire(boom), boom);
+  });
+
+  test("counts filtered errors as successes, and ignores cancellations", async () => {
+    const [filtered, ignored] = [new RangeError("filtered"), new SyntaxError("ignored")];
+    const breaker = new CircuitBreaker(work, {
+      client: standalone(),
+      name,
+      errorFilter: (error, argument) => error === filtered && argument === filtered,
+      ignore: (error) => error === ignored,
+    }).fallback(() => "fallback");
+    await assert.rejects(breaker.fire(filtered), filtered);
+    await assert.rejects(breaker.fire(AbortSignal.abort().reason), { name: "AbortError" });
+    assert.equal(await breaker.fire(ignored), "fallback");
+    assert.equal(await breaker.fire(new RejectedError("inner")), "fallback");
+    assert.deepEqual(await totals(breaker.circuit), [1, 0, 3, 0]);
+  });
+
+  test("aborts only the call that times out, which counts once", async () => {
+    const signals: AbortSignal[] = [];
+    const action = async (signal: AbortSignal, hangs: boolean): Promise<void> => {
+      signals.push(signal);
+      if (hangs) await sleep(1e6, undefined, { signal });
+    };
+    const policy = { classes: { timeout: 1 } };
+    const breaker = CircuitBreaker.withSignal(action, { client: standalone(), name, timeout: 5, policy });
+    await Promise.all([breaker.fire(false), assert.rejects(breaker.fire(true), { code: "ETIMEDOUT" })]);
+    await nextTurn();
+    assert(signals[0]?.aborted === false && signals[1]?.reason instanceof TimeoutError);
+    assert.deepEqual(await totals(breaker.circuit), [1, 1, 0, 0]);
+    assert(breaker.opened);
+  });
+
+  test("emits the states in order, also without calls", async () => {
+    const client = standalone();
+    const breaker = new CircuitBreaker(work, { client, name, resetTimeout: 5, policy: { maxAttempts: 1 } });
+    const [events, types]: [string[], string[]] = [[], []];
+    for (const event of ["open", "halfOpen", "close"] as const) breaker.on(event, () => events.push(event));
+    await client.subscribe((event) => types.push(event.type), { events: ["circuit_closed"] });
+    await assert.rejects(breaker.fire(boom));
+    await until(() => events.includes("halfOpen"));
+    const probe = breaker.fire(nextTurn());
+    await assert.rejects(breaker.fire(1), { state: "half_open" });
+    await probe;
+    await nextTurn();
+    assert.deepEqual([events, types], [["open", "halfOpen", "close"], ["circuit_closed"]]);
+    breaker.shutdown();
+    assert.equal(breaker.circuit.declaration.observers.size, 0);
+  });
+
+  test("emits the events of its calls", async () => {
+    const options = { client: standalone(), name, timeout: 1, policy: { maxAttempts: 1 } };
+    const breaker = new CircuitBreaker(work, options).fallback(() => 0);
+    const events: string[] = [];
+    for (const event of ["fire", "success", "timeout", "failure", "reject", "fallback"] as const) {
+      breaker.on(event, () => events.push(event));
+    }
+    for (const outcome of [1, new Promise(String), 1]) await breaker.fire(outcome);
+    assert.equal(events.join(" "), "fire success fire timeout failure fallback fire reject fallback");
+  });
+
+  test("has the rate of opossum's options", async () => {
+    const options = { errorThresholdPercentage: 75, volumeThreshold: 8, rollingCountTimeout: 3_600_000 };
+    const breaker = new CircuitBreaker(work, { client: standalone(), name, ...options }).fallback(() => 0);
+    for (const outcome of [boom, boom, boom, boom, boom, boom, 1]) await breaker.fire(outcome);
+    assert(breaker.closed);
+    await breaker.fire(1);
+    assert(breaker.opened);
+  });
+
+  // The runner fails a test that has an unhandled rejection.
+  test("survives listeners, filters and errors that misbehave", async () => {
+    const warnings: string[] = [];
+    const errorFilter = (() => Promise.reject(boom)) as unknown as () => boolean;
+    const options = { client: standalone(warnings), name, errorFilter, policy: { maxAttempts: 4 } };
+    const breaker = new CircuitBreaker((thrown: unknown) => Promise.reject(thrown), options);
+    breaker.on("failure", () => assert.fail("a listener"));
+    breaker.on("open", (() => Promise.reject(boom)) as () => void);
+    const { proxy, revoke } = Proxy.revocable({}, {});
+    revoke();
+    for (const thrown of [undefined, Object.create(null), Symbol(), proxy] as unknown[]) {
+      assert(await breaker.fire(thrown).then(String, (error: unknown) => error === thrown));
+    }
+    await nextTurn();
+    assert(breaker.opened);
+    assert.match(warnings.join("\n"), /filter failed[^]*listener of a breaker failed/);
+  });
+});
+
+describe("a circuit", () => {
+  test("guards single calls, and counts only the first end of one", async () => {
+    const circuit = standalone().circuit(name, { policy: { classes: { 404: "ignored" } } });
+    assert.equal(await circuit.call(() => 1), 1);
+    await assert.rejects(circuit.call(() => work(Object.assign(new Error("gone"), { status: 404 }))));
+    const call = await circuit.acquire();
+    call.fail("over the quota");
+    call.succeed();
+    assert.deepEqual(await totals(circuit), [1, 1, 1, 0]);
+    await circuit.open({ reason: "maintenance", expiry: "never" });
+    await assert.rejects(circuit.acquire(), { reason: "maintenance", retryAfter: undefined });
+    await circuit.reset();
+    assert.equal((await circuit.status()).failureCount, 0);
+  });
+
+  test("is closed and alone while it is isolated", async () => {
+    const circuit = standalone().circuit(name);
+    await circuit.open();
+    const restore = isolate();
+    try {
+      assert.equal(circuit.state, "closed");
+      assert.equal(await new CircuitBreaker(work, { name }).fire(1), 1);
+    } finally {
+      restore();
+    }
+    assert.equal(circuit.state, "open");
+  });
+});
+
+describe("fetch", () => {
+  const server = createServer(({ url = "" }, response) => {
+    if (url !== "/hang") response.writeHead(Number(url.slice(1)), { Connection: "close" }).end("body");
+  });
+  const origin = listen(server).then((address) => `http://${address}`);
+
+  test("returns all responses, and counts 429 and 5xx as failures", async () => {
+    const client = standalone();
+    const policy = { maxAttempts: 2 };
+    const guarded = guardFetch((url) => client.circuit(url.hostname, { policy }));
+    for (const status of [200, 404, 429, 503]) {
+      const response = await guarded(new Request(`${await origin}/${status}`));
+      assert.deepEqual([response.status, await response.text()], [status, "body"]);
+    }
+    await assert.rejects(guarded(`${await origin}/200`), { reason: "HTTP status 503" });
+    assert.deepEqual(await totals(client.circuit(HOST)), [2, 2, 0, 1]);
+  });
+
+  test("ignores aborts, and counts timeouts and refused connections", async () => {
+    const circuit = standalone().circuit(name);
+    const guarded = guardFetch(circuit);
+    const url = `${await origin}/hang`;
+    const controller = new AbortController();
+    const aborted = assert.rejects(guarded(url, { signal: controller.signal }), boom);
+    await once(server, "request");
+    controller.abort(boom);
+    await aborted;
+    await assert.rejects(guarded(url, { signal: controller.signal }), boom);
+    await assert.rejects(guarded("no url"), TypeError);
+    await assert.rejects(guarded(url, { signal: AbortSignal.timeout(5) }), { name: "TimeoutError" });
+    await assert.rejects(guarded(`http://${HOST}:${await reservePort()}`), TypeError);
+    assert.deepEqual(await totals(circuit), [0, 2, 1, 0]);
+  });
+});

@@ -1,0 +1,206 @@
+/** What the conformance suite does not cover, with a real node. */
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
+import { before, describe, test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { CircuitBreaker, type CircuitEvent, Client, type ClientOptions, type Policy } from "../src/index.js";
+import { Cluster, HOST, listen, PATIENT, Program, reservePort, until } from "./support.js";
+
+let cluster: Cluster;
+before(async () => {
+  cluster = await Cluster.start();
+});
+
+function connected(t: TestContext, options: ClientOptions = {}): Client {
+  const client = new Client({ ...cluster.options, ...options });
+  t.after(() => client.close());
+  return client;
+}
+
+describe("with a cluster", { concurrency: 3 }, () => {
+  test("a breaker emits what happens in the fleet", async (t) => {
+    const breaker = new CircuitBreaker(String, { client: connected(t), name: "events" });
+    const events: string[] = [];
+    for (const event of ["open", "halfOpen", "close"] as const) breaker.on(event, () => events.push(event));
+    const other = connected(t).circuit("events");
+    await other.open({ expiry: "never" });
+    await until(() => events.length === 1);
+    await other.open({ expiry: 1 });
+    await until(() => events.length === 2);
+    await until(() => other.call(() => true).catch(() => false));
+    await until(() => events.length === 3);
+    assert.deepEqual(events, ["open", "halfOpen", "close"]);
+  });
+
+  test("of many calls at once, one is the probe", async (t) => {
+    const circuit = connected(t).circuit("probe", { policy: { probeTimeout: 600_000 } });
+    await circuit.open({ expiry: 1 });
+    await until(() => circuit.state === "half_open");
+    let admitted = 0;
+    await until(async () => {
+      const calls = await Promise.allSettled(Array.from({ length: 50 }, () => circuit.acquire()));
+      admitted += calls.filter((call) => call.status === "fulfilled").length;
+      return admitted > 0;
+    });
+    assert.equal(admitted, 1);
+  });
+
+  test("the node takes each option of a policy, and refuses values beyond its limits", async (t) => {
+    const policy = {
+      ...{ maxAttempts: "off", expiry: 1000, expiryStrategy: "progressive", initialExpiry: 1001 },
+      ...{ maxExpiry: 9000, backoffFactor: 1.5, expiryJitter: 0.5, probeTimeout: 2000, minReporters: 2 },
+      ...{ halfOpenMaxProbes: 2, halfOpenSuccesses: 3, halfOpenFailures: 4, halfOpenTimeout: 5000 },
+      ...{ halfOpenTimeoutTo: "closed", windowCalls: 100, minimumCalls: 10, failureRateThreshold: 0.25 },
+      ...{
+        failureCountThreshold: 7,
+        slowCallDuration: 300,
+        slowCallRateThreshold: 0.75,
+        slowAsFailure: true,
+      },
+      ...{ classes: { timeout: 2, 404: "ignored" }, rampDuration: 6000, rampMin: 0.5, honorRetryAfter: true },
+    } as const satisfies Required<Omit<Policy, "window">>;
+    const client = connected(t, { logger: { debug: String, info: String, warn: String } });
+    const circuit = client.circuit("policy", { policy, metadata: { team: "shop" } });
+    const { data } = await circuit.status();
+    assert.deepEqual(data["metadata"], { team: "shop" });
+    const registered = (await cluster.circuit("policy"))?.policy ?? {};
+    for (const [field, value] of Object.entries(circuit.declaration.registration.policy)) {
+      assert.deepEqual(field === "classes" ? { rules: registered[field] } : registered[field], value, field);
+    }
+    const refused = client.circuit("refused", { policy: { minReporters: 17 } });
+    await assert.rejects(refused.register(), { name: "ClusterError", temporary: false });
+    assert.equal(await refused.call(() => 1), 1);
+  });
+
+  test("a subscription continues after a cursor", async (t) => {
+    const client = connected(t);
+    const circuit = client.circuit("a/b c", { scope: "żółw &" });
+    const [first, second]: [CircuitEvent[], CircuitEvent[]] = [[], []];
+    const subscription = await client.subscribe((event) => first.push(event), { circuits: [circuit] });
+    await circuit.open({ reason: "maintenance" });
+    await until(() => first.length > 0);
+    subscription.close();
+    await circuit.reset();
+    await client.subscribe((event) => second.push(event), { scope: circuit.scope, after: first[0]?.cursor });
+    await until(() => second.length > 0);
+    const seen = [...first, ...second].map((event) => [event.circuit, event.newState]);
+    assert.deepEqual(seen.slice(0, 2).flat(), ["a/b c", "open", "a/b c", "closed"]);
+    await assert.rejects(client.subscribe(String, { events: ["no_such_event"] }), { status: 400 });
+  });
+
+  test("without a stream, a call with an old state waits for the current one", async (t) => {
+    const client = connected(t, { stream: false, reportInterval: 60_000 });
+    const circuit = client.circuit("serverless");
+    await circuit.call(String);
+    assert(await client.flush());
+    assert.equal((await cluster.circuit("serverless"))?.totals["successes"], 1);
+    await until(() => client.health().connected);
+    await cluster.request("/v1/circuits/serverless/open", { reason: "meanwhile" });
+    // The views become old.
+    await sleep(1100);
+    await assert.rejects(circuit.call(String), { reason: "meanwhile" });
+    assert.equal(client.runtime.streamNode, undefined);
+  });
+
+  test("a closed client decides alone", async (t) => {
+    const client = connected(t);
+    const circuit = client.circuit("closed", { policy: { maxAttempts: 1 } });
+    await circuit.call(String);
+    assert(await client.close());
+    assert.deepEqual(
+      [client.health(), client.runtime.connections.size],
+      [{ connected: false, dropped: 0 }, 0],
+    );
+    (await circuit.acquire()).fail("boom");
+    await assert.rejects(circuit.call(String), { reason: "boom" });
+  });
+
+  test("a stopped process opens nothing with its old failures, and learns the state", async () => {
+    const program = new Program(
+      `import { readSync, writeSync } from "node:fs";
+       const client = new brama.Client(${JSON.stringify(PATIENT)});
+       const options = { client, name: "stopped", timeout: 100, policy: { maxAttempts: 2, window: 600000 } };
+       const hanging = new brama.CircuitBreaker(() => new Promise(String), options).fallback(String);
+       const other = client.circuit("opened");
+       await Promise.all([hanging.circuit.register(), other.register()]);
+       await Promise.all([hanging.circuit.call(String), other.call(String)]);
+       const running = Array.from({ length: 10 }, () => hanging.fire());
+       writeSync(1, "ready\\n");
+       readSync(0, Buffer.alloc(1));
+       console.log(await other.call(String).catch((error) => error.reason));
+       await Promise.all(running);
+       const { state, failures } = await hanging.circuit.status();
+       console.log(state, failures);`,
+      cluster.environment,
+    );
+    assert.equal(await program.line(), "ready");
+    program.process.kill("SIGSTOP");
+    await cluster.request("/v1/circuits/opened/open", { reason: "meanwhile", expiry: { never: true } });
+    await sleep(3600);
+    program.process.kill("SIGCONT");
+    program.process.stdin.end();
+    assert.deepEqual([await program.line(), await program.line()], ["meanwhile", "closed 10"]);
+    assert.equal(await program.exit, 0);
+  });
+});
+
+describe("a process ends by itself", { concurrency: 2 }, () => {
+  const source = (options: ClientOptions): string => `
+    const logger = { debug() {}, info() {}, warn() {} };
+    for (const stream of [true, false]) {
+      const client = new brama.Client({ ...${JSON.stringify(options)}, stream, logger });
+      const breaker = new brama.CircuitBreaker((work) => work(), { client, name: "exit", timeout: 1e9 });
+      breaker.on("open", String).fallback(String);
+      await client.subscribe(String);
+      await breaker.fire(() => Promise.reject(new Error("boom")));
+      await client.flush();
+      await breaker.fire(String);
+    }
+    console.log("done");`;
+
+  async function ends(options: ClientOptions): Promise<void> {
+    const program = new Program(source({ timeout: 150, acquireTimeout: 150, ...options }));
+    assert.deepEqual([await program.line(), await program.exit], ["done", 0]);
+  }
+
+  test("with a cluster", () => ends(cluster.options));
+
+  test("if connections are refused", async () => ends({ endpoints: `localhost:${await reservePort()}` }));
+
+  test("if the node is silent", async () => ends({ endpoints: await listen(createServer()) }));
+
+  test("if the answers are no JSON of a node", async () => {
+    const answers = ["null", '{"has_quorum": true}', '{"has_quorum": true, "header": {}, "views": [7]}', "<"];
+    let count = 0;
+    const server = createServer((socket) => {
+      const body = `${answers[count++ % answers.length]}`;
+      socket.on("error", String).once("data", (request) => {
+        const text = request.includes("/sync") ? body : `data: ${body}\n\n`;
+        socket.end(`HTTP/1.1 200 OK\r\nContent-Length: ${text.length}\r\n\r\n${text}`);
+      });
+    });
+    await ends({ endpoints: await listen(server) });
+  });
+
+  test("if no connection is ever made", async (t) => {
+    // When the backlog of a server is full, the kernel drops further attempts.
+    const server = new Program(
+      `import { readSync, writeSync } from "node:fs";
+       import { createServer } from "node:net";
+       const server = createServer().listen({ host: "${HOST}", port: 0, backlog: 1 }, () => {
+         writeSync(1, server.address().port + "\\n");
+         readSync(0, Buffer.alloc(1));
+         process.exit();
+       });`,
+    );
+    const port = Number(await server.line());
+    for (const socket of [connect(port, HOST), connect(port, HOST)]) {
+      t.after(() => socket.destroy());
+      await once(socket, "connect");
+    }
+    await ends({ endpoints: `${HOST}:${port}` });
+  });
+});

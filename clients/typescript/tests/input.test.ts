@@ -1,0 +1,95 @@
+/** Settings, options, and the texts of failures. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { inspect } from "node:util";
+
+import { describeError, parseRetryAfter, withoutSecrets } from "../src/failure.js";
+import { CircuitBreaker, Client, type ClientOptions, type Policy } from "../src/index.js";
+import { Settings } from "../src/settings.js";
+import { HOST } from "./support.js";
+
+const endpoints = `${HOST}:1`;
+
+// A client connects at the first use of a circuit, so none of these does.
+test("invalid settings are refused at the start", () => {
+  const cases: [object, RegExp][] = [
+    [{}, /BRAMA_ENDPOINTS/],
+    [{ endpoints: " , " }, /no endpoints/],
+    [{ endpoints: "localhost" }, /host:port/],
+    [{ endpoints: "localhost:65536" }, /host:port/],
+    [{ endpoints: "http://localhost:1/path" }, /host:port/],
+    [{ endpoints, endpoint: "" }, /no option endpoint/],
+    [{ endpoints, timeout: NaN }, /timeout must be/],
+    [{ endpoints, onUnreachable: "ignore" }, /onUnreachable/],
+    [{ endpoints: "node.invalid:1", token: "secret" }, /encrypted/],
+    [{ endpoints, token: "two\nlines" }, /one line/],
+    [{ endpoints, tokenFile: `${__filename}.missing` }, /cannot read/],
+    [{ endpoints, ca: __filename }, /PEM/],
+    [{ endpoints, cert: __filename }, /encrypted/],
+  ];
+  for (const [options, message] of cases) {
+    assert.throws(() => new Client(options as ClientOptions), { name: "ConfigError", message });
+  }
+});
+
+test("settings come from the environment", (t) => {
+  const variables = {
+    BRAMA_ENDPOINTS: `[::1]:7401, https://localhost, ${endpoints}, ${endpoints}`,
+    BRAMA_TIMEOUT: "1.5s 20ms",
+    BRAMA_TOKEN: "secret",
+    BRAMA_STREAM: "0",
+  };
+  Object.assign(process.env, variables);
+  t.after(() => Object.keys(variables).map((name) => Reflect.deleteProperty(process.env, name)));
+  const settings = new Settings({}, true);
+  const labels = settings.endpoints.map((endpoint) => endpoint.label);
+  assert.deepEqual(labels, ["[::1]:7401", "localhost:443", endpoints]);
+  assert.deepEqual([settings.timeout, settings.stream, settings.readToken()], [1520, false, "secret"]);
+  assert.doesNotMatch(inspect(settings, { depth: null }), /secret/);
+  process.env["BRAMA_TIMEOUT"] = "5";
+  assert.throws(() => new Client(), /BRAMA_TIMEOUT/);
+});
+
+test("invalid names, policies and options are refused", () => {
+  const client = new Client({ standalone: true });
+  for (const name of ["", "a\n", "\ud800", "ż".repeat(128), undefined as unknown as string]) {
+    assert.throws(() => new CircuitBreaker(String, { client, name }), /name of a circuit/);
+  }
+  const policies = [
+    ...[{ max_attempts: 3 }, { maxAttempts: 0 }, { maxAttempts: 1.5 }, { expiry: "5s" }, { rampMin: 10 }],
+    ...[{ window: 1000, windowCalls: 10 }, { slowAsFailure: 1 }, { classes: { 404: "skip" } }],
+  ];
+  for (const policy of policies as Policy[]) {
+    assert.throws(() => client.circuit("pay", { policy }), { name: "ConfigError" }, JSON.stringify(policy));
+  }
+  assert.throws(() => client.circuit("pay", { metadata: { team: "x".repeat(1025) } }), /metadata/);
+  const options = { client, name: "pay", cache: true };
+  assert.throws(() => new CircuitBreaker(String, options), /no option cache/);
+});
+
+test("secrets are removed, and other text stays", () => {
+  const cases = {
+    "GET https://u:p@bank/x?key=1#f failed": "GET https://bank/x failed",
+    "Authorization: Bearer abc.def": "Authorization: Bearer ***",
+    '{"password": "a b", "user": "x"}': '{"password": ***, "user": "x"}',
+    "{ token: 'a b' } api_key=1": "{ token: *** } api_key=***",
+    "100% of /var/log: full? yes, token: expired": "100% of /var/log: full? yes, token: expired",
+    [`x ${"y".repeat(3000)}`]: "x",
+  };
+  for (const [text, expected] of Object.entries(cases)) assert.equal(withoutSecrets(text), expected);
+});
+
+test("an error gives the reason, the class and the time to retry", () => {
+  const refused = Object.assign(new Error("connect failed"), { code: "ECONNREFUSED" });
+  assert.deepEqual(describeError(new TypeError("fetch failed", { cause: refused })), {
+    reason: "TypeError: fetch failed: connect failed",
+    errorClass: "ECONNREFUSED",
+    retryAfter: undefined,
+  });
+  const busy = describeError({ message: "busy", response: { status: 429, headers: { "retry-after": "2" } } });
+  assert.deepEqual(busy, { reason: "busy", errorClass: "429", retryAfter: 2000 });
+  assert.equal(describeError(new DOMException("", "TimeoutError")).errorClass, "timeout");
+  assert.equal(describeError("a🐢".repeat(300)).reason, `${"a🐢".repeat(204)}a`);
+  assert((parseRetryAfter(new Date(Date.now() + 3_600_000).toUTCString()) ?? 0) > 3_000_000);
+});
