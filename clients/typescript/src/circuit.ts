@@ -74,7 +74,7 @@ export class Circuit {
     return gate.state(time);
   }
 
-  /** Guards one call. Rejects with a `RejectedError` if it is not made, or else with its own error. */
+  /** Guards one call. Rejects with its error, or with a `RejectedError` if it is not made. */
   async call<Result>(action: () => Result | PromiseLike<Result>): Promise<Result> {
     const { gate } = this;
     const answer = gate.admit();

@@ -41,7 +41,7 @@ export class Client {
   readonly #runtime: Runtime;
   readonly #declarations = new Map<string, Declaration>();
 
-  /** Throws a `ConfigError` for an invalid setting, and without endpoints unless it is standalone. */
+  /** Throws a `ConfigError` for an invalid setting, or if endpoints are needed and missing. */
   constructor(options: ClientOptions = {}) {
     this.#runtime = new Runtime(new Settings(options, !isolated), false);
   }

@@ -126,7 +126,7 @@ export class Connection {
       throw this.broken(error, "NOT_CONNECTED");
     });
     const headers: Record<string, string> = { "Content-Type": "application/json" };
-    if (this.token) headers["Authorization"] = `Bearer ${this.token}`;
+    if (this.token) headers.Authorization = `Bearer ${this.token}`;
     const { host, port } = this.node;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       request({ agent, host, port, path, method: body ? "POST" : "GET", headers }, resolve)

@@ -60,9 +60,9 @@ export abstract class Feed {
 
   /** `since` is when the node was last expected to answer. */
   protected onLost(error: ClusterError, since: number): void {
-    const { settings, log, alone } = this.runtime;
+    const { settings, log, alone, patience } = this.runtime;
     if (alone) return;
-    if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter);
+    if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + patience);
     if (now() >= this.offlineAt && !this.warned) {
       this.warned = true;
       log.write("warn", `deciding without the cluster (${settings.onUnreachable}): ${error.message}`);

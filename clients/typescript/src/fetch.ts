@@ -13,7 +13,7 @@ export interface FetchOptions {
 
 /**
  * A `fetch` that sends a request if its circuit admits that, and else rejects with a
- * `RejectedError`. Responses that are failures are still returned. The call ends with their headers.
+ * `RejectedError`. Failed responses are still returned. The call ends with their headers.
  * A request that its signal aborts is ignored, unless the reason is a timeout.
  */
 export function guardFetch(
@@ -24,10 +24,10 @@ export function guardFetch(
   // Read now, so that the result can take the place of the global `fetch`.
   const { fetch: send = globalThis.fetch, isFailure = hasFailureStatus } = options;
   return async (input, init) => {
-    const request = typeof input === "object" && "url" in input ? input : undefined;
+    const request = typeof input === "object" && "url" in input ? input : { url: input, signal: null };
     // An invalid URL says nothing about the dependency, so it throws before the call begins.
-    const url = new URL(request?.url ?? (input as string | URL));
-    const signal = init?.signal === undefined ? request?.signal : init.signal;
+    const url = new URL(request.url);
+    const signal = init?.signal === undefined ? request.signal : init.signal;
     const call = await (circuit instanceof Circuit ? circuit : circuit(url)).acquire({ signal });
     try {
       const response = await send(input, init);

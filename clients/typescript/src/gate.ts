@@ -90,7 +90,7 @@ export class Gate {
 
   // Admission
 
-  /** A promise only if the call must wait, for at most `acquireTimeout`. Only `signal` rejects it. */
+  /** A promise only if the call must wait, for up to `acquireTimeout`. `signal` rejects it. */
   admit(signal?: AbortSignal | null): Admission | Promise<Admission> {
     const now = this.runtime.time();
     const deadline = now + this.runtime.settings.acquireTimeout;

@@ -66,14 +66,14 @@ export class Reporter {
     this.work.notify();
   }
 
-  /** Whether the cluster took all outcomes so far in time. Without patience, it tries each node once. */
+  /** Whether the cluster took all outcomes in time. Without patience, it tries each node once. */
   async flush(timeout: number, patient = true): Promise<boolean> {
     const { runtime, dropped } = this;
     if (runtime.alone || runtime.gates.size === 0) return true;
     const deadline = clock() + timeout;
     const wanted = ++this.flushes;
     this.work.notify();
-    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck)) {
+    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck) && !runtime.alone) {
       await awaited(this.progress.wait(deadline - clock()));
     }
     return this.flushed >= wanted && dropped === this.dropped;
@@ -81,6 +81,7 @@ export class Reporter {
 
   stop(): void {
     this.work.notify();
+    this.progress.notify();
   }
 
   async step(connection: Connection): Promise<void> {

@@ -138,7 +138,7 @@ export class Runtime {
     running.add(this);
   }
 
-  /** Runs a task until the client is closed. It begins after the current call, and never rejects. */
+  /** Runs a task from after the current call until the client is closed. It never rejects. */
   private async repeat(step: () => Promise<void>): Promise<void> {
     await Promise.resolve();
     while (!this.alone) {
@@ -240,7 +240,7 @@ export class Runtime {
     }
   }
 
-  /** Tells the observers of a circuit, outside the gate. Without a cluster, this is also an event. */
+  /** Tells the observers, after the gate is done. Without a cluster, this is also an event. */
   announce(gate: Gate, previous: State, state: State, reason: string | undefined): void {
     for (const observer of gate.declaration.observers) queueMicrotask(() => observer(state));
     if (!this.alone) return;

@@ -11,7 +11,7 @@ import { Log, type Logger } from "./log.js";
 
 /** Times are in milliseconds. An option precedes its environment variable. */
 export interface ClientOptions {
-  /** `host:port` or `https://host:port` of all nodes, as a list or with commas. `BRAMA_ENDPOINTS`. */
+  /** `host:port` or `https://host:port` of all nodes, in a list or a text. `BRAMA_ENDPOINTS`. */
   endpoints?: string | readonly string[] | undefined;
   /** Work without a cluster. `BRAMA_STANDALONE=1`. */
   standalone?: boolean | undefined;

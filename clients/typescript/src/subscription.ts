@@ -7,7 +7,7 @@ import { awaited, Signal } from "./time.js";
 import * as wire from "./wire.js";
 
 export interface CircuitEvent {
-  /** Such as `circuit_opened`. `gap` says that events are lost: removed, or of a replaced cluster. */
+  /** Such as `circuit_opened`. `gap` says that the cluster no longer has some events. */
   readonly type: string;
   readonly circuit: string | undefined;
   readonly scope: string | undefined;
@@ -106,8 +106,9 @@ export class Subscription {
     for (const scope of scopes) query.append("scopes", scope);
     for (const type of events) query.append("events", type);
     if (this.#from) query.append("from", this.#from);
+    const path = `/v1/events?${query.toString()}`;
     connection.silence = SILENCE;
-    for await (const [cursor, message] of connection.stream<wire.EventMessage>(`/v1/events?${query}`)) {
+    for await (const [cursor, message] of connection.stream<wire.EventMessage>(path)) {
       if (!message.event && !(message.progress ?? message).has_quorum) {
         throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
       }

@@ -144,7 +144,7 @@ describe("a breaker", () => {
     const options = { client: standalone(warnings), name, errorFilter, policy: { maxAttempts: 4 } };
     const breaker = new CircuitBreaker((thrown: unknown) => Promise.reject(thrown), options);
     breaker.on("failure", () => assert.fail("a listener"));
-    breaker.on("open", (() => Promise.reject(boom)) as () => void);
+    breaker.on("open", errorFilter);
     const { proxy, revoke } = Proxy.revocable({}, {});
     revoke();
     for (const thrown of [undefined, Object.create(null), Symbol(), proxy] as unknown[]) {

@@ -65,7 +65,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const client = connected(t, { logger: { debug: String, info: String, warn: String } });
     const circuit = client.circuit("policy", { policy, metadata: { team: "shop" } });
     const { data } = await circuit.status();
-    assert.deepEqual(data["metadata"], { team: "shop" });
+    assert.deepEqual(data.metadata, { team: "shop" });
     const registered = (await cluster.circuit("policy"))?.policy ?? {};
     for (const [field, value] of Object.entries(circuit.declaration.registration.policy)) {
       assert.deepEqual(field === "classes" ? { rules: registered[field] } : registered[field], value, field);
@@ -96,7 +96,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const circuit = client.circuit("serverless");
     await circuit.call(String);
     assert(await client.flush());
-    assert.equal((await cluster.circuit("serverless"))?.totals["successes"], 1);
+    assert.equal((await cluster.circuit("serverless"))?.totals.successes, 1);
     await until(() => client.health().connected);
     await cluster.request("/v1/circuits/serverless/open", { reason: "meanwhile" });
     // The views become old.
@@ -145,6 +145,23 @@ describe("with a cluster", { concurrency: 3 }, () => {
     assert.deepEqual([await program.line(), await program.line()], ["meanwhile", "closed 10"]);
     assert.equal(await program.exit, 0);
   });
+});
+
+test("a client spares a crowded node", async (t) => {
+  const crowded = await Cluster.start();
+  const body = (instance: number): object => ({ client: { instance: `${instance}` }, heartbeat_ms: 10_000 });
+  for (let number = 0; number < 110; number++) {
+    const stream = await crowded.send("/v1/client/watch", body(number));
+    t.after(() => stream.destroy());
+  }
+  const client = new Client(crowded.options);
+  const circuit = client.circuit("pay");
+  await circuit.open();
+  await until(() => client.runtime.attemptTimeout >= 2200);
+  await circuit.open({ expiry: 1 });
+  await until(() => circuit.call(() => true).catch(() => false));
+  assert.equal((await circuit.status()).state, "closed");
+  assert(await client.close());
 });
 
 describe("a process ends by itself", { concurrency: 2 }, () => {

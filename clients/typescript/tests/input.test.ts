@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 
 import { describeError, parseRetryAfter, withoutSecrets } from "../src/failure.js";
-import { CircuitBreaker, Client, type ClientOptions, type Policy } from "../src/index.js";
+import { CircuitBreaker, Client, type Policy } from "../src/index.js";
 import { Settings } from "../src/settings.js";
 import { HOST } from "./support.js";
 
@@ -29,7 +29,7 @@ test("invalid settings are refused at the start", () => {
     [{ endpoints, cert: __filename }, /encrypted/],
   ];
   for (const [options, message] of cases) {
-    assert.throws(() => new Client(options as ClientOptions), { name: "ConfigError", message });
+    assert.throws(() => new Client(options), { name: "ConfigError", message });
   }
 });
 
@@ -47,7 +47,7 @@ test("settings come from the environment", (t) => {
   assert.deepEqual(labels, ["[::1]:7401", "localhost:443", endpoints]);
   assert.deepEqual([settings.timeout, settings.stream, settings.readToken()], [1520, false, "secret"]);
   assert.doesNotMatch(inspect(settings, { depth: null }), /secret/);
-  process.env["BRAMA_TIMEOUT"] = "5";
+  process.env.BRAMA_TIMEOUT = "5";
   assert.throws(() => new Client(), /BRAMA_TIMEOUT/);
 });
 

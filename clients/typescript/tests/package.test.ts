@@ -41,9 +41,9 @@ test("the first example protects a call, and reports it when it ends", async () 
   // On a busy machine, the node can need more than the second that a process waits at its end.
   await until(async () => {
     assert.equal(await runProgram("first.mjs", first), "charged 100\n");
-    return !!(await cluster.circuit("payments"))?.totals["successes"];
+    return !!(await cluster.circuit("payments"))?.totals.successes;
   });
-  assert.equal((await cluster.circuit("payments"))?.policy["max_attempts"], 3);
+  assert.equal((await cluster.circuit("payments"))?.policy.max_attempts, 3);
 });
 
 test("all examples run", async () => {

@@ -24,7 +24,7 @@ export const PATIENCE = 40_000;
 /** With these settings, a busy machine does not make a client decide offline. */
 export const PATIENT = { timeout: PATIENCE, acquireTimeout: PATIENCE, unreachableAfter: 2 * PATIENCE };
 
-const program = process.env["BRAMA_BIN"] ?? "brama";
+const program = process.env.BRAMA_BIN ?? "brama";
 for (const name of Object.keys(process.env)) {
   if (name.startsWith("BRAMA_")) Reflect.deleteProperty(process.env, name);
 }
@@ -123,11 +123,11 @@ export class Cluster {
   }
 
   async circuit(name: string): Promise<CircuitStatus | undefined> {
-    return (await this.request(`/v1/circuits/${name}`))["circuit"] as CircuitStatus | undefined;
+    return (await this.request(`/v1/circuits/${name}`)).circuit as CircuitStatus | undefined;
   }
 
   private async hasQuorum(): Promise<boolean> {
-    return (await this.request("/v1/client/sync", {}))["has_quorum"] === true;
+    return (await this.request("/v1/client/sync", {})).has_quorum === true;
   }
 }
 
