@@ -73,7 +73,7 @@ export class Reporter {
     const deadline = clock() + timeout;
     const wanted = ++this.flushes;
     this.work.notify();
-    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck) && !runtime.alone) {
+    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck) && !this.runtime.alone) {
       await awaited(this.progress.wait(deadline - clock()));
     }
     return this.flushed >= wanted && dropped === this.dropped;
