@@ -1,0 +1,269 @@
+"""Checks the Helm chart with the commands of docs/kubernetes.md. See `run`."""
+
+import contextlib
+import itertools
+import json
+import os
+import re
+import shutil
+import signal
+import socket
+import ssl
+import sys
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from containers import Image, Network
+from control_plane import CORE, ControlPlane
+from kubelet import Kubelet
+from support import PROJECT, WORK, CheckError, Page, attempt, expect, run, shell, step, wait_for
+
+CHART = PROJECT / "packaging/helm/brama"
+DOMAIN = "brama-nodes.default.svc.cluster.local"
+VOTERS = ["brama-0", "brama-1", "brama-2"]
+# `kubectl exec` needs a real kubelet.
+KUBECTL = """kubectl() {
+  if [ "$1" = exec ]; then sh "$TMPDIR/exec/$2" "${@:4}"; else command kubectl "$@"; fi
+}
+"""
+ALL_VALUES = {
+    "voters": 5,
+    "learners": 2,
+    "nodeIds": {"all-brama-1": 6},
+    "antiAffinity": "required",
+    "imagePullSecrets": [{"name": "registry"}],
+    "tls": {"secretName": "other"},
+    "config": {"security": {"trusted_proxies": ["10.0.0.0/8", "192.168.0.1"]}},
+    "storage": {"className": "fast"},
+    "service": {"type": "LoadBalancer", "annotations": {"a": "b"}},
+    "nodeSelector": {"a": "b"},
+    "tolerations": [{"operator": "Exists"}],
+    "priorityClassName": "high",
+    "podAnnotations": {"a": "b"},
+    "podLabels": {"a": "b"},
+    "extraVolumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}],
+    "extraVolumeMounts": [{"name": "backups", "mountPath": "/var/backups/brama"}],
+}
+
+
+def main() -> None:
+    binary = Path(os.environ["BRAMA_BIN"])
+    network = Network()
+    with step("helm lint, and refused values"):
+        check_templates()
+    with step("kube-apiserver accepts the chart"):
+        api = ControlPlane()
+        (WORK / "all.json").write_text(json.dumps(ALL_VALUES))
+        shell(f"helm template all {CHART} -f all.json | kubectl create --dry-run=server -f -")
+    cluster = Cluster(Kubelet(api, network, Image.of_binary(binary)))
+    for name, check in [
+        ("install", cluster.install),
+        ("rolling restart", cluster.restart),
+    ]:
+        with step(name):
+            check()
+    if sys.argv[1:] != ["--all"]:
+        return
+    for name, check in [
+        ("upgrade", cluster.upgrade),
+        ("renew certificates", cluster.renew_certificates),
+        ("learners", cluster.add_and_remove_learner),
+        ("evictions", cluster.evict),
+        ("probes without a majority", cluster.lose_majority),
+        ("lost volumes", cluster.lose_volumes),
+        ("add voters", cluster.add_voters),
+        ("one node without TLS", cluster.install_plain),
+    ]:
+        with step(name):
+            check()
+    cluster.page.expect_all_taken()
+
+
+def check_templates() -> None:
+    run("helm", "lint", "--strict", CHART)
+    version = run("brama", "--version").split()[1]
+    expect(f'appVersion: "{version}"' in (CHART / "Chart.yaml").read_text(), f"appVersion is not {version}")
+    for values, problem in [
+        ("voters=2", "voters"),
+        ("voter=3", "voter"),
+        ("nodeIds.brama-1=3", "both have the node id 3"),
+        ("nodeIds.brama-7=8", "nodeIds names brama-7"),
+        ("voters=1,nodeIds.brama-0=2", "the only voter"),
+        ("config.node.id=1", "config.node.id cannot be set"),
+    ]:
+        result = attempt("helm", "template", "brama", CHART, "--set", values)
+        expect(result.returncode != 0 and problem in result.stderr, f"{values}: {result.stderr}")
+
+
+def sh(script: str) -> str:
+    return shell(KUBECTL + script)
+
+
+class Cluster:
+    """The release `brama`. Each check continues with what the one before has left."""
+
+    def __init__(self, kubelet: Kubelet) -> None:
+        self.kubelet = kubelet
+        self.page = Page("kubernetes.md")
+        self.client: list[str] = []
+        self.written: set[str] = set()
+        self.names = (f"circuit{number}" for number in itertools.count())
+        self.upgrade_commands = ""
+        Path("packaging").symlink_to(PROJECT / "packaging")
+
+    def install(self) -> None:
+        install, create_token = self.page.take("Install")
+        notes = sh(install)
+        sh(create_token)
+        [endpoints] = re.findall(r"\S+:7401,\S+", notes)
+        self.client = ["--endpoints", endpoints, "--ca=ca.crt", "--token-file=admin.token", "--timeout=60s"]
+        self.expect_members(voters={1, 2, 3})
+        for pod in VOTERS:
+            served_certificate(pod)
+        expect(not self.kubelet.exits, f"nodes have ended: {self.kubelet.exits}")
+
+    def restart(self) -> None:
+        restart, self.upgrade_commands = self.page.take("Restart and upgrade")
+        with self.writing(restarts=VOTERS):
+            sh(restart)
+
+    def upgrade(self) -> None:
+        with self.writing(restarts=VOTERS):
+            sh(self.upgrade_commands)
+        settings = sh("kubectl exec brama-0 -- brama config show")
+        expect(re.search(r"history.max_bytes +4294967296", settings), settings)
+
+    def renew_certificates(self) -> None:
+        old = {served_certificate(pod) for pod in VOTERS}
+        with self.writing(restarts=[]):
+            sh(*self.page.take("Renew certificates"))
+            wait_for("new certificates", lambda: old.isdisjoint(map(served_certificate, VOTERS)))
+
+    def add_and_remove_learner(self) -> None:
+        add, remove = self.page.take("Add learners")
+        with self.writing(restarts=[]):
+            sh(add)
+        self.expect_members(voters={1, 2, 3}, learners={101})
+        self.expect_circuits("brama-learner-0")
+        sh(remove)
+        self.expect_members(voters={1, 2, 3})
+
+    def evict(self) -> None:
+        def allows_eviction() -> bool:
+            eviction = {
+                "apiVersion": "policy/v1",
+                "kind": "Eviction",
+                "metadata": {"name": "brama-0"},
+                "deleteOptions": {"dryRun": ["All"]},
+            }
+            try:
+                return self.kubelet.api.call("POST", f"{CORE}/pods/brama-0/eviction", eviction) is not None
+            except CheckError as error:
+                expect("disruption budget" in str(error), str(error))
+                return False
+
+        wait_for("an allowed eviction", allows_eviction)
+        with self.paused("brama-1"):
+            wait_for("a refused eviction", lambda: not allows_eviction())
+
+    def lose_majority(self) -> None:
+        last = self.kubelet.pods["brama-0"]
+        with self.paused("brama-1"), self.paused("brama-2"):
+            wait_for("a pod that is not ready", lambda: not last.is_ready)
+            expect(last.probe("livenessProbe"), "Kubernetes would restart a node without a majority")
+
+    def lose_volumes(self) -> None:
+        [replace] = self.page.take("Replace a pod whose volume is lost")
+        commands = replace.partition("\n")[2]
+        # brama-0 has created the cluster.
+        for name, script, voters in [
+            ("brama-1", replace, {1, 4, 3}),
+            ("brama-0", f"pod=brama-0 old=1 new=5 healthy=brama-1\n{commands}", {5, 4, 3}),
+        ]:
+            with self.writing(restarts=[], damaged=name):
+                self.lose_volume(name)
+                sh(script)
+            self.expect_members(voters)
+        with self.writing(restarts=VOTERS):
+            sh("kubectl rollout restart statefulset/brama; kubectl rollout status statefulset/brama")
+
+    def lose_volume(self, name: str) -> None:
+        pod, log = self.kubelet.pods[name], WORK / f"{name}.log"
+        with self.paused(name):
+            shutil.rmtree(pod.folders["data"] / "data")
+            known = len(log.read_text())
+            assert pod.process
+            pod.process.kill()
+        wait_for("the advice of the empty node", lambda: "cluster remove" in log.read_text()[known:])
+        expect(not pod.probe("readinessProbe"), "a node without its data is ready")
+
+    def add_voters(self) -> None:
+        with self.writing(restarts=[]):
+            sh(*self.page.take("Add voters"))
+        self.expect_members(voters={5, 4, 3, 11, 12})
+        self.expect_circuits("brama-4")
+
+    def install_plain(self) -> None:
+        sh(f"""helm install plain {CHART} --set voters=1,tls.enabled=false
+            kubectl rollout status statefulset/plain-brama
+            kubectl exec plain-brama-0 -- brama register plain""")
+
+    @contextlib.contextmanager
+    def paused(self, name: str) -> Iterator[None]:
+        process = self.kubelet.pods[name].process
+        assert process
+        process.send_signal(signal.SIGSTOP)
+        yield
+        process.send_signal(signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def writing(self, restarts: list[str], damaged: str = "") -> Iterator[None]:
+        """Writes meanwhile. No write may fail or get lost, and only `restarts` stop, in order."""
+        done = threading.Event()
+
+        def write() -> None:
+            for name in self.names:
+                run("brama", "register", name, "--if-exists=keep", *self.client)
+                self.written.add(name)
+                if done.wait(0.2):
+                    return
+
+        wait_for("ready pods", lambda: all(self.kubelet.pods[name].is_ready for name in VOTERS))
+        self.kubelet.exits.clear()
+        with ThreadPoolExecutor() as threads:
+            writer = threads.submit(write)
+            try:
+                yield
+            finally:
+                done.set()
+            writer.result()
+        exits = [(name, code) for name, code in self.kubelet.exits if name != damaged]
+        expect(exits == [(name, 0) for name in reversed(restarts)], f"these nodes have ended: {exits}")
+        for pod in VOTERS:
+            self.expect_circuits(pod)
+
+    def expect_circuits(self, pod: str) -> None:
+        listed = sh(f"kubectl exec {pod} -- brama list --json")
+        missing = self.written - set(re.findall(r"circuit\d+", listed))
+        expect(not missing, f"{pod} lacks {missing}")
+
+    def expect_members(self, voters: set[int], learners: set[int] | None = None) -> None:
+        def members() -> dict[int, bool]:
+            status = json.loads(sh("kubectl exec brama-0 -- brama cluster status --json"))
+            return {member["node_id"]: member["voter"] for member in status["members"]}
+
+        wanted = dict.fromkeys(voters, True) | dict.fromkeys(learners or (), False)
+        wait_for(f"the members {wanted}", lambda: members() == wanted)
+
+
+def served_certificate(pod: str) -> bytes | None:
+    """Also verifies chain and host name, as clients in other languages do."""
+    host, tls = f"{pod}.{DOMAIN}", ssl.create_default_context(cafile="ca.crt")
+    with socket.create_connection((host, 7401), 60) as tcp, tls.wrap_socket(tcp, server_hostname=host) as it:
+        return it.getpeercert(binary_form=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,142 @@
+{{- $name := include "brama.name" . }}
+{{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled }}
+{{- range $role, $replicas := dict "voter" (int .Values.voters) "learner" (int .Values.learners) }}
+{{- if $replicas }}
+{{- with $ }}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}{{ if eq $role "learner" }}-learner{{ end }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "brama.labels" . | nindent 4 }}
+spec:
+  replicas: {{ $replicas }}
+  serviceName: {{ $name }}-nodes
+  # No node is ready before a majority runs. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  selector:
+    matchLabels: {{- include "brama.selector" . | nindent 6 }}
+      app.kubernetes.io/component: {{ $role }}
+  template:
+    metadata:
+      labels: {{- include "brama.selector" . | nindent 8 }}
+        app.kubernetes.io/component: {{ $role }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # A node hands over leadership and stops within 5 seconds.
+      terminationGracePeriodSeconds: 30
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- $labels := set (include "brama.selector" . | fromYaml) "app.kubernetes.io/component" $role }}
+      {{- $term := dict "topologyKey" .Values.topologyKey "labelSelector" (dict "matchLabels" $labels) }}
+      affinity:
+        podAntiAffinity:
+          {{- if and (eq $role "voter") (eq .Values.antiAffinity "required") }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list $term) | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {{- toYaml $term | nindent 16 }}
+          {{- end }}
+      containers:
+        - name: brama
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [/usr/bin/brama, serve]
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: BRAMA_CONFIG
+              value: /etc/brama/pods/$(POD_NAME).toml
+            # For `kubectl exec`. Only this node accepts the token.
+            - name: BRAMA_ENDPOINTS
+              value: {{ ternary "[::1]:7401" "127.0.0.1:7401" .Values.ipv6 | quote }}
+            {{- if .Values.tls.enabled }}
+            - name: BRAMA_CA
+              value: /etc/brama/tls/ca.crt
+            - name: BRAMA_TOKEN_FILE
+              value: /var/lib/brama/data/owner.token
+            {{- end }}
+            {{- with include "brama.settings" . | trim }}{{ nindent 12 . }}{{ end }}
+          ports:
+            - {name: client, containerPort: 7401}
+            - {name: peer, containerPort: 7411}
+          # The port opens after the node has read its snapshot.
+          startupProbe:
+            httpGet: {path: /livez, port: client, scheme: {{ $scheme }}}
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 600
+          # Passes without a majority, because a restart would not help.
+          livenessProbe:
+            httpGet: {path: /livez, port: client, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 3
+          readinessProbe:
+            httpGet: {path: /readyz, port: client, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          terminationMessagePolicy: FallbackToLogsOnError
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/brama}
+            - {name: pods, mountPath: /etc/brama/pods, readOnly: true}
+            {{- if .Values.tls.enabled }}
+            # The whole Secret: files that are mounted with subPath are never renewed.
+            - {name: tls, mountPath: /etc/brama/tls, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        - name: pods
+          configMap:
+            name: {{ $name }}
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret:
+            secretName: {{ include "brama.secret" . | quote }}
+            defaultMode: 288 # 0440
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size | quote }}
+{{- end }}
+{{- end }}
+{{- end }}

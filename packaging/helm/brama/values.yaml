@@ -1,0 +1,73 @@
+# docs/kubernetes.md says how to install and operate the chart.
+
+image:
+  # scripts/package builds the image. Push it to a registry that your cluster can reach.
+  repository: brama
+  # Empty: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Nodes with a vote: 1, 3, 5 or 7. To change it later, see "Add voters" in the manual.
+voters: 3
+# Nodes without a vote. They serve clients, and do not count for the majority.
+learners: 0
+# Pods that join the running cluster with a new id, such as `brama-1: 4`. The other voters have the
+# ids 1, 2, 3.., and the other learners 101, 102..
+nodeIds: {}
+
+# cluster.name of the nodes. Their certificates contain it.
+clusterName: brama
+clusterDomain: cluster.local
+ipv6: false
+
+tls:
+  # Without TLS, every pod of the Kubernetes cluster can open and close every circuit.
+  enabled: true
+  # A Secret with ca.crt, and with nodeID.crt and nodeID.key for each node. Empty: NAME-tls.
+  secretName: ""
+
+# Settings of all nodes, by section and key of docs/configuration.md. A change restarts the pods.
+#   config:
+#     defaults: {max_attempts: 3, expiry: 30s}
+#     backup: {dir: /var/lib/brama/backups}
+config:
+  log:
+    format: json
+
+# Kubernetes does not change the volumes of an installed StatefulSet.
+storage:
+  size: 8Gi
+  # Empty: the default class.
+  className: ""
+
+resources:
+  requests:
+    cpu: 250m
+    memory: 512Mi
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# `required`: no two voters run on one machine. `preferred` also works with fewer machines.
+antiAffinity: preferred
+topologyKey: kubernetes.io/hostname
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+# For example a volume for backups, or a Secret with a public certificate.
+extraVolumes: []
+extraVolumeMounts: []
