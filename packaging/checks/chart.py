@@ -25,7 +25,12 @@ DOMAIN = "brama-nodes.default.svc.cluster.local"
 VOTERS = ["brama-0", "brama-1", "brama-2"]
 # `kubectl exec` needs a real kubelet.
 KUBECTL = """kubectl() {
-  if [ "$1" = exec ]; then sh "$TMPDIR/exec/$2" "${@:4}"; else command kubectl "$@"; fi
+  case "$1 $2" in
+    # As in a container, the input is a pipe that belongs to the user.
+    "exec -i") cat | { chown 65532 /dev/stdin; sh "$TMPDIR/exec/$3" "${@:5}"; } ;;
+    exec*) sh "$TMPDIR/exec/$2" "${@:4}" ;;
+    *) command kubectl "$@" ;;
+  esac
 }
 """
 ALL_VALUES = {
@@ -73,6 +78,7 @@ def main() -> None:
         ("evictions", cluster.evict),
         ("probes without a majority", cluster.lose_majority),
         ("lost volumes", cluster.lose_volumes),
+        ("recover and restore", cluster.recover_and_restore),
         ("add voters", cluster.add_voters),
         ("one node without TLS", cluster.install_plain),
     ]:
@@ -116,10 +122,10 @@ class Cluster:
     def install(self) -> None:
         install, create_token = self.page.take("Install")
         notes = sh(install)
+        self.expect_members(voters={1, 2, 3})
         sh(create_token)
         [endpoints] = re.findall(r"\S+:7401,\S+", notes)
         self.client = ["--endpoints", endpoints, "--ca=ca.crt", "--token-file=admin.token", "--timeout=60s"]
-        self.expect_members(voters={1, 2, 3})
         for pod in VOTERS:
             served_certificate(pod)
         expect(not self.kubelet.exits, f"nodes have ended: {self.kubelet.exits}")
@@ -184,25 +190,41 @@ class Cluster:
         ]:
             with self.writing(restarts=[], damaged=name):
                 self.lose_volume(name)
+                self.expect_refusal(name)
                 sh(script)
             self.expect_members(voters)
         with self.writing(restarts=VOTERS):
             sh("kubectl rollout restart statefulset/brama; kubectl rollout status statefulset/brama")
 
     def lose_volume(self, name: str) -> None:
-        pod, log = self.kubelet.pods[name], WORK / f"{name}.log"
+        pod = self.kubelet.pods[name]
         with self.paused(name):
             shutil.rmtree(pod.folders["data"] / "data")
-            known = len(log.read_text())
             assert pod.process
             pod.process.kill()
-        wait_for("the advice of the empty node", lambda: "cluster remove" in log.read_text()[known:])
-        expect(not pod.probe("readinessProbe"), "a node without its data is ready")
+
+    def expect_refusal(self, name: str) -> None:
+        wait_for("the node's advice", lambda: "cluster remove" in (WORK / f"{name}.log").read_text())
+        expect(not self.kubelet.pods[name].probe("readinessProbe"), "a node without its data is ready")
+
+    def recover_and_restore(self) -> None:
+        stop, recover, restore, start = self.page.take("Restore, or recover from a lost majority")
+        sh(*self.page.take("Back up"))
+        sh("kubectl exec brama-2 -- brama register newer")
+        for name in ("brama-0", "brama-1"):
+            self.lose_volume(name)
+        for script, has_newer in [(stop + recover, True), (stop.replace("data2", "data3") + restore, False)]:
+            sh(script + start)
+            self.expect_members(voters={1, 2, 3})
+            listed = run("brama", "list", *self.client)
+            expect(("newer" in listed) == has_newer, listed)
+            for pod in VOTERS:
+                self.expect_circuits(pod)
 
     def add_voters(self) -> None:
         with self.writing(restarts=[]):
             sh(*self.page.take("Add voters"))
-        self.expect_members(voters={5, 4, 3, 11, 12})
+        self.expect_members(voters={1, 2, 3, 11, 12})
         self.expect_circuits("brama-4")
 
     def install_plain(self) -> None:
@@ -251,8 +273,10 @@ class Cluster:
 
     def expect_members(self, voters: set[int], learners: set[int] | None = None) -> None:
         def members() -> dict[int, bool]:
-            status = json.loads(sh("kubectl exec brama-0 -- brama cluster status --json"))
-            return {member["node_id"]: member["voter"] for member in status["members"]}
+            status = attempt("bash", "-c", f"{KUBECTL}kubectl exec brama-0 -- brama cluster status --json")
+            # It fails while there is no leader.
+            listed = json.loads(status.stdout)["members"] if status.returncode == 0 else []
+            return {member["node_id"]: member["voter"] for member in listed}
 
         wanted = dict.fromkeys(voters, True) | dict.fromkeys(learners or (), False)
         wait_for(f"the members {wanted}", lambda: members() == wanted)

@@ -14,6 +14,13 @@ from pathlib import Path
 from support import WORK, attempt, expect, run, start, wait_for
 
 GATEWAY = "10.99.0.1"
+# The machine of a check can be very slow.
+PATIENCE = {
+    "BRAMA_TIMEOUT": "60s",
+    "BRAMA_RAFT__HEARTBEAT_INTERVAL": "400ms",
+    "BRAMA_RAFT__ELECTION_TIMEOUT_MIN": "3s",
+    "BRAMA_RAFT__ELECTION_TIMEOUT_MAX": "4s",
+}
 _numbers = itertools.count(2)
 
 
@@ -133,15 +140,16 @@ class Container:
         self.root = WORK / "roots" / self.host.name
         self.root.mkdir(parents=True)
         run("mount", "--rbind", image.root, self.root)
-        usual = [Mount("/proc", Path("/proc"), False), Mount("/etc/resolv.conf", network.resolver, False)]
+        usual = [Mount(path, Path(path), False) for path in ("/proc", "/dev/random", "/dev/urandom")]
+        usual.append(Mount("/etc/resolv.conf", network.resolver, False))
         for mount in usual + mounts:
             mount_at(self.root, mount.inside, mount.outside, mount.writable)
+        if not (self.root / "dev/stdin").is_symlink():
+            (self.root / "dev/stdin").symlink_to("/proc/self/fd/0")
         run("mount", "-o", "remount,bind,ro", self.root)
         uid, gid = user.split(":")
         expect(int(uid) != 0, "the container runs as root")
-        # The machine of a check can be very slow.
-        env = image.env | {"BRAMA_TIMEOUT": "60s"} | env
-        variables = [f"{name}={value}" for name, value in env.items()]
+        variables = [f"{name}={value}" for name, value in (image.env | PATIENCE | env).items()]
         self.enter = [
             *("nsenter", f"--net=/run/netns/{self.host.name}", "env", "-i", *variables),
             *(shutil.which("unshare") or "unshare", f"--root={self.root}", "-S", uid, "-G", gid, "--"),

@@ -1,15 +1,15 @@
 """etcd, kube-apiserver and kube-controller-manager on the loopback address."""
 
+import http.client
 import json
 import os
 import secrets
 import ssl
-import urllib.error
-import urllib.request
+import threading
 from typing import Any
 
 from containers import GATEWAY, wait_for_port
-from support import DEADLINE, WORK, CheckError, attempt, run, start, wait_for
+from support import DEADLINE, WORK, attempt, expect, run, start, wait_for
 
 Json = dict[str, Any]
 
@@ -46,7 +46,10 @@ class ControlPlane:
         )
         wait_for_port(6443)
         certificate = str(folder / "apiserver.crt")
-        self._tls = ssl.create_default_context(cafile=certificate)
+        tls = ssl.create_default_context(cafile=certificate)
+        # One connection for all threads: handshakes would cost more than the nodes do.
+        self._connection = http.client.HTTPSConnection("127.0.0.1", 6443, timeout=DEADLINE, context=tls)
+        self._lock = threading.Lock()
         config = {
             "apiVersion": "v1",
             "kind": "Config",
@@ -69,16 +72,15 @@ class ControlPlane:
         """Returns None if the object does not exist, or is in conflict with the request."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": kind}
-        data = json.dumps(body).encode() if body else None
-        request = urllib.request.Request(SERVER + path, data, headers, method=method)
-        try:
-            with urllib.request.urlopen(request, timeout=DEADLINE, context=self._tls) as response:
-                result: Json = json.load(response)
-                return result
-        except urllib.error.HTTPError as error:
-            if error.code in (404, 409):
-                return None
-            raise CheckError(f"{method} {path}: {error.code} {error.read().decode()}") from error
+        with self._lock:
+            self._connection.request(method, path, json.dumps(body) if body else None, headers)
+            response = self._connection.getresponse()
+            text = response.read().decode()
+        if response.status in (404, 409):
+            return None
+        expect(response.status < 300, f"{method} {path}: {response.status} {text}")
+        result: Json = json.loads(text)
+        return result
 
     def items(self, path: str) -> list[Json]:
         return list((self.call("GET", path) or {}).get("items", []))

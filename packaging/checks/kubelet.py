@@ -18,8 +18,10 @@ from support import WORK
 
 NODE = "machine"
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
-# In seconds. Probes run more often than the chart asks, so updates are faster than real ones.
+# In seconds. Pods are probed more often than the chart asks until they are ready, so an update
+# leaves them less time to catch up than a real one.
 INTERVAL = 0.3
+READY_INTERVAL = 2
 
 
 class Kubelet:
@@ -106,16 +108,20 @@ class Pod:
 
     def run(self) -> None:
         """Runs the pod until it is deleted."""
-        has_started = False
+        has_started, has_files, next_update = False, False, 0.0
         while not self.is_deleted:
-            has_files = self._update_files()
+            is_due = not self.is_ready or time.monotonic() >= next_update
+            if is_due:
+                has_files = self._update_files()
+                next_update = time.monotonic() + READY_INTERVAL
             if self.process and (code := self.process.poll()) is not None:
                 self.kubelet.exits.append((self.name, code))
                 self.process, has_started = None, False
             elif not self.process and has_files:
                 self.process = self.container.start(self.name, self._command(self.container_spec))
-            has_started = has_started or self.probe("startupProbe")
-            self._report(has_started and self.probe("readinessProbe"))
+            if is_due or not self.process:
+                has_started = has_started or self.probe("startupProbe")
+                self._report(has_started and self.probe("readinessProbe"))
             time.sleep(INTERVAL)
         if self.process:
             self.process.terminate()
@@ -126,7 +132,8 @@ class Pod:
         self.api.call("DELETE", f"{CORE}/pods/{self.name}", options)
 
     def probe(self, kind: str) -> bool:
-        probe = self.container_spec[kind]
+        if not (probe := self.container_spec.get(kind)):
+            return self.process is not None
         request, timeout = probe["httpGet"], probe["timeoutSeconds"]
         ports = {port["name"]: port["containerPort"] for port in self.container_spec["ports"]}
         address = f"{self.container.host.address}:{ports[request['port']]}"

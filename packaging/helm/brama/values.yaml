@@ -16,6 +16,11 @@ learners: 0
 # ids 1, 2, 3.., and the other learners 101, 102..
 nodeIds: {}
 
+# The folder of the node's data on each volume. A restore needs a new one.
+dataDir: data
+# The pods run no nodes, so that `kubectl exec` can restore or recover the cluster.
+maintenance: false
+
 # cluster.name of the nodes. Their certificates contain it.
 clusterName: brama
 clusterDomain: cluster.local

@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
   {{- end -}}
   {{- $_ := set $ids $pod (int64 $id) -}}
 {{- end -}}
-{{- if and (eq (int .Values.voters) 1) (hasKey .Values.nodeIds (printf "%s-0" $name)) -}}
+{{- if and (eq (int .Values.voters) 1) (hasKey (.Values.nodeIds | default dict) (printf "%s-0" $name)) -}}
   {{- fail "nodeIds names the only voter, which has no cluster to join" -}}
 {{- end -}}
 {{- $owners := dict -}}

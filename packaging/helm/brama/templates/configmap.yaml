@@ -17,7 +17,6 @@ data:
   {{ $pod }}.toml: |
     [node]
     id = {{ int64 $id }}
-    data_dir = "/var/lib/brama/data"
     client_listen = "{{ $listen }}:7401"
     peer_listen = "{{ $listen }}:7411"
     client_address = "{{ $pod }}.{{ $domain }}:7401"
@@ -25,7 +24,7 @@ data:
 
     [cluster]
     name = "{{ $.Values.clusterName }}"
-    {{- if or (hasKey $.Values.nodeIds $pod) (hasPrefix (printf "%s-learner-" $name) $pod) }}
+    {{- if or (hasKey ($.Values.nodeIds | default dict) $pod) (hasPrefix (printf "%s-learner-" $name) $pod) }}
     join = [
       {{- range $ordinal := until (int $.Values.voters) }}
       {{- if ne $pod (printf "%s-%d" $name $ordinal) }}

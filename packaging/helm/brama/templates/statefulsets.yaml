@@ -61,13 +61,21 @@ spec:
         - name: brama
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if .Values.maintenance }}
+          # The image has no `sleep`. This command only listens on loopback, and has temporary data.
+          command: [/usr/bin/brama, dev, --free-ports, --log-level, "off"]
+          {{- else }}
           command: [/usr/bin/brama, serve]
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
             - name: BRAMA_CONFIG
               value: /etc/brama/pods/$(POD_NAME).toml
+            # Not in the file: a pod that restarts before it is updated must keep its folder.
+            - name: BRAMA_NODE__DATA_DIR
+              value: /var/lib/brama/{{ .Values.dataDir }}
             # For `kubectl exec`. Only this node accepts the token.
             - name: BRAMA_ENDPOINTS
               value: {{ ternary "[::1]:7401" "127.0.0.1:7401" .Values.ipv6 | quote }}
@@ -75,12 +83,13 @@ spec:
             - name: BRAMA_CA
               value: /etc/brama/tls/ca.crt
             - name: BRAMA_TOKEN_FILE
-              value: /var/lib/brama/data/owner.token
+              value: /var/lib/brama/{{ .Values.dataDir }}/owner.token
             {{- end }}
             {{- with include "brama.settings" . | trim }}{{ nindent 12 . }}{{ end }}
           ports:
             - {name: client, containerPort: 7401}
             - {name: peer, containerPort: 7411}
+          {{- if not .Values.maintenance }}
           # The port opens after the node has read its snapshot.
           startupProbe:
             httpGet: {path: /livez, port: client, scheme: {{ $scheme }}}
@@ -98,6 +107,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3
+          {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext:
             allowPrivilegeEscalation: false
@@ -112,6 +122,9 @@ spec:
             # The whole Secret: files that are mounted with subPath are never renewed.
             - {name: tls, mountPath: /etc/brama/tls, readOnly: true}
             {{- end }}
+            {{- if .Values.maintenance }}
+            - {name: tmp, mountPath: /tmp}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: pods
@@ -122,6 +135,9 @@ spec:
           secret:
             secretName: {{ include "brama.secret" . | quote }}
             defaultMode: 288 # 0440
+        {{- end }}
+        {{- if .Values.maintenance }}
+        - {name: tmp, emptyDir: {}}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:

@@ -1,0 +1,107 @@
+"""Checks the container image and compose.yaml, without a container engine."""
+
+import json
+import os
+import shlex
+import subprocess
+from pathlib import Path
+
+from containers import Container, Image, Mount, Network
+from control_plane import Json
+from support import DEADLINE, WORK, Page, attempt, expect, run, shell, step, wait_for
+
+BUILDAH = ["buildah", f"--root={WORK}/storage", f"--runroot={WORK}/run", "--storage-driver=vfs"]
+# The commands of `docker compose` that reach into a running container.
+DOCKER = """docker() {
+  [ "$1" = compose ] || return
+  case $2 in
+    exec) if [ "$3" = -T ]; then shift; fi; sh "$TMPDIR/exec/$3" "${@:4}" ;;
+    cp) cp "$TMPDIR/services/${3/:/}" "$4" ;;
+    *) return 1 ;;
+  esac
+}
+"""
+
+
+def check(network: Network, page: Page) -> None:
+    with step("the root folder of the image runs a node"):
+        [load] = page.take("Container image")
+        name, image, command = unpack(shlex.split(load, comments=True)[-1])
+        expect(load.rstrip().endswith(name), f"the image is {name}")
+        check_one_node(network, image, command)
+    with step("compose.yaml"):
+        check_compose(network, page, name, image)
+
+
+def unpack(archive: str) -> tuple[str, Image, list[str]]:
+    """Returns the name of the image, the image, and its default command."""
+    [manifest] = json.loads(run("tar", "-xOf", archive, "manifest.json"))
+    config = json.loads(run("tar", "-xOf", archive, manifest["Config"]))["config"]
+    container = run(*BUILDAH, "from", "--quiet", f"docker-archive:{archive}").strip()
+    root = Path(run(*BUILDAH, "mount", container).strip())
+    env = dict(variable.split("=", 1) for variable in config["Env"])
+    image = Image(root, config["User"], config["Entrypoint"], env)
+    return manifest["RepoTags"][0].removeprefix("docker.io/library/"), image, config["Cmd"]
+
+
+def named_volume(image: Image, name: str, inside: str) -> Path:
+    """As in Docker, a new volume gets the owner of the image's folder."""
+    folder = WORK / "volumes" / name
+    if not folder.exists():
+        folder.mkdir(parents=True)
+        original = (image.root / inside.lstrip("/")).stat()
+        os.chown(folder, original.st_uid, original.st_gid)
+    return folder
+
+
+def stop(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    expect(process.wait(DEADLINE) == 0, f"exit code {process.returncode} after SIGTERM")
+
+
+def check_one_node(network: Network, image: Image, command: list[str]) -> None:
+    env = {
+        "BRAMA_NODE__ID": "1",
+        "BRAMA_NODE__DATA_DIR": "/var/lib/brama/data",
+        "BRAMA_CLUSTER__MEMBERS": "1=127.0.0.1:7411",
+    }
+    volume = Mount("/var/lib/brama", named_volume(image, "one", "/var/lib/brama"), True)
+    container = Container(network, image, image.user, env, [volume])
+    node = container.start("one", image.entrypoint + command)
+    register = [*container.enter, "brama", "register", "one", "--if-exists=keep"]
+    wait_for("a write", lambda: attempt(*register).returncode == 0)
+    stop(node)
+
+
+def check_compose(network: Network, page: Page, image_name: str, image: Image) -> None:
+    config = json.loads(run("docker-compose", "--profile=init", "config", "--format=json"))
+    services: Json = config["services"]
+    containers: dict[str, Container] = {}
+    (WORK / "services").mkdir()
+    for name, service in services.items():
+        expect(service["image"] == image_name, f"{name} has the image {service['image']}")
+        mounts = [
+            Mount(it["target"], named_volume(image, it["source"], it["target"]), not it.get("read_only"))
+            for it in service["volumes"]
+        ]
+        containers[name] = Container(network, image, image.user, service.get("environment", {}), mounts)
+        (WORK / "services" / name).symlink_to(containers[name].root)
+    network.publish({name: container.host.address for name, container in containers.items()})
+
+    start, use = page.take("Compose")
+    init, up, status = (shlex.split(line, comments=True) for line in start.splitlines())
+    expect(init[:-1] == ["docker", "compose", "run", "--rm"], f"unknown command {init}")
+    run(*containers[init[-1]].enter, *image.entrypoint, *services[init[-1]]["command"])
+    expect(up == ["docker", "compose", "up", "--wait"], f"unknown command {up}")
+    nodes = {name: service for name, service in services.items() if "profiles" not in service}
+    processes = [containers[name].start(name, image.entrypoint + it["command"]) for name, it in nodes.items()]
+    tests = [containers[name].enter + it["healthcheck"]["test"][1:] for name, it in nodes.items()]
+    wait_for("healthy services", lambda: all(attempt(*test).returncode == 0 for test in tests))
+    members = shell(DOCKER + shlex.join(status))
+    expect(all(f"{name}:7411" in members for name in nodes), members)
+
+    # Ports are not forwarded here.
+    endpoints = [f"{containers[name].host.address}:{it['ports'][0]['target']}" for name, it in nodes.items()]
+    shell(f"{DOCKER}export BRAMA_ENDPOINTS={','.join(endpoints)} BRAMA_TIMEOUT=60s\n{use}")
+    for process in processes:
+        stop(process)
