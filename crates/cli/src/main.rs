@@ -10,6 +10,7 @@ mod leading_options;
 mod process;
 mod serve;
 mod shell;
+mod systemd;
 mod unicode;
 
 use std::process::ExitCode;

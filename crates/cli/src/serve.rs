@@ -10,7 +10,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::config::ConfigArgs;
 use crate::exit::{CommandError, CommandResult, ExitCode, with_causes};
-use crate::{process, unicode};
+use crate::{process, systemd, unicode};
 
 /// A process ends within 5 seconds after a signal. The node gets most of that time to stop.
 const STOP_TIMEOUT: Duration = Duration::from_millis(4500);
@@ -65,7 +65,9 @@ async fn serve(config: Config) -> CommandResult {
     let result = tokio::select! {
         message = node.failed() => Err(CommandError::new(ExitCode::General, format!("this node cannot continue: {message}"))),
         () = signals.stop_requested(async || node.reload_certificates().await) => Ok(()),
+        never = systemd::report(&node) => match never {},
     };
+    systemd::report_stopping().await;
     tokio::select! {
         () = node.stop(STOP_TIMEOUT) => result,
         () = signals.stop_requested(async || {}) => Err(CommandError::new(ExitCode::General, "a second signal stopped the node at once, before it could hand over its work")),
