@@ -25,6 +25,14 @@ defmodule Brama.ClusterTest do
     assert Brama.call(id, fn -> :after_close end) == :after_close
   end
 
+  test "after the loss of a crowded node, only urgent reports go at once", %{id: id} do
+    Brama.register(id)
+    Brama.Cluster.put(reconnect_at: Brama.Clock.deadline(3_600_000))
+    assert Brama.call(id, fn -> {:ok, 1} end) == {:ok, 1}
+    assert Brama.call(id, fn -> {:error, :down} end) == {:error, :down}
+    eventually(fn -> match?(%{"successes" => 1, "failures" => 1}, stored(id)["totals"]) end)
+  end
+
   test "a successful call waits for no other process", %{id: id} do
     Brama.register(id)
     circuit = Brama.ConnectionManager.whereis({nil, id})

@@ -10,6 +10,8 @@ defmodule Brama.Cluster do
   @type result :: {:ok, map()} | {:error, Error.t()}
 
   @attempt_timeout 2_000
+  # From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies.
+  @crowded_spread 100
   @quiet_failures 6
   @sync "/v1/client/sync"
 
@@ -30,6 +32,9 @@ defmodule Brama.Cluster do
   def create_table do
     :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
     put(id: nil, offline: false, node: 0, sessions: [], report_ms: 0, max_share: 1, feed_by: nil)
+    # `patience` is what each timeout gets in addition; it is 0 unless the node is crowded. After
+    # the loss of such a node, reports that can wait do so until `reconnect_at`.
+    put(patience: 0, reconnect_at: Clock.now(), stream_node: nil, dropped: 0)
   end
 
   @spec put(keyword()) :: true
@@ -40,6 +45,17 @@ defmodule Brama.Cluster do
 
   @spec report_interval() :: pos_integer()
   def report_interval, do: max(Settings.get().report_interval, get(:report_ms))
+
+  @spec set_spread(non_neg_integer()) :: true
+  def set_spread(spread),
+    do: put(patience: if(spread >= @crowded_spread, do: 2 * spread, else: 0))
+
+  @spec attempt_timeout() :: pos_integer()
+  def attempt_timeout, do: @attempt_timeout + get(:patience)
+
+  @doc "Counts outcomes that this VM has given up."
+  @spec count_dropped(non_neg_integer()) :: integer()
+  def count_dropped(count), do: :ets.update_counter(__MODULE__, :dropped, count)
 
   @spec set_offline(boolean()) :: :ok
   def set_offline(offline) do
@@ -78,19 +94,20 @@ defmodule Brama.Cluster do
   @doc "A `SyncRequest` with these fields."
   @spec envelope(map()) :: map()
   def envelope(fields) do
-    common = %{client: Settings.get().client, cluster_id: get(:id), with_status: true}
-    common |> Map.put(:timeout_ms, @attempt_timeout - 100) |> Map.merge(fields)
+    client = Map.put(Settings.get().client, :dropped_outcomes, get(:dropped))
+    common = %{client: client, cluster_id: get(:id), with_status: true}
+    common |> Map.put(:timeout_ms, attempt_timeout() - 100) |> Map.merge(fields)
   end
 
   @spec sync(map(), integer()) :: result()
   def sync(fields, until) do
-    timeout = ceil(0.9 * min(Clock.left(until) + 1, @attempt_timeout))
+    timeout = ceil(0.9 * min(Clock.left(until) + 1, attempt_timeout()))
     request("POST", @sync, envelope(Map.put(fields, :timeout_ms, timeout)), until)
   end
 
   @spec sync_once(map()) :: result()
   def sync_once(fields),
-    do: attempt("POST", @sync, envelope(fields), Clock.deadline(@attempt_timeout))
+    do: attempt("POST", @sync, envelope(fields), Clock.deadline(attempt_timeout()))
 
   @doc "Asks for a permit. Gives the generation, or the pause after a refusal."
   @spec acquire(Name.t(), String.t(), integer()) ::
@@ -118,7 +135,7 @@ defmodule Brama.Cluster do
   def request(method, path, body, until),
     do:
       retry(
-        fn -> attempt(method, path, body, min(until, Clock.deadline(@attempt_timeout))) end,
+        fn -> attempt(method, path, body, min(until, Clock.deadline(attempt_timeout()))) end,
         until,
         1,
         false
@@ -140,9 +157,15 @@ defmodule Brama.Cluster do
 
   defp attempt(method, path, body, until) do
     node = get(:node)
+    short? = Clock.left(until) < @attempt_timeout
 
     with {:error, error} <- HTTP.request(endpoint(node), method, path, body, until) do
-      if (transient?(error) or error.status == 401) and get(:node) == node,
+      # An election, or the end of a short deadline, says nothing against a crowded node. If all
+      # its clients left it, they would overload the next one.
+      excused? = error.reason == "NO_LEADER" or (short? and Clock.passed?(until))
+      stays? = excused? and get(:patience) > 0 and get(:stream_node) == node
+
+      if (transient?(error) or error.status == 401) and not stays? and get(:node) == node,
         do: put(node: node + 1)
 
       {:error, error}

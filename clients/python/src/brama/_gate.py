@@ -433,7 +433,9 @@ class Gate:
         ticket = Ticket(view.generation, "" if view.missing else self.runtime.cluster)
         if view.mode_until or not self._is_ordinary(ticket):
             self._end_hold()
-            self.breaker, self._suspended, self._ask_at = None, False, 0
+            self.breaker, self._suspended = None, False
+            # Otherwise all clients of a large fleet would ask for a permit at once.
+            self._ask_at = monotonic() + self.runtime.random() * self.runtime.patience
         if not self._is_ordinary(ticket):
             self._ticket, self.outcomes.period = ticket, Item()
         self.view = view

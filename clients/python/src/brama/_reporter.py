@@ -46,7 +46,7 @@ class Reporter:
         return max(self._runtime.settings.report_interval, self._runtime.pace)
 
     def hurry(self, gate: Gate, can_wait: bool = False, regular: bool = False) -> None:
-        if not self._due:
+        if not self._due or (self._can_wait and not can_wait):
             self.wake.notify_all()
         self._due[gate] = regular or self._due.get(gate, False)
         self._can_wait &= can_wait
@@ -97,6 +97,8 @@ class Reporter:
         """Returns the time until there is work, or 0 if `_due` is to be sent now."""
         for gate in [gate for gate, at in self._slow_checks.items() if at <= now]:
             self._slow_checks[gate] = gate.count_slow_calls(now)
+        if self._is_delayed(now):
+            return min([self._runtime.reconnect_at, *self._slow_checks.values()]) - now
         if now >= self._regular_at or self._flushes > self._flushed:
             self._due = dict.fromkeys(self._runtime.gates.values(), True)
             interval = min([self.interval(), *(gate.report.every for gate in self._due)])
@@ -106,6 +108,10 @@ class Reporter:
             self._early_at = max(self._early_at, now - (_BURST - 1) * _GAP) + _GAP
             return 0
         return min(self._regular_at, self._early_at if self._due else inf, *self._slow_checks.values()) - now
+
+    def _is_delayed(self, now: float) -> bool:
+        """After the loss of a crowded node, reports wait until one of them cannot."""
+        return now < self._runtime.reconnect_at and self._can_wait and self._flushes == self._flushed
 
     def _take(self, due: dict[Gate, bool]) -> Batch:
         batch: Batch = []
@@ -144,6 +150,9 @@ class Reporter:
                     runtime.fail_over(connection, error)
                 if not error.temporary or runtime.alone or monotonic() >= give_up_at:
                     raise
+            with self.wake:
+                while request["can_wait"] and self._is_delayed(monotonic()) and not runtime.alone:
+                    self.wake.wait(runtime.reconnect_at - monotonic())
         self._sequence += 1
         for item, result in zip(items, response.get("results", ()), strict=False):
             if "error" in result:

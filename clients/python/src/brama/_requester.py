@@ -76,6 +76,9 @@ class Requester:
             except ClusterError as error:
                 unsure |= error.maybe_applied
                 runtime.fail_over(connection, error)
+        if runtime.patience:
+            # That this short time has passed says nothing against a crowded node.
+            connection.failures = 0
         with self.wake:
             for gate, result in zip_longest(permits, results):
                 self._answer(gate, self._permits.pop(gate), result or {}, unsure)

@@ -19,10 +19,13 @@ from ._reporter import Reporter
 from ._requester import Requester
 from ._settings import VERSION, Endpoint, Settings
 from ._subscription import Subscription
-from ._transport import ATTEMPT_SECONDS, Connection, Json, jitter
+from ._transport import Connection, Json, jitter
 from ._view import seconds
 from ._watcher import MAX_CIRCUITS, Watcher
 
+_ATTEMPT_SECONDS = 2
+# From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies.
+_CROWDED_SPREAD = 0.1
 _EXIT_SECONDS = 2
 _WARNING_GAP = 10
 
@@ -45,6 +48,12 @@ class Runtime:
         # What the nodes have said, and the one to which requests go first.
         self.cluster, self.pace, self.max_share = "", 0.0, 1.0
         self.node: Endpoint | None = None
+        # Whether that node has a stream.
+        self.streaming = False
+        # What each timeout gets in addition. 0 unless the node is crowded.
+        self.patience = 0.0
+        # After the loss of a crowded node, reports that can wait do so until this time.
+        self.reconnect_at = 0.0
         self._threads: dict[threading.Thread, Connection] = {}
         self._warned: dict[str, float] = {}
         self._identity = {
@@ -53,6 +62,10 @@ class Runtime:
             "host": socket.gethostname(),
             "version": f"python/{VERSION}",
         }
+
+    @property
+    def attempt_seconds(self) -> float:
+        return _ATTEMPT_SECONDS + self.patience
 
     def gate(self, name: Json, registration: Json) -> Gate:
         """The gate of a circuit. From its first use on, the circuit is watched."""
@@ -107,26 +120,33 @@ class Runtime:
             self.warn("this client needs a cluster at feature level 7: %s", error)
         elif error.status in (401, 403) or isinstance(error.__cause__, ssl.SSLCertVerificationError):
             self.warn("check the token and the certificates: %s", error)
-        connection.fail_over(error)
+        connection.fail_over(error, self._stays(connection, error))
+
+    def _stays(self, connection: Connection, error: ClusterError) -> bool:
+        """If all clients left a crowded node during an election, they would overload the next."""
+        watched = self.streaming and connection.node == self.node
+        return watched and self.patience > 0 and error.reason == "NO_LEADER"
 
     def warn(self, message: str, *arguments: object) -> None:
         if monotonic() >= self._warned.get(message, -inf) + _WARNING_GAP:
             self._warned[message] = monotonic()
             log.warning(message, *arguments)
 
-    def envelope(self, timeout: float = ATTEMPT_SECONDS) -> Json:
-        return {"client": self._identity, "cluster_id": self.cluster, "timeout_ms": int(timeout * 950) or 1}
+    def envelope(self, timeout: float = inf) -> Json:
+        client = self._identity | {"dropped_outcomes": self.reporter.dropped}
+        timeout_ms = int(min(timeout, self.attempt_seconds) * 950) or 1
+        return {"client": client, "cluster_id": self.cluster, "timeout_ms": timeout_ms}
 
-    def sync(self, connection: Connection, request: Json, timeout: float = ATTEMPT_SECONDS) -> Json:
+    def sync(self, connection: Connection, request: Json, timeout: float = inf) -> Json:
         """Makes one attempt, and applies the views of its response."""
-        timeout, first = min(timeout, ATTEMPT_SECONDS), not connection.failures
+        timeout, first = min(timeout, self.attempt_seconds), not connection.failures
         if first and self.node:
             connection.use(self.node)
         response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
         if response.get("has_quorum"):
             self.apply(response, streamed=False)
         elif not (response.get("results") or response.get("permits")):
-            raise ClusterError(f"{connection.node}: the node has no quorum")
+            raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
         connection.failures = 0
         return response
 
@@ -135,12 +155,13 @@ class Runtime:
         with closing(self.connection(self.stopped)) as connection:
             while True:
                 left = max(deadline - monotonic(), 0.01)
+                timeout = min(left, self.attempt_seconds) if repeatable else left
                 try:
-                    return connection.request(path, body, min(left, ATTEMPT_SECONDS) if repeatable else left)
+                    return connection.request(path, body, timeout)
                 except ClusterError as error:
                     if not error.temporary or (error.maybe_applied and not repeatable):
                         raise
-                    connection.fail_over(error)
+                    connection.fail_over(error, self._stays(connection, error))
                     if monotonic() >= deadline or self.alone:
                         raise
 
@@ -153,7 +174,8 @@ class Runtime:
                     known.on_new_cluster()
             self.cluster, self.max_share = cluster, float(pace.get("max_share", 1))
             if streamed:
-                self.pace = seconds(pace, "report_ms")
+                self.pace, spread = seconds(pace, "report_ms"), seconds(pace, "spread_ms")
+                self.patience = 2 * spread if spread >= _CROWDED_SPREAD else 0
             for view in views:
                 if gate := self.gates.get(_key(view["name"])):
                     gate.on_view(view, streamed)

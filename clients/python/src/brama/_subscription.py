@@ -112,7 +112,8 @@ class Subscription:
 
     def _follow(self, connection: Connection) -> None:
         query = {key: encode(v) if key == "names" else v for key, v in self._query.items() if v}
-        with connection.stream(f"/v1/events?{urlencode(query, doseq=True)}", None) as messages:
+        path = f"/v1/events?{urlencode(query, doseq=True)}"
+        with connection.stream(path, None, self._runtime.attempt_seconds) as messages:
             connection.allow_silence(_SILENCE_SECONDS)
             for cursor, message in messages:
                 if self._stopped.is_set():

@@ -15,7 +15,6 @@ from ._errors import ClusterError
 from ._settings import Endpoint, Settings
 
 Json = dict[str, Any]
-ATTEMPT_SECONDS = 2.0
 _MAX_IDLE_SECONDS = 30
 _MAX_MESSAGE_BYTES = 16 << 20
 jitter = SystemRandom()
@@ -49,9 +48,9 @@ class Connection:
             self.close()
             self.node = node
 
-    def fail_over(self, error: ClusterError) -> None:
-        """Chooses the next node, and pauses after each round."""
-        nodes = self._settings.endpoints
+    def fail_over(self, error: ClusterError, stay: bool = False) -> None:
+        """Chooses the next node, and pauses after each round. With `stay`, its node is a round."""
+        nodes = [self.node] if stay else self._settings.endpoints
         self.use(nodes[(nodes.index(self.node) + 1) % len(nodes)])
         self.failures += 1
         rounds, rest = divmod(self.failures, len(nodes))
@@ -60,7 +59,7 @@ class Connection:
         elif rest == 0:
             self._stopped.wait(min(0.5, 0.01 * 2 ** min(rounds, 6)) * jitter.uniform(0.5, 1))
 
-    def request(self, path: str, body: Json | None, timeout: float = ATTEMPT_SECONDS) -> Json:
+    def request(self, path: str, body: Json | None, timeout: float) -> Json:
         """Makes one attempt: a POST, or without a body a GET."""
         with self._exchange(path, body, timeout) as response:
             answer = _decode(response.read(_MAX_MESSAGE_BYTES))
@@ -68,9 +67,9 @@ class Connection:
         return answer
 
     @contextmanager
-    def stream(self, path: str, body: Json | None) -> Iterator[Iterator[tuple[str, Json]]]:
+    def stream(self, path: str, body: Json | None, timeout: float) -> Iterator[Iterator[tuple[str, Json]]]:
         """Gives the ids and data of server-sent events. Their end is a `ClusterError`."""
-        with closing(self), self._exchange(path, body, ATTEMPT_SECONDS) as response:
+        with closing(self), self._exchange(path, body, timeout) as response:
             yield self._events(response)
 
     def allow_silence(self, seconds: float) -> None:

@@ -75,11 +75,12 @@ class Watcher:
                 for gate in self.gates
             ]
         leave_at, go_home_at = inf, monotonic() + jitter.uniform(5, 30)
-        with connection.stream("/v1/client/watch", runtime.envelope() | {"circuits": circuits}) as messages:
+        request = runtime.envelope() | {"circuits": circuits}
+        with connection.stream("/v1/client/watch", request, runtime.attempt_seconds) as messages:
             for _, message in messages:
                 now = monotonic()
                 if not message.get("has_quorum"):
-                    leave_at = min(leave_at, now + _NO_QUORUM_SECONDS)
+                    leave_at = min(leave_at, now + _NO_QUORUM_SECONDS + runtime.patience)
                     if now >= leave_at or not self._current or message.get("views"):
                         raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
                     connection.allow_silence(leave_at - now)
@@ -98,7 +99,7 @@ class Watcher:
                     if self._current:
                         connection.failures = 0
                     else:
-                        self._current, runtime.node = connection, connection.node
+                        self._current, runtime.node, runtime.streaming = connection, connection.node, True
                         self._reopen_at = now + len(circuits) * _SECONDS_PER_CIRCUIT
                     self._set_offline_at(inf)
                     if runtime.alone:
@@ -111,15 +112,18 @@ class Watcher:
         connection.use(home)
 
     def _leave(self, connection: Connection, error: ClusterError) -> None:
-        runtime = self._runtime
+        runtime, delay = self._runtime, jitter.uniform(0.5, 2) * self._spread
         with runtime.lock:
             lost_at = min(monotonic(), self._expected_at)
+            runtime.streaming = False
+            if runtime.patience:
+                runtime.reconnect_at = monotonic() + delay
             if self.offline_at == inf:
-                self._set_offline_at(lost_at + runtime.settings.unreachable_after)
+                self._set_offline_at(lost_at + runtime.settings.unreachable_after + runtime.patience)
         if monotonic() >= self.offline_at and not self._warned:
             self._warned = True
             log.warning("deciding without the cluster (%s): %s", runtime.settings.on_unreachable, error)
-        runtime.stopped.wait(jitter.uniform(0.5, 2) * self._spread)
+        runtime.stopped.wait(delay)
         self._spread = 0
         runtime.fail_over(connection, error)
 

@@ -93,6 +93,21 @@ defmodule Brama.Circuit.Admission do
     put_in(circuit.admission.asking, {caller, id, circuit.gate.epoch})
   end
 
+  @doc "Keeps the clients of a large fleet from asking for a permit all at once."
+  @spec delay(State.t()) :: State.t()
+  def delay(circuit) do
+    case Cluster.get(:patience) do
+      0 ->
+        circuit
+
+      most ->
+        put_in(
+          circuit.admission.pause,
+          {State.epoch(circuit), Clock.deadline(:rand.uniform(most))}
+        )
+    end
+  end
+
   @doc "Handles the result of `Brama.Cluster.acquire/3`."
   @spec answer(State.t(), tuple() | :unknown) :: State.t()
   def answer(%{admission: %{asking: {caller, id, epoch}}} = circuit, result) do

@@ -265,7 +265,8 @@ defmodule Brama.Circuit.Reports do
 
   @spec request(State.t(), :can_wait | :urgent) :: State.t()
   def request(%{reports: %{due: due}} = circuit, urgency) do
-    if due == nil, do: Reporter.due(self())
+    urgent? = urgency == :urgent
+    if due == nil or (urgent? and due != :urgent), do: Reporter.due(self(), urgent?)
     if due == :urgent, do: circuit, else: put_in(circuit.reports.due, urgency)
   end
 
@@ -283,8 +284,10 @@ defmodule Brama.Circuit.Reports do
   @doc "The circuit's part of a batch, or `nil`."
   @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
   def take(%{reports: reports} = circuit, regular?) do
-    if reports.outbox.dropped > 0,
-      do: Log.warning("#{Name.describe(circuit.name)} dropped #{reports.outbox.dropped} outcomes")
+    if reports.outbox.dropped > 0 do
+      Log.warning("#{Name.describe(circuit.name)} dropped #{reports.outbox.dropped} outcomes")
+      Cluster.count_dropped(reports.outbox.dropped)
+    end
 
     {items, outbox} =
       Outbox.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))

@@ -251,6 +251,7 @@ defmodule Brama.Circuit.State do
     circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
     circuit = %{circuit | unregistered: false, registering_until: nil, refused_until: nil}
     circuit = if changed?, do: circuit |> Reports.end_hold() |> follow_view(), else: circuit
+    circuit = if changed? and view.admit == :ask, do: Admission.delay(circuit), else: circuit
     suspend(circuit, wire["suspension"])
   end
 

@@ -3,7 +3,7 @@ defmodule Brama.Cluster.Reporter do
   # Takes outcomes from the circuits and sends them in one session, one batch at a time.
   #
   # It blocks until a batch is answered. Its mailbox stays small, because a circuit says only once
-  # that it is due.
+  # that it is due, and once more if that becomes urgent.
   use GenServer
 
   alias Brama.{Circuit, Clock, Cluster, Log}
@@ -19,8 +19,8 @@ defmodule Brama.Cluster.Reporter do
   @spec start_link(term()) :: GenServer.on_start()
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
 
-  @spec due(pid()) :: :ok
-  def due(circuit), do: GenServer.cast(__MODULE__, {:due, circuit})
+  @spec due(pid(), boolean()) :: :ok
+  def due(circuit, urgent?), do: GenServer.cast(__MODULE__, {:due, circuit, urgent?})
 
   @doc "The interval of regular reports may have become shorter."
   @spec reschedule() :: :ok
@@ -31,6 +31,7 @@ defmodule Brama.Cluster.Reporter do
     state = %{
       session: new_session(),
       due: [],
+      urgent: false,
       early_at: Clock.now() - @burst * @gap,
       regular_at: next_regular(0)
     }
@@ -39,24 +40,36 @@ defmodule Brama.Cluster.Reporter do
   end
 
   @impl true
-  def handle_cast({:due, pid}, state), do: wait(%{state | due: [pid | state.due]})
+  def handle_cast({:due, pid, urgent?}, state),
+    do: wait(%{state | due: [pid | state.due], urgent: state.urgent or urgent?})
 
   def handle_cast(:reschedule, state),
     do: wait(%{state | regular_at: min(state.regular_at, next_regular(0.75))})
 
   @impl true
   def handle_info(:timeout, state) do
-    if Clock.passed?(state.regular_at) do
-      pids = for {_, pid} <- Gate.circuits(), do: pid
-      wait(report(%{state | due: [], regular_at: next_regular(0.75)}, pids, true))
-    else
-      wait(report(%{state | due: []}, Enum.uniq(state.due), false))
+    served = %{state | due: [], urgent: false}
+
+    cond do
+      delay(state) > 0 ->
+        wait(state)
+
+      Clock.passed?(state.regular_at) ->
+        pids = for {_, pid} <- Gate.circuits(), do: pid
+        wait(report(%{served | regular_at: next_regular(0.75)}, pids, true))
+
+      true ->
+        wait(report(served, Enum.uniq(state.due), false))
     end
   end
 
   def handle_info(_message, state), do: wait(state)
 
-  defp wait(state), do: {:noreply, state, timeout(state)}
+  defp wait(state), do: {:noreply, state, max(timeout(state), delay(state))}
+
+  # After the loss of a crowded node, reports wait until one of them cannot.
+  defp delay(%{urgent: true}), do: 0
+  defp delay(_state), do: Clock.left(Cluster.get(:reconnect_at))
 
   defp timeout(%{due: []} = state), do: Clock.left(state.regular_at)
   defp timeout(state), do: Clock.left(min(state.early_at, state.regular_at))
@@ -134,7 +147,9 @@ defmodule Brama.Cluster.Reporter do
     case Cluster.sync_once(request) do
       {:ok, reply} ->
         Cluster.deliver(reply, Map.new(parts, &{&1.wanted.name, &1.pid}), :sync)
-        acknowledge(parts, reply["results"] || [])
+        results = reply["results"] || []
+        count_dropped(for {item, %{"error" => %{}}} <- Enum.zip(items, results), do: item)
+        acknowledge(parts, results)
         if items == [], do: session, else: %{session | sequence: session.sequence + 1}
 
       {:error, error} ->
@@ -156,9 +171,16 @@ defmodule Brama.Cluster.Reporter do
       deliver(%{batch | parts: age(batch.parts)}, session)
     else
       Log.warning("dropped a report: #{error.message}")
+      count_dropped(items(batch.parts))
       acknowledge(batch.parts, [])
       new_session()
     end
+  end
+
+  defp count_dropped(items) do
+    kinds = [:successes, :failures, :slow, :ignored, :rejected]
+    counts = for item <- items, kind <- kinds, do: item.summary[kind] || 0
+    Cluster.count_dropped(Enum.sum(counts))
   end
 
   defp acknowledge(parts, results) do

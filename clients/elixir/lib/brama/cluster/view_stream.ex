@@ -6,7 +6,6 @@ defmodule Brama.Cluster.ViewStream do
   alias Brama.{Circuit, Clock, Cluster, Name}
   alias Brama.Cluster.{HTTP, Reporter}
 
-  @first_message 2_000
   @without_quorum 500
 
   @spec start_link([{Name.t(), pid()}], non_neg_integer()) :: pid()
@@ -31,19 +30,23 @@ defmodule Brama.Cluster.ViewStream do
   def run(state) do
     wanted = for {name, pid} <- state.circuits, do: Circuit.call(pid, :wanted, %{name: name})
     request = Cluster.envelope(%{circuits: wanted})
-    state = %{state | until: Clock.deadline(@first_message)}
+    state = %{state | until: Clock.deadline(Cluster.attempt_timeout())}
 
     {error, state} =
       HTTP.stream(Cluster.endpoint(state.node), "/v1/client/watch", request, state, &handle/2)
 
     state = set_live(state, false)
-    Process.sleep(round(state.spread * (0.5 + 1.5 * :rand.uniform())))
+    delay = round(state.spread * (0.5 + 1.5 * :rand.uniform()))
+    if Cluster.get(:stream_node) == state.node, do: Cluster.put(stream_node: nil)
+    if Cluster.get(:patience) > 0, do: Cluster.put(reconnect_at: Clock.deadline(delay))
+    Process.sleep(delay)
     Cluster.back_off(error, state.failures + 1)
     run(%{state | node: state.node + 1, failures: state.failures + 1, spread: 0})
   end
 
   defp handle(%{"has_quorum" => true, "pace" => pace} = message, state) do
     %{"report_ms" => report, "heartbeat_ms" => heartbeat, "spread_ms" => spread} = pace
+    Cluster.set_spread(spread)
     Cluster.deliver(message, state.circuits, :watch)
     faster? = report < Cluster.get(:report_ms)
     Cluster.put(report_ms: report)
@@ -65,13 +68,15 @@ defmodule Brama.Cluster.ViewStream do
     if message["more"], do: state, else: set_live(state, true)
   end
 
-  defp handle(_message, state),
-    do: set_live(%{state | until: min(state.until, Clock.deadline(@without_quorum))}, false)
+  defp handle(_message, state) do
+    until = Clock.deadline(@without_quorum + Cluster.get(:patience))
+    set_live(%{state | until: min(state.until, until)}, false)
+  end
 
   defp set_live(%{live: live} = state, live), do: state
 
   defp set_live(state, live) do
-    if live, do: Cluster.put(node: state.node)
+    if live, do: Cluster.put(node: state.node, stream_node: state.node)
     send(state.owner, {:stream, self(), live})
     %{state | live: live}
   end

@@ -71,10 +71,17 @@ defmodule Brama.Cluster.Watcher do
 
   defp review(state) do
     cond do
-      live?(state.streams) -> state |> retire() |> online()
-      state.old != %{} and live?(state.old) -> stop_timer(state, :offline)
-      Cluster.get(:offline) -> state
-      true -> start_timer(state, :offline, Settings.get().unreachable_after)
+      live?(state.streams) ->
+        state |> retire() |> online()
+
+      state.old != %{} and live?(state.old) ->
+        stop_timer(state, :offline)
+
+      Cluster.get(:offline) ->
+        state
+
+      true ->
+        start_timer(state, :offline, Settings.get().unreachable_after + Cluster.get(:patience))
     end
   end
 

@@ -1,0 +1,44 @@
+"""The measures of "Fleets of thousands" in docs/protocol.md, with a node that has many streams."""
+
+from contextlib import ExitStack, closing
+from time import monotonic
+
+import pytest
+
+from brama import Client, Rejected
+from conformance.cluster import Cluster
+from conformance.expect import until
+from conformance.proxy import Proxy
+
+
+def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
+    cluster = Cluster(owner, nodes=1)
+    for number in range(110):
+        body = {"client": {"instance": str(number)}, "heartbeat_ms": 10_000}
+        stream = owner.enter_context(
+            closing(cluster.send(cluster.ports[0], "POST", "/v1/client/watch", body))
+        )
+        assert owner.enter_context(stream.getresponse()).status == 200
+    proxy = Proxy(owner, cluster.ports)
+    client = Client(proxy.endpoints, timeout=40, acquire_timeout=40, unreachable_after=60)
+    circuit, runtime = owner.enter_context(client).circuit("pay"), client._runtime()
+    circuit.call(monotonic)
+    until(lambda: runtime.patience, {"$min": 0.2})
+
+    circuit.open()
+    assert max(request["timeout_ms"] for request in proxy.requests) > 2000
+
+    # With this draw, the random part of the wait for a permit lasts for hours.
+    runtime.random = lambda: 1e5
+    circuit.open(expiry=0.001)
+    until(lambda: circuit.state, "half_open")
+    with pytest.raises(Rejected):
+        circuit.call(monotonic)
+    assert not any(request.get("acquire") for request in proxy.requests)
+
+    lost_at = monotonic()
+    proxy.set("down")
+    until(lambda: runtime.reconnect_at > lost_at)
+    proxy.set("pass")
+    status = circuit.status()
+    assert (status.successes, status.rejected) == (1, 1)
