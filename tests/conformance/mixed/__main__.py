@@ -1,7 +1,9 @@
-"""Checks that gunicorn, uvicorn and the given drivers behave as one breaker."""
+"""Checks that gunicorn, uvicorn and the services of examples/fleet behave as one breaker."""
 
 import argparse
 import json
+import os
+import signal
 import socket
 import subprocess
 import sys
@@ -12,19 +14,21 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from http.client import HTTPConnection
+from pathlib import Path
 from statistics import median
 from urllib.parse import quote
 
 import brama
 from conformance.cluster import Cluster, clean_environment
-from conformance.driver import Driver
 from conformance.expect import PATIENCE, Json, until
-from conformance.ports import HOST
+from conformance.ports import HOST, reserve
+from fleet import Bank, Service
 
-from .load import CIRCUIT, PAUSE, Load, Record, outcomes
+from .load import CIRCUIT, Load, Record, outcomes
 
 NAME = {"identifier": CIRCUIT}
 WORKERS, PROBES, OPENINGS, LIMIT_MS = 4, 2, 10, 100
+OUTCOMES = {"paid": "successes", "failed": "failures", "rejected": "rejected"}
 Member = Callable[[Load], Iterator[Record]]
 
 
@@ -35,24 +39,24 @@ def through_server(port: int, load: Load) -> Iterator[Record]:
             yield Record(*json.loads(line))
 
 
-def through_driver(driver: Driver, load: Load) -> Iterator[Record]:
-    for outcome in outcomes(load):
-        admitted, began = driver.ask("begin", name=NAME, call="1")["admitted"], time.monotonic()
-        if admitted:
-            time.sleep(load.call_seconds)
-            yield Record(outcome, began, time.monotonic())
-            driver.ask("end", call="1", outcome="failure" if outcome == "failures" else "success")
-        else:
-            yield Record("rejected", began)
-        time.sleep(PAUSE)
+def through_service(service: Service, load: Load) -> Iterator[Record]:
+    """Each service has a bank of its own, which knows when its calls began and ended."""
+    bank = service.bank
+    for wanted in outcomes(load):
+        bank.failing, bank.delay = wanted == "failures", load.call_seconds
+        outcome = OUTCOMES[service.checkout()]
+        yield Record(outcome, time.monotonic()) if outcome == "rejected" else Record(outcome, *bank.last_call)
+        time.sleep(load.pause)
 
 
 class Fleet:
-    def __init__(self, owner: ExitStack, drivers: list[str]) -> None:
+    def __init__(self, owner: ExitStack, launchers: list[Path]) -> None:
         self.cluster = Cluster(owner, secure=True)
+        # On a slow machine, ten callers would leave the nodes no time for their heartbeats.
+        os.nice(10)
         self.made: Counter[str] = Counter()
         self._owner = owner
-        policy = {"max_attempts": 1, "half_open_max_probes": PROBES, "half_open_successes": 1_000_000}
+        policy = {"max_attempts": 1, "expiry": {"never": True}}
         self.cluster.request("POST", "/v1/circuits", {"name": NAME, "policy": policy})
         variables = {key.removeprefix("BRAMA_"): value for key, value in self.cluster.environment.items()}
         client = brama.Client(
@@ -68,11 +72,12 @@ class Fleet:
         # A worker of gunicorn serves one request at a time, so each gets one of these.
         gunicorn = self._serve(f"gunicorn --preload -w {WORKERS} -t 0 -b fd://{{}} mixed.app:wsgi")
         self._members = [gunicorn] * WORKERS + [self._serve("uvicorn --lifespan off --fd {} mixed.app:asgi")]
-        for command in drivers:
-            driver = Driver(owner, [command], self.cluster.environment)
-            assert not driver.ask("create", acquire_timeout_ms=20_000, unreachable_after_ms=60_000)
-            assert not driver.ask("register", name=NAME, policy={})
-            self._members.append(partial(through_driver, driver))
+        environment = clean_environment() | self.cluster.environment | {"BRAMA_TIMEOUT": f"{PATIENCE:.0f}s"}
+        services = [Service(owner, path, reserve(owner), Bank(owner), environment) for path in launchers]
+        for service in services:
+            service.await_start()
+            self._members.append(partial(through_service, service))
+        print("members: gunicorn, uvicorn,", ", ".join(service.language for service in services))
 
     def _serve(self, command: str) -> Member:
         with socket.create_server((HOST, 0)) as listener:
@@ -96,14 +101,16 @@ class Fleet:
         return answer
 
     @contextmanager
-    def calling(self, call_seconds: float = 0, fail_every: int = 0) -> Iterator[list[list[Record]]]:
+    def calling(
+        self, call_seconds: float = 0, fail_every: int = 0, pause: float = 0.03
+    ) -> Iterator[list[list[Record]]]:
         """All members make calls during the block. It gets the growing records of each."""
         stop = self.cluster.folder / "stop"
         stop.unlink(missing_ok=True)
         records: list[list[Record]] = [[] for _ in self._members]
 
         def collect(member: Member, own: list[Record]) -> None:
-            for record in member(Load(str(stop), call_seconds, fail_every)):
+            for record in member(Load(str(stop), call_seconds, fail_every, pause)):
                 own.append(record)
 
         with ThreadPoolExecutor(len(records)) as pool:
@@ -123,7 +130,7 @@ def await_all(records: list[list[Record]], outcome: str) -> None:
 
 def check_openings(fleet: Fleet, idle_machine: bool) -> None:
     delays = []
-    with fleet.calling() as records:
+    with fleet.calling(pause=0.01) as records:
         for _ in range(OPENINGS):
             fleet.request("POST", "/reset", {})
             await_all(records, "successes")
@@ -139,7 +146,27 @@ def check_openings(fleet: Fleet, idle_machine: bool) -> None:
     assert max(delays) < LIMIT_MS or not idle_machine
 
 
+def check_single_probe(fleet: Fleet) -> None:
+    """All keep calling a dependency that fails. One call reaches it after the open period."""
+
+    def failures() -> int:
+        return int(fleet.request("GET")["circuit"]["totals"]["failures"])
+
+    # All members reject since the last opening, and its failure is the last one.
+    until(failures, OPENINGS)
+    with fleet.calling(call_seconds=0.3, fail_every=1) as records:
+        fleet.request("POST", "/open", {"expiry": {"ms": 1}})
+        until(failures, {"$min": OPENINGS + 1})
+        until(lambda: fleet.request("GET"), {"circuit": {"state": "open"}})
+        await_all(records, "rejected")
+    probes = sum(record.outcome != "rejected" for own in records for record in own)
+    print(f"{probes} probe among {sum(map(len, records))} calls")
+    assert probes == 1
+
+
 def check_probes(fleet: Fleet) -> None:
+    policy = {"half_open_max_probes": PROBES, "half_open_successes": 1_000_000}
+    fleet.request("PATCH", "/policy", {"policy": policy})
     fleet.request("POST", "/open", {"expiry": {"ms": 1}})
     with fleet.calling(call_seconds=0.2) as records:
         until(lambda: fleet.request("GET"), {"circuit": {"probe_successes": {"$min": 20}}})
@@ -156,7 +183,7 @@ def check_totals(fleet: Fleet) -> None:
 
     fleet.request("PATCH", "/policy", {"policy": {"max_attempts": 1000}})
     fleet.request("POST", "/reset", {})
-    with fleet.calling(fail_every=10):
+    with fleet.calling(fail_every=5):
         await_failures()
         fleet.cluster.kill_leader()
         await_failures()
@@ -167,11 +194,13 @@ def check_totals(fleet: Fleet) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--idle-machine", action="store_true", help="apply the time limit to each opening")
-    parser.add_argument("drivers", nargs="*")
+    parser.add_argument("launchers", nargs="*", type=Path, help="the services of examples/fleet")
     options = parser.parse_args()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     with ExitStack() as owner:
-        fleet = Fleet(owner, options.drivers)
+        fleet = Fleet(owner, options.launchers)
         check_openings(fleet, options.idle_machine)
+        check_single_probe(fleet)
         check_probes(fleet)
         check_totals(fleet)
 

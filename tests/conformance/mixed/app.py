@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 import brama
 
-from .load import CIRCUIT, PAUSE, Load, Record, outcomes
+from .load import CIRCUIT, Load, Record, outcomes
 
 payments = brama.Client(acquire_timeout=20, unreachable_after=60).circuit(CIRCUIT)
 # With --preload, the workers fork from a process with threads, sockets and an unreported success.
@@ -28,7 +28,7 @@ def wsgi(environ: dict[str, Any], start_response: Callable[..., object]) -> Iter
         except brama.Rejected:
             record = Record("rejected", time.monotonic())
         yield json.dumps(record).encode() + b"\n"
-        time.sleep(PAUSE)
+        time.sleep(load.pause)
 
 
 async def asgi(scope: dict[str, Any], _receive: object, send: Callable[..., Awaitable[None]]) -> None:
@@ -44,7 +44,7 @@ async def asgi(scope: dict[str, Any], _receive: object, send: Callable[..., Awai
             record = Record("rejected", time.monotonic())
         line = json.dumps(record).encode() + b"\n"
         await send({"type": "http.response.body", "body": line, "more_body": True})
-        await asyncio.sleep(PAUSE)
+        await asyncio.sleep(load.pause)
     await send({"type": "http.response.body"})
 
 

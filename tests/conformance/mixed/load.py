@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 CIRCUIT = "payments"
-PAUSE = 0.01
 
 
 class Load(NamedTuple):
     stop_file: str
-    call_seconds: float = 0
-    fail_every: int = 0
+    call_seconds: float
+    fail_every: int
+    pause: float
 
 
 class Record(NamedTuple):
