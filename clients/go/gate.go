@@ -20,6 +20,11 @@ type gate struct {
 	name   name
 	// Set while calls need neither a decision nor timing. Then admission takes no lock.
 	fast atomic.Pointer[grant]
+	// The same while the cluster rejects all calls, and those calls, which are in no item yet.
+	fastRejection atomic.Pointer[RejectedError]
+	rejections    atomic.Uint64
+	// The last pause of the process that the fast paths have taken into account.
+	lastPause atomic.Pointer[pause]
 
 	mu sync.Mutex
 	// The grant of ordinary calls.
@@ -37,13 +42,15 @@ type gate struct {
 	report    reporting
 	streamed  bool    // A stream has sent report, and still runs.
 	offlineAt instant // never while there is a stream.
-	breaker   *breaker
-	outcomes  outcomes
-	timed     timedCalls
-	runs      []run
+	// After a pause of the process, calls wait for a new stream until this time.
+	staleUntil   instant
+	settledPause *pause
+	breaker      *breaker
+	outcomes     outcomes
+	timed        timedCalls
+	runs         []run
 	// Outcomes from before this time must not open the circuit.
 	recoveredAt       instant
-	lastPause         *pause
 	reportNextSuccess bool
 
 	holdUntil  instant // never without a hold.
@@ -88,16 +95,22 @@ func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
 		client: client, name: circuit, registration: declared,
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
-		holdUntil: never, state: StateClosed, lastPause: client.timekeeper.lastPause.Load(),
+		holdUntil: never, state: StateClosed, settledPause: client.timekeeper.lastPause.Load(),
 	}
 }
 
 // admit waits for at most AcquireTimeout. Its error is a *RejectedError, or that of ctx.
 func (g *gate) admit(ctx context.Context) (ticket, error) {
+	now := clock()
+	if g.client.timekeeper.pauseBefore(now) != g.lastPause.Load() {
+		g.update(func(instant) {})
+	}
 	if current := g.fast.Load(); current != nil {
 		return ticket{grant: current}, nil
+	} else if rejection := g.fastRejection.Load(); rejection != nil {
+		g.rejections.Add(1)
+		return ticket{}, rejection
 	}
-	now := clock()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
@@ -110,7 +123,7 @@ func (g *gate) admit(ctx context.Context) (ticket, error) {
 		if granted != nil {
 			return g.start(granted, now), nil
 		} else if waitUntil == 0 {
-			g.outcomes.old.calls.add(rejected, 1)
+			g.rejections.Add(1)
 			return ticket{}, g.rejection
 		}
 		changed := g.changes.channel()
@@ -142,6 +155,9 @@ func (g *gate) decide(now, deadline instant) (*grant, instant) {
 			return nil, until
 		}
 	}
+	if until := min(deadline, g.staleUntil, g.offlineAt); now < until {
+		return nil, until
+	}
 	g.refresh(now)
 	switch {
 	case g.breaker != nil:
@@ -151,7 +167,10 @@ func (g *gate) decide(now, deadline instant) (*grant, instant) {
 	case g.holdUntil != never:
 		return g.reject(g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
-		return g.reject(v.reason, retryHint{at: v.retryAt})
+		if g.reject(v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
+			g.fastRejection.Store(g.rejection)
+		}
+		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, deadline)
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
@@ -220,7 +239,8 @@ func (g *gate) refresh(now instant) {
 	g.refreshBreaker(now)
 	v, b := &g.view, g.breaker
 	state, reason := v.state, v.reason
-	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never && now >= v.rampUntil
+	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never &&
+		now >= max(v.rampUntil, g.staleUntil)
 	if b != nil {
 		switch g.localChoice() {
 		case UnreachableLocal:
@@ -245,6 +265,12 @@ func (g *gate) refresh(now instant) {
 	if g.fast.Load() != fast {
 		g.fast.Store(fast)
 	}
+	if g.fastRejection.Load() != nil {
+		g.fastRejection.Store(nil) // The next call sets it again.
+	}
+	if g.lastPause.Load() != g.settledPause {
+		g.lastPause.Store(g.settledPause)
+	}
 	g.quiet = nil
 	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) {
 		g.quiet = g.current
@@ -254,7 +280,7 @@ func (g *gate) refresh(now instant) {
 		g.share = min(*g.report.Share, g.client.pace.Load().MaxShare)
 	}
 	// The call that makes a report due is not quiet. Afterwards the report is due already.
-	g.room = 1 << 29 // The longest run of an order is twice as long.
+	g.room = maxCount / 4
 	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.calls(); limit > calls {
 		g.room = limit - calls - 1
 	}

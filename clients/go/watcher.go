@@ -27,6 +27,7 @@ type watcher struct {
 	spread     time.Duration
 	expectedAt instant // When the next message is due.
 	warned     bool
+	lastPause  *pause
 
 	mu        sync.Mutex
 	gates     []*gate
@@ -75,7 +76,8 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 	gates := slices.Clone(w.gates)
 	w.mu.Unlock()
 	timeout := c.attemptTimeout()
-	request := syncRequest{Client: c.info, ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
+	w.notePause(clock())
+	request := syncRequest{Client: c.identity(), ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
 	for _, g := range gates {
 		request.Circuits = append(request.Circuits, g.watched())
 	}
@@ -90,11 +92,7 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 	for cluster, complete := (*string)(nil), false; ; {
 		data, err := s.next(min(silentAt, leaveAt))
 		now := clock()
-		if now.since(silentAt) > shortestPause {
-			// The process was suspended. The node is not at fault, but its messages are old.
-			w.setOfflineAt(now.add(c.config.UnreachableAfter))
-			return nil
-		} else if s.hasEnded(now) || (cluster != nil && cluster != c.cluster.Load()) {
+		if w.notePause(now) || s.hasEnded(now) || (cluster != nil && cluster != c.cluster.Load()) {
 			return nil
 		} else if err != nil {
 			return err
@@ -105,7 +103,8 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 		}
 		if !message.HasQuorum {
 			// The node does not send the views of this message again.
-			if leaveAt = min(leaveAt, now.add(noQuorumLimit)); !complete || len(message.Views) > 0 || now >= leaveAt {
+			leaveAt = min(leaveAt, now.add(noQuorumLimit+c.crowdDelay()))
+			if !complete || len(message.Views) > 0 || now >= leaveAt {
 				return noQuorum(node)
 			}
 			continue
@@ -128,9 +127,23 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 	}
 }
 
+// notePause reports whether the process was suspended since the last call. Then the node is not at
+// fault, but the messages of its stream are old, and the gates wait for all views.
+func (w *watcher) notePause(now instant) bool {
+	p := w.client.timekeeper.pauseBefore(now)
+	if p == w.lastPause {
+		return false
+	}
+	if w.lastPause = p; w.connected() {
+		w.setOfflineAt(now.add(w.client.config.UnreachableAfter))
+	}
+	return true
+}
+
 // onComplete follows the last of the first messages.
 func (w *watcher) onComplete(s *stream, circuits int, now instant) {
 	w.client.streamNode.Store(int32(w.route.index))
+	w.client.streams.Add(1)
 	w.setOfflineAt(never)
 	w.mu.Lock()
 	w.stream, w.watched, w.reopenAt = s, circuits, now.add(time.Duration(circuits)*lifePerCircuit)
@@ -146,7 +159,10 @@ func (w *watcher) onComplete(s *stream, circuits int, now instant) {
 
 func (w *watcher) close(s *stream) {
 	w.mu.Lock()
-	w.stream = nil
+	if w.stream != nil {
+		w.stream = nil
+		w.client.streams.Add(-1)
+	}
 	w.mu.Unlock()
 	s.close()
 }
@@ -154,7 +170,7 @@ func (w *watcher) close(s *stream) {
 func (w *watcher) leave(ctx context.Context, err *ClusterError) {
 	c, now := w.client, clock()
 	if w.connected() {
-		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter))
+		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter + c.crowdDelay()))
 	}
 	if now >= w.offlineAt && !w.warned {
 		w.warned = true
