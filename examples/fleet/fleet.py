@@ -80,12 +80,12 @@ class Service:
 
 
 def start_cluster(owner: ExitStack) -> str:
-    command = [os.environ["BRAMA_BIN"], "dev", "--json"]
+    command = [os.environ["BRAMA_BIN"], "dev", "--json", "--log-level=error"]
     process = owner.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
     owner.callback(process.terminate)
     if not (process.stdout and (line := process.stdout.readline())):
         raise SystemExit("`brama dev` does not start")
-    return ",".join(json.loads(line)["endpoints"])
+    return str(json.loads(line)["endpoints"])
 
 
 def free_ports(count: int) -> list[int]:

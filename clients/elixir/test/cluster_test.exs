@@ -27,6 +27,8 @@ defmodule Brama.ClusterTest do
 
   test "after the loss of a crowded node, only urgent reports go at once", %{id: id} do
     Brama.register(id)
+    # Only the stream asks for each failure at once.
+    eventually(fn -> :sys.get_state(Brama.ConnectionManager.whereis({nil, id})).watched end)
     Brama.Cluster.put(reconnect_at: Brama.Clock.deadline(3_600_000))
     assert Brama.call(id, fn -> {:ok, 1} end) == {:ok, 1}
     assert Brama.call(id, fn -> {:error, :down} end) == {:error, :down}
