@@ -4,10 +4,18 @@ import { captureRejectionSymbol, EventEmitter } from "node:events";
 
 import type { Circuit, CircuitOptions } from "./circuit.js";
 import { CIRCUIT_OPTIONS, Client } from "./client.js";
-import { checkNumber, messageOf, refuseUnknown, RejectedError, type State, TimeoutError } from "./errors.js";
+import {
+  checkNumber,
+  messageOf,
+  refuseUnknown,
+  RejectedError,
+  type State,
+  type TimeoutError,
+} from "./errors.js";
 import type { Admission, Gate, Ticket } from "./gate.js";
 import type { Policy } from "./policy.js";
 import { now } from "./time.js";
+import { type Running, Timeouts } from "./timeouts.js";
 
 /** Times are in milliseconds. */
 export interface BreakerOptions<Args extends unknown[] = unknown[]> extends CircuitOptions<Args> {
@@ -58,9 +66,11 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
 > {
   /** For the status and for commands. */
   readonly circuit: Circuit;
-  #action: (context: unknown, args: Args, signal: () => AbortSignal) => Result | PromiseLike<Result>;
+  readonly #action: Action<Args, Result>;
+  #wantsSignal = false;
+  #hasListeners = false;
   #fallback: Action<[...Args, unknown], Result> | undefined;
-  readonly #timeout: number;
+  readonly #timeouts: Timeouts | undefined;
 
   /** Throws a `ConfigError` for invalid options. */
   constructor(action: Action<Args, Result>, options: BreakerOptions<OfAction<Args>>) {
@@ -77,8 +87,9 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
       ignore,
     } = { ...options };
     const forCircuit = { scope, metadata, errorFilter, ignore, policy: policyOf({ ...options }) };
-    this.#timeout = timeout === false ? 0 : checkNumber("timeout", timeout, 0, 2 ** 31 - 1);
-    this.#action = (context, args) => action.apply(context, args);
+    const limit = timeout === false ? 0 : checkNumber("timeout", timeout, 0, 2 ** 31 - 2);
+    this.#timeouts = limit > 0 ? new Timeouts(limit) : undefined;
+    this.#action = action;
     this.circuit = client.circuit(name, forCircuit as CircuitOptions);
     this.#awaitListeners();
   }
@@ -89,7 +100,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     options: BreakerOptions<OfAction<Args>>,
   ): CircuitBreaker<Args, Result> {
     const breaker = new CircuitBreaker(action as unknown as Action<Args, Result>, options);
-    breaker.#action = (context, args, signal) => action.call(context, signal(), ...args);
+    breaker.#wantsSignal = true;
     return breaker;
   }
 
@@ -153,6 +164,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
   /** A breaker with listeners for the state follows the circuit, also without calls. */
   #awaitListeners(): void {
     (this as EventEmitter).on("newListener", (event: unknown) => {
+      this.#hasListeners = true;
       if (!Object.values<unknown>(STATE_EVENTS).includes(event)) return;
       this.circuit.gate.declaration.observers.add(this.#observe);
     });
@@ -172,7 +184,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
   }
 
   #admit(context: unknown, args: Args): Promise<Result> {
-    this.#emit("fire", args);
+    if (this.#hasListeners) this.#emit("fire", args);
     const { gate } = this.circuit;
     const answer = gate.admit();
     if (answer instanceof Promise)
@@ -187,41 +199,46 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
   }
 
   #run(gate: Gate, ticket: Ticket, context: unknown, args: Args): Promise<Result> {
-    return new Promise((resolve, reject) => {
-      let ended = false;
-      // It costs more than all the rest, so only `withSignal` gets one.
-      let controller: AbortController | undefined;
-      const succeed = (result: Result): void => {
-        if (ended) return;
-        ended = true;
-        clearTimeout(timer);
-        this.#emit("success", result, gate.end(ticket, "successes") - ticket.began);
-        resolve(result);
-      };
-      const fail = (error: unknown): void => {
-        if (ended) return;
-        ended = true;
-        clearTimeout(timer);
-        const verdict = this.circuit.endWithError(gate, ticket, error, args);
-        if (verdict === "success") this.#emit("success", error, now() - ticket.began);
-        if (verdict === "failure") this.#emit("failure", error, now() - ticket.began, args);
-        if (verdict === "success" || verdict === "cancelled") reject(error);
-        else resolve(this.#recover(error, args));
-      };
-      const expire = (): void => {
-        const error = new TimeoutError(this.#timeout);
-        this.#emit("timeout", error, now() - ticket.began, args);
-        fail(error);
-        controller?.abort(error);
-      };
-      const timer = this.#timeout > 0 ? setTimeout(expire, this.#timeout) : undefined;
-      try {
-        const result = this.#action(context, args, () => (controller = new AbortController()).signal);
-        Promise.resolve(result).then(succeed, fail);
-      } catch (error) {
-        fail(error);
+    // It costs more than all the rest, so only `withSignal` gets one.
+    const controller = this.#wantsSignal ? new AbortController() : undefined;
+    const timeouts = this.#timeouts;
+    let running: Running | undefined;
+    let outcome: Promise<Result>;
+    try {
+      const all = controller ? ([controller.signal, ...args] as unknown[] as Args) : args;
+      if (timeouts) {
+        outcome = new Promise((resolve, reject) => {
+          running = timeouts.add(ticket.began, reject);
+          Promise.resolve(this.#action.apply(context, all)).then(resolve, reject);
+        });
+      } else {
+        outcome = Promise.resolve(this.#action.apply(context, all));
       }
-    });
+    } catch (error) {
+      outcome = Promise.reject(error);
+    }
+    // Both run in the async context of the caller, also after a timeout.
+    return outcome.then(
+      (result) => {
+        if (running) timeouts?.remove(running);
+        const latency = gate.end(ticket, "successes") - ticket.began;
+        if (this.#hasListeners) this.#emit("success", result, latency);
+        return result;
+      },
+      (error: unknown) => {
+        if (running) timeouts?.remove(running);
+        const latency = now() - ticket.began;
+        const verdict = this.circuit.endWithError(gate, ticket, error, args);
+        if (running?.error && error === running.error) {
+          controller?.abort(error);
+          this.#emit("timeout", running.error, latency, args);
+        }
+        if (verdict === "success") this.#emit("success", error, latency);
+        if (verdict === "failure") this.#emit("failure", error, latency, args);
+        if (verdict === "success" || verdict === "cancelled") throw error;
+        return this.#recover(error, args);
+      },
+    );
   }
 
   async #recover(error: unknown, args: Args): Promise<Result> {

@@ -22,7 +22,7 @@ export class ConfigError extends BramaError {
   readonly code = "ECONFIG";
 }
 
-/** The circuit did not admit a call, so it was not made. */
+/** The circuit did not admit a call, so it was not made. It has no stack trace. */
 export class RejectedError extends BramaError {
   override readonly name = "RejectedError";
   readonly code = "EOPENBREAKER";

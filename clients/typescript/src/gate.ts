@@ -203,7 +203,12 @@ export class Gate {
   private reject(state: State, reason: string | undefined, wait: number): RejectedError {
     this.outcomes.old.summary.rejected++;
     const retryAfter = wait < Infinity ? Math.max(Math.ceil(wait), 0) : undefined;
-    return new RejectedError(wire.labelOf(this.name), state, reason, retryAfter);
+    // In an outage each call is rejected, and a stack trace would be most of the cost.
+    const { stackTraceLimit } = Error;
+    Reflect.set(Error, "stackTraceLimit", 0);
+    const error = new RejectedError(wire.labelOf(this.name), state, reason, retryAfter);
+    Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+    return error;
   }
 
   // State

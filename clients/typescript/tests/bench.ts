@@ -1,63 +1,12 @@
-/** Compares the processor time of guarded calls with opossum. The client has a real node. */
+/** Runs compare.ts in a process of its own, because the test runner makes all promises slow. */
 
-import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { join } from "node:path";
 import { test } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
 
-import Opossum from "opossum";
-
-import { CircuitBreaker, Client } from "../src/index.js";
 import { Cluster } from "./support.js";
 
-const [ROUNDS, CALLS] = [15, 20_000];
-const work = (number: number): Promise<number> => Promise.resolve(number);
-
-async function microseconds(call: () => Promise<unknown>): Promise<number> {
-  const began = process.cpuUsage();
-  for (let number = 0; number < CALLS; number++) {
-    await call();
-    if (number % 1000 === 0) await nextTurn();
-  }
-  const { user, system } = process.cpuUsage(began);
-  return (user + system) / CALLS;
-}
-
-async function compare(
-  label: string,
-  ours: () => Promise<unknown>,
-  theirs: () => Promise<unknown>,
-): Promise<void> {
-  const [own, other]: [number[], number[]] = [[], []];
-  for (let round = 0; round < ROUNDS; round++) {
-    own.push(await microseconds(ours));
-    other.push(await microseconds(theirs));
-  }
-  const median = (times: number[]): string => `${times.sort((a, b) => a - b)[ROUNDS >> 1]?.toFixed(2)} µs`;
-  console.log(`${label}: Brama ${median(own)}, opossum ${median(other)}`);
-}
-
 test("guarded calls", async () => {
-  const client = new Client((await Cluster.start()).options);
-  const cases = [
-    { label: "success, with a timeout", timeout: 10_000, open: false },
-    { label: "success, without a timeout", timeout: false as const, open: false },
-    { label: "rejection, with a fallback", timeout: 10_000, open: true },
-  ];
-  for (const { label, timeout, open } of cases) {
-    const ours = new CircuitBreaker(work, { client, name: label, timeout }).fallback(() => 0);
-    const theirs = new Opossum(work, { timeout, resetTimeout: 1e9 }).fallback(() => 0);
-    if (open) {
-      theirs.open();
-      await ours.circuit.open({ expiry: "never" });
-    }
-    await compare(
-      label,
-      () => ours.fire(1),
-      () => theirs.fire(1),
-    );
-    theirs.shutdown();
-    const { successes, rejected } = await ours.circuit.status();
-    assert.equal(open ? rejected : successes, ROUNDS * CALLS);
-  }
-  await client.close();
+  const env = { ...process.env, ...(await Cluster.start()).environment };
+  execFileSync(process.execPath, [join(__dirname, "compare.js")], { env, stdio: "inherit" });
 });

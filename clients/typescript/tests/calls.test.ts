@@ -1,6 +1,7 @@
 /** Guarded calls of a standalone client. */
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { describe, test } from "node:test";
@@ -98,6 +99,22 @@ describe("a breaker", () => {
     assert(signals[0]?.aborted === false && signals[1]?.reason instanceof TimeoutError);
     assert.deepEqual(await totals(breaker.circuit), [1, 1, 0, 0]);
     assert(breaker.opened);
+  });
+
+  test("times each call out in the context of its caller", async () => {
+    const storage = new AsyncLocalStorage<number>();
+    const options = { client: standalone(), name, timeout: 5, policy: { maxAttempts: 100 } };
+    const breaker = new CircuitBreaker(work, options).fallback(() => storage.getStore());
+    const fire = (id: number): Promise<unknown> => {
+      return storage.run(id, () => breaker.fire(id % 3 === 0 ? "done" : new Promise(String)));
+    };
+    const first = [0, 1, 2, 3].map(fire);
+    await sleep(2);
+    const results = await Promise.all([...first, ...[4, 6, 7].map(fire)]);
+    assert.deepEqual(
+      [...results, await fire(9), await fire(10)],
+      ["done", 1, 2, "done", 4, "done", 7, "done", 10],
+    );
   });
 
   test("emits the states in order, also without calls", async () => {
