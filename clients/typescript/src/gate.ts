@@ -361,7 +361,7 @@ export class Gate {
     item.add(kind, failure, wasSlow);
     if (permit) {
       runtime.reporter.hurry(this);
-    } else if (generation && generation === view.generation) {
+    } else if (this.report.needsPeriod && generation && generation === view.generation) {
       const { period } = outcomes;
       period.add(kind, failure, wasSlow);
       period.began = Math.min(period.began, now);

@@ -15,6 +15,8 @@ export class Reporting {
   readonly everyCalls: number;
   readonly rates: boolean;
   readonly order: boolean;
+  /** Whether the calls since the last regular report matter. */
+  readonly needsPeriod: boolean;
 
   constructor(report: wire.Reporting) {
     this.failures = report.failures ?? false;
@@ -28,6 +30,7 @@ export class Reporting {
     this.everyCalls = wire.limit(report.every_calls);
     this.rates = report.rates ?? false;
     this.order = report.order ?? false;
+    this.needsPeriod = this.rates || this.everyCalls < Infinity;
   }
 }
 
