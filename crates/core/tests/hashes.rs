@@ -274,8 +274,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::SEVENTH,
             8,
-            7_006_272_504_589_701_570,
-            18_289_582_501_929_306_682,
+            7_163_046_619_550_220_072,
+            15_881_295_140_176_094_381,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

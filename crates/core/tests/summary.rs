@@ -352,8 +352,11 @@ fn prepare(
 }
 
 fn status_without_revision(driver: &Driver) -> CircuitStatus {
-    CircuitStatus {
-        revision: 0,
-        ..driver.status("a")
+    let mut status = driver.status("a");
+    status.revision = 0;
+    if let Some(incident) = &mut status.incident {
+        // The id is a revision. The count has all failures of the item that opened the circuit.
+        (incident.id, incident.failures) = (0, 0);
     }
+    status
 }

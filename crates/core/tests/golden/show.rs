@@ -52,6 +52,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::ProfileRemoved { existed: true } => "removed".to_owned(),
         Reply::ProfileRemoved { existed: false } => "there was none".to_owned(),
         Reply::TokenRevoked { existed } => format!("revoked: {existed}"),
+        Reply::WebhookRemoved { existed } => format!("removed: {existed}"),
     }
 }
 
