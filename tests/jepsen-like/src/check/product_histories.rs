@@ -638,7 +638,7 @@ impl Product {
                 }
                 Answer::reported(&response)
             }
-            Reply::Admission(_) | Reply::Done | Reply::TokenRevoked { .. } => {
+            Reply::Admission(_) | Reply::Done | Reply::TokenRevoked { .. } | Reply::WebhookRemoved { .. } => {
                 unreachable!("no request has the reply {reply:?}")
             }
         }
