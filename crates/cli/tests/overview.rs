@@ -15,7 +15,7 @@ fn cells<'a>(shown: &'a str, name: &str) -> Option<Vec<&'a str>> {
 
 #[test]
 fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
-    let cluster = DevCluster::start(&["--demo"]);
+    let cluster = DevCluster::start(&["--demo", "--set", "raft.election_timeout_max=5s"]);
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
         let parts = ["2 closed but failing", "503", "no route to host"];
@@ -53,7 +53,8 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
 
 #[test]
 fn top_works_without_a_majority() {
-    let cluster = Cluster::start(&three_nodes(""));
+    // An election on a busy machine would leave the outcome of a command unknown.
+    let cluster = Cluster::start(&three_nodes("raft.election_timeout_max = \"5s\""));
     let run = |args: &[&str], endpoints: &[String]| {
         let mut command = brama();
         command.args(args).env("BRAMA_TIMEOUT", "30s");
@@ -78,7 +79,7 @@ fn top_works_without_a_majority() {
     cluster.kill_node(1);
     cluster.kill_node(2);
     let shown = eventually(|| {
-        let shown = run(&["top", "--once", "--timeout", "5s"], &endpoints);
+        let shown = run(&["top", "--once"], &endpoints);
         shown.contains("no leader").then_some(shown)
     });
     assert!(

@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use brama_client::{Circuit, Client, Policy};
-use futures::future::{select_all, try_join_all};
+use futures::future::select_all;
 use tokio::time::{Instant, MissedTickBehavior};
 
 const SCOPE: &str = "shop";
@@ -19,7 +19,7 @@ const OUTAGE: Duration = Duration::from_secs(90);
 const CYCLE: Duration = Duration::from_secs(150);
 /// How long a circuit stays open before a probe.
 const EXPIRY: Duration = Duration::from_secs(10);
-/// A busy machine can be slow while all replicas start at once.
+/// How long a replica waits for the cluster when it starts.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What `brama dev` tells the user about the simulation.
@@ -120,10 +120,13 @@ pub(super) struct Demo {
 impl Demo {
     /// Connects all replicas, and registers their circuits.
     pub(super) async fn start(endpoints: &[String]) -> Result<Self, brama_client::Error> {
-        let replicas = SERVICES.iter().flat_map(|service| {
-            (1..=service.replicas).map(move |number| Replica::start(endpoints, service, number))
-        });
-        let replicas = try_join_all(replicas).await?;
+        let mut replicas = Vec::new();
+        // In turn: on a busy machine, many connections at once would all miss their deadlines.
+        for service in &SERVICES {
+            for number in 1..=service.replicas {
+                replicas.push(Replica::start(endpoints, service, number).await?);
+            }
+        }
         Ok(Self { replicas })
     }
 
