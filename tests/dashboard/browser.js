@@ -12,10 +12,11 @@ const OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable
 
 const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
 
-export function startBrowser() {
+/** @param {string[]} [flags] */
+export function startBrowser(flags = []) {
   const executablePath = process.env.CHROMIUM;
   if (!executablePath) throw new Error("set CHROMIUM to the path of Chromium, or use tests/dashboard/run");
-  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE] });
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE, ...flags] });
 }
 
 /**

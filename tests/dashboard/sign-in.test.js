@@ -10,12 +10,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { keepPicture, startBrowser } from "./browser.js";
-import { binary } from "./cluster.js";
+import { binary, freePortRange } from "./cluster.js";
 import { startNginx, USER } from "./nginx.js";
 
 const run = promisify(execFile);
 /** Three ports for clients, and ten above them three for nodes. */
-const PORT = 20_000 + (process.pid % 2000) * 20;
+const PORT = await freePortRange();
 const PORTS = [PORT, PORT + 1, PORT + 2];
 const URL_OF_NODE = `https://127.0.0.1:${PORT}`;
 
@@ -31,9 +31,10 @@ before(async () => {
   await run(binary(), ["init", join(folder, "cluster"), "--port", String(PORT)]);
   const config = (/** @type {number} */ id) => join(folder, "cluster", `node${id}.toml`);
   nodes = [1, 2, 3].map((id) =>
-    spawn(binary(), ["serve", "--config", config(id), "--log-level", "warn"], { stdio: "inherit" }),
+    spawn(binary(), ["serve", "--config", config(id), "--log-level", "warn", "--set", "raft.election_timeout_max=3s"], { stdio: "inherit" }),
   );
-  browser = await startBrowser();
+  // The browser does not know the CA. The option of a context does not reach shared workers.
+  browser = await startBrowser(["--ignore-certificate-errors"]);
 });
 
 after(async () => {
