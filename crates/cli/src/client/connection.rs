@@ -20,7 +20,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::transport::Endpoint;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::args;
 use super::errors;
@@ -88,6 +88,13 @@ enum NodeError {
     Status(Status),
     /// The node refuses such connections. Another node may not, but a retry does not help.
     Refused(CommandError),
+}
+
+impl NodeError {
+    /// tonic reports the deadline of a request as `Cancelled`.
+    fn is_timeout(&self) -> bool {
+        matches!(self, Self::Status(status) if matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded))
+    }
 }
 
 impl Connection {
@@ -297,7 +304,10 @@ impl Connection {
             let is_reachable = |(_, error): &(usize, NodeError)| matches!(error, NodeError::Status(_));
             let retry = reconnect || !running.is_empty() || failed.iter().any(is_reachable);
             if !retry || Instant::now() + RETRY_DELAY >= deadline {
-                if !running.is_empty() || untried.peek().is_some() {
+                if !running.is_empty()
+                    || untried.peek().is_some()
+                    || failed.iter().any(|(_, error)| error.is_timeout())
+                {
                     failed.append(&mut earlier);
                 }
                 return Err(self.all_failed(failed));
@@ -453,4 +463,29 @@ pub(super) fn root_cause(error: &(dyn Error + 'static)) -> String {
 fn attempt_timeout(remaining: Duration, endpoints: usize) -> Duration {
     let shares = u32::try_from(endpoints).unwrap_or(u32::MAX).max(1);
     (remaining / shares).max(MIN_ATTEMPT_TIMEOUT.min(remaining))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_timeout_of_the_last_round_does_not_hide_an_earlier_error() {
+        let command = Connection::augment_args(clap::Command::new("brama"));
+        let matches = command.get_matches_from(["brama", "--endpoints", "127.0.0.1:1"]);
+        let connection = Connection::from_arg_matches(&matches).expect("valid flags");
+        let deadline = Instant::now() + Duration::from_secs(2);
+        let is_first = Cell::new(true);
+        let attempt = async |_: &str| -> Attempt<()> {
+            if is_first.replace(false) {
+                return Attempt::failed(Status::unavailable("a proxy answered 503"));
+            }
+            sleep_until(deadline - RETRY_DELAY / 2).await;
+            Attempt::Retryable(NodeError::Status(Status::cancelled("Timeout expired")))
+        };
+        let error = connection.first_success(deadline, false, attempt).await;
+        assert!(format!("{error:?}").contains("a proxy answered 503"), "{error:?}");
+    }
 }

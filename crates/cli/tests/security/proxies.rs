@@ -156,13 +156,18 @@ async fn the_error_page_of_a_proxy_is_an_unreachable_node() {
         let (old, new) = (all.site.address(1), all.site.address(4));
         all.site.edit_config(1, |text| text.replacen(&old, &new, 1));
         all.site.restart(1);
+        if let Proxy::Haproxy = proxy {
+            // While one node counts as up, it retries that one for seconds, and sends no page.
+            all.site
+                .until("grep -E 'is UP|no server available' proxy.log | tail -1 | grep 'no server'");
+        }
         all.site
-            .until(&format!("{} --max-time 0.3 || [ $? = 22 ]", all.curl("/livez")));
+            .until(&format!("{} && exit 1; [ $? = 22 ]", all.curl("/livez")));
         for command in ["available a", "failure a", "events --from oldest --count 1"] {
             all.site.sh(&format!("{},{new}", all.brama(command)));
         }
         all.site
-            .says(&all.brama("failure a --timeout 1s"), 6, "a proxy answered 50");
+            .says(&all.brama("failure a --timeout 3s"), 6, "a proxy answered 50");
         assert_eq!(
             all.site
                 .sh(&format!("brama status a --json --endpoints {new}"))
