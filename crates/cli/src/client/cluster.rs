@@ -401,13 +401,12 @@ fn print_members(out: &mut impl Write, members: &[v1::Member]) -> CommandResult 
 
 /// What the node that answered knows about a member's state.
 fn member_state(member: &v1::Member) -> String {
-    if let Some(ms) = member.away_ms {
-        return format!("AWAY for {} s", ms.div_ceil(1000));
-    }
-    match &member.compared {
-        Some(compared) if compared.equal => "equal".to_owned(),
-        Some(compared) => format!("DIFFERS at {}", compared.log_index),
-        None => "-".to_owned(),
+    match (&member.compared, member.away_ms) {
+        // Such a member leaves, and this is the reason.
+        (Some(compared), _) if !compared.equal => format!("DIFFERS at {}", compared.log_index),
+        (_, Some(ms)) => format!("AWAY for {} s", ms.div_ceil(1000)),
+        (Some(_), None) => "equal".to_owned(),
+        (None, None) => "-".to_owned(),
     }
 }
 
