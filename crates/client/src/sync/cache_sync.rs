@@ -125,7 +125,6 @@ impl CacheSync {
         if before == id {
             return;
         }
-        self.state.set_cluster(id.to_owned());
         if !before.is_empty() {
             tracing::warn!(%before, now = %id, "another cluster runs at these addresses");
             self.registry
@@ -133,6 +132,8 @@ impl CacheSync {
                 .iter()
                 .for_each(|circuit| circuit.accept_any_revision());
         }
+        // Last: a report that sees the new id must find the circuits ready to be registered again.
+        self.state.set_cluster(id.to_owned());
     }
 
     /// A node with a quorum sent a message with this time.

@@ -66,6 +66,7 @@ where
     let mut node = pool.preferred();
     let mut tried = 0_usize;
     let mut may_be_applied = false;
+    let mut earlier = None;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = if idempotency.is_repeatable() {
@@ -121,13 +122,18 @@ where
         } else {
             Duration::ZERO
         };
-        if Instant::now() + pause >= deadline {
+        // An attempt just before the deadline could only replace the error by a timeout.
+        if Instant::now() + pause + pause.min(DEADLINE_MARGIN) >= deadline {
+            let was_cut_short = Instant::now() >= deadline
+                && matches!(last, LastError::NotApplied(Unavailable::NotConnected(_)));
+            let last = earlier.filter(|_| was_cut_short).unwrap_or(last);
             let error = last.into_error(pool.len().min(tried), started.elapsed(), may_be_applied);
             return Err(RequestError {
                 error: pool.explain(error),
                 may_be_applied,
             });
         }
+        earlier = Some(last);
         tokio::time::sleep(pause).await;
     }
 }
