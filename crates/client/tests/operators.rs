@@ -158,10 +158,11 @@ async fn a_circuit_is_logged_and_exported_when_it_opens_and_closes() {
 async fn decisions_without_the_cluster_are_logged_once() {
     observe();
     let cluster = FakeCluster::start().await.unwrap();
-    let settings = Client::builder().unreachable_after(Duration::from_millis(100));
+    let settings = Client::builder().unreachable_after(Duration::from_secs(1));
     let client = cluster.client_with(settings).unwrap();
     let circuit = client.circuit("alone");
     circuit.register(Policy::new().max_attempts(3)).await.unwrap();
+    cluster.settle().await;
     for period in 1..=2 {
         cluster.cut_off();
         let is_in = |mode| client.health().mode == mode;

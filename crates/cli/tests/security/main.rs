@@ -182,11 +182,16 @@ fn a_running_cluster_gets_certificates_and_tokens_node_after_node() {
             }
             count
         });
-        for i in 0..3 {
-            secured(i, "migrate");
-            cluster.wait_until_ready();
-        }
+        let restarts = threads.spawn(|| {
+            for i in 0..3 {
+                secured(i, "migrate");
+                cluster.wait_until_ready();
+            }
+        });
+        // Also after a panic, or the scope would wait for the reports for ever.
+        let restarted = restarts.join();
         stop.store(true, Ordering::Relaxed);
+        restarted.unwrap();
         assert!(reports.join().unwrap() > 0);
     });
 

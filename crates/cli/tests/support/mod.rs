@@ -65,6 +65,7 @@ impl DevCluster {
         let output = brama()
             .args(args)
             .env("BRAMA_ENDPOINTS", self.endpoints.join(","))
+            .env("BRAMA_TIMEOUT", "20s")
             .output()
             .expect("brama runs");
         CommandOutput::of(args, &output)

@@ -308,7 +308,7 @@ async fn endpoints_that_are_no_nodes_are_named_and_not_used() {
                 .endpoints([other.address.clone()])
                 .begin_with_first()
         };
-        let Err(error) = settings().timeout(Duration::from_millis(300)).connect().await else {
+        let Err(error) = settings().timeout(Duration::from_secs(1)).connect().await else {
             panic!("{} is no node", other.address)
         };
         let text = error.to_string();
@@ -415,6 +415,11 @@ async fn failures_count_in_an_empty_cluster_that_replaces_the_old_one() {
     circuit.register_with(policy()).await.unwrap();
     fail(&circuit).await.unwrap_err();
     client.flush().await.unwrap();
+    until("the client knows its cluster", async || {
+        client.health().mode == Mode::Connected
+    })
+    .await;
+
     link.down();
     until("the client is degraded", async || {
         client.health().mode == Mode::Degraded

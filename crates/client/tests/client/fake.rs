@@ -130,7 +130,7 @@ fn health_events_of(client: Client) -> impl Stream<Item = HealthEvent> + Unpin {
 #[tokio::test]
 async fn clients_decide_alone_while_the_cluster_is_unreachable() {
     let cluster = FakeCluster::start().await.unwrap();
-    let settings = Client::builder().unreachable_after(Duration::from_millis(150));
+    let settings = Client::builder().unreachable_after(Duration::from_secs(1));
     let client = cluster.client_with(settings).unwrap();
     let circuit = client.circuit("payment_api");
     circuit.register_with(policy()).await.unwrap();

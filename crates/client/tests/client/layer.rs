@@ -268,12 +268,15 @@ async fn a_dropped_call_returns_its_permit() {
         })
     };
     let call = circuit.wrap(hangs).oneshot(());
-    assert!(
-        tokio::time::timeout(Duration::from_millis(500), call)
-            .await
-            .is_err()
-    );
-    assert!(begun.load(Ordering::SeqCst), "the call was admitted");
+    let admitted = within("the call is admitted", async {
+        while !begun.load(Ordering::SeqCst) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
+    tokio::select! {
+        result = call => panic!("the call has ended: {result:?}"),
+        () = admitted => {}
+    }
     within("the permit is returned", async {
         while circuit.status().await.unwrap().probes_in_flight > 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;

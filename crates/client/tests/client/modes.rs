@@ -481,7 +481,7 @@ async fn clients_get_the_policy_of_a_profile() {
 #[tokio::test(flavor = "multi_thread")]
 async fn modes_change_while_the_client_is_disconnected() {
     let cluster = Cluster::start().await;
-    let settings = cluster.settings(0).unreachable_after(Duration::from_millis(300));
+    let settings = cluster.settings(0).unreachable_after(Duration::from_secs(1));
     let client = settings.connect_lazy().unwrap();
     let admin = cluster.direct_client();
     let [set, ended, ends, holds] = ["set", "ended", "ends", "holds"].map(|name| client.circuit(name));
@@ -490,7 +490,7 @@ async fn modes_change_while_the_client_is_disconnected() {
         circuit.register(Policy::new()).await.unwrap();
     }
     let mode = CircuitMode::ForcedOpen;
-    let lasts = Duration::from_secs(4);
+    let lasts = Duration::from_secs(6);
     there(&ended).set_mode(mode, None, None).await.unwrap();
     there(&holds).set_mode(mode, None, None).await.unwrap();
     let began = Instant::now();

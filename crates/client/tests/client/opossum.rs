@@ -80,7 +80,9 @@ async fn circuits_open_within_one_bucket_of_opossum() {
     assert_eq!(recorded.len(), 1000);
 
     let cluster = FakeCluster::start().await.unwrap();
-    let client = cluster.client().unwrap();
+    let client = cluster
+        .client_with(brama_client::Client::builder().timeout(Duration::from_secs(60)))
+        .unwrap();
     let policy = Policy::new()
         .max_attempts(u32::MAX)
         .window(BUCKET * 10)

@@ -446,7 +446,7 @@ async fn half_open_has_a_number_of_failures_and_a_timeout() {
 
 #[tokio::test]
 async fn a_client_alone_has_the_same_rules() {
-    let settings = Client::builder().unreachable_after(Duration::from_millis(100));
+    let settings = Client::builder().unreachable_after(Duration::from_secs(1));
     let policy = without_runs()
         .failure_rate_threshold(0.5)
         .min_reporters(2)

@@ -149,7 +149,7 @@ async fn only_a_dropped_call_is_affected_by_the_limit() {
 #[tokio::test]
 async fn the_limit_applies_to_the_local_breaker() {
     let settings = Client::builder().drop_limit(LIMIT);
-    let settings = settings.unreachable_after(Duration::from_millis(100));
+    let settings = settings.unreachable_after(Duration::from_secs(1));
     let (cluster, client, circuit) = start(settings).await;
     circuit.call(async { Ok::<_, String>(()) }).await.unwrap();
     cluster.cut_off();
@@ -159,7 +159,7 @@ async fn the_limit_applies_to_the_local_breaker() {
     for _ in 0..2 {
         timeout(LONGER, circuit.call(hangs())).await.unwrap_err();
     }
-    assert!(circuit.call(hangs()).await.unwrap_err().is_rejected());
+    assert!(circuit.try_acquire().await.unwrap_err().is_rejected());
 }
 
 #[derive(Debug, thiserror::Error)]

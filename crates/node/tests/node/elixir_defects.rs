@@ -290,7 +290,12 @@ async fn defect_22_filters_are_applied() {
     }
     assert_eq!(fifth.event().await.unwrap().failure_count, 5);
     fifth.silent_for(Duration::from_millis(200)).await;
-    nothing.silent_for(Duration::from_millis(200)).await;
+    crate::common::within("progress", async {
+        while nothing.revision < 11 {
+            nothing.silent_for(Duration::from_millis(200)).await;
+        }
+    })
+    .await;
     assert_eq!(
         nothing.revision, 11,
         "it received progress past the events that do not match"

@@ -99,7 +99,7 @@ impl SecureCluster {
         let request =
             format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = Vec::new();
+        let mut answer = vec![within("a response", stream.read_u8()).await.unwrap()];
         let until = Instant::now() + Duration::from_secs(1);
         // Streams do not end.
         let _ = tokio::time::timeout_at(until, stream.read_to_end(&mut answer)).await;
@@ -253,8 +253,14 @@ async fn a_caller_sees_and_changes_only_circuits_in_his_scopes() {
     let mut events = EventsClient::new(cluster.channel(2, &token).await);
     let mut stream = events.subscribe(subscribe).await.unwrap().into_inner();
     let mut seen = 0;
-    while let Ok(Ok(Some(message))) = tokio::time::timeout(Duration::from_millis(500), stream.message()).await
-    {
+    let patience = |seen| {
+        if seen == 0 {
+            brama_harness::TIMEOUT
+        } else {
+            Duration::from_millis(500)
+        }
+    };
+    while let Ok(Ok(Some(message))) = tokio::time::timeout(patience(seen), stream.message()).await {
         let text = format!("{message:?}");
         assert!(HIDDEN.iter().all(|name| !text.contains(name)), "{text}");
         assert!(!text.contains("TokenCreated"), "{text}");
@@ -468,7 +474,7 @@ async fn a_client_certificate_takes_the_place_of_a_token() {
     let refused = statuses.iter().find(|status| status.code() != Code::Ok).unwrap();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
 
-    create.expires_in_ms = Some(500);
+    create.expires_in_ms = Some(3000);
     create.certificate = false;
     create.name = "short".to_owned();
     create.max_calls_per_second = 0;

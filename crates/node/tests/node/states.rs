@@ -60,12 +60,12 @@ async fn a_closed_circuit_opens_after_max_attempts_consecutive_failures() {
 async fn an_open_circuit_counts_late_reports_in_its_totals_only_and_becomes_half_open_on_time() {
     let cluster = TestCluster::start().await;
     let name = name("open");
-    cluster.register(0, &name, fragile(ms(600))).await;
+    cluster.register(0, &name, fragile(ms(3000))).await;
     let opened = cluster.fail(1, &name).await;
     let before = cluster.status(2, &name).await;
     assert_eq!(before.state(), Open);
     let retry_after = available(&cluster, 0, &name).await.retry_after_ms.unwrap();
-    assert!((1..=600).contains(&retry_after), "{retry_after}");
+    assert!((1..=3000).contains(&retry_after), "{retry_after}");
 
     // Late reports neither close the circuit nor extend the open period.
     for i in 0..3 {

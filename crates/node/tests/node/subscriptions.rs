@@ -469,7 +469,9 @@ async fn a_watch_sends_a_snapshot_and_every_event_after_it() {
     let watch = async {
         // Start several watches while reports arrive.
         for i in 0..3 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            while cluster.revision(i).await <= CIRCUITS as u64 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
             let mut stream = cluster
                 .events(i)
                 .watch(v1::WatchRequest::default())

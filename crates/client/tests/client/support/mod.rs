@@ -38,7 +38,7 @@ impl Cluster {
     pub fn settings(&self, i: usize) -> ClientBuilder {
         let endpoints = (0..3).map(|n| self.0.address((i + n) % 3).to_string());
         let builder = Client::builder().endpoints(endpoints).begin_with_first();
-        builder.timeout(TIMEOUT)
+        builder.timeout(TIMEOUT).acquire_timeout(Duration::from_secs(5))
     }
 
     /// A client whose connections do not go through the proxies.
