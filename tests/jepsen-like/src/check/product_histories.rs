@@ -67,8 +67,11 @@ fn a_product_that_ignores_a_rule_is_noticed() {
         Fault::BulkIgnoresStates,
     ];
     for fault in faults {
-        let is_noticed = (0..3).any(|seed| Product::run(seed, 1500, fault).count("G2") > 0);
-        assert!(is_noticed, "{fault:?}");
+        let mut noticed = (0..5).filter(|seed| Product::run(*seed, 1500, fault).count("G2") > 0);
+        assert!(
+            noticed.nth(2).is_some(),
+            "{fault:?} is noticed in less than 3 of 5 histories"
+        );
     }
 }
 
