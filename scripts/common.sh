@@ -85,3 +85,12 @@ new_tmpdir() {
   TMPDIR=$(mktemp -d "$parent/brama.XXXXXX")
   export TMPDIR
 }
+
+# Sets `processor_seconds`: the processor time of all children of this shell that have ended.
+count_processor_time() {
+  local file
+  file=$(mktemp)
+  times > "$file"
+  processor_seconds=$(LC_ALL=C awk -F '[ms ]' 'END { printf "%.1f", ($1 + $4) * 60 + $2 + $5 }' "$file")
+  rm "$file"
+}

@@ -15,23 +15,37 @@ trap 'exit 130' INT TERM
 
 # `step NAME COMMAND..`
 step() {
-  local began=$SECONDS code result=ok
+  local began=$SECONDS code result=ok used
+  used=$(mktemp)
   printf '\n== %s\n' "$1"
-  (set -e; "${@:2}")
+  (
+    trap 'count_processor_time; echo "$processor_seconds" > "$used"' EXIT
+    (set -e; "${@:2}")
+  )
   code=$?
   if [ "$code" != 0 ]; then result=FAILED; fi
-  printf '%-6s %5d s  %s\n' "$result" $((SECONDS - began)) "$1" >> "$TMPDIR/steps"
+  printf '%-6s %5d s  processor %6s s  %s\n' "$result" $((SECONDS - began)) "$(< "$used")" "$1" >> "$TMPDIR/steps"
   return "$code"
 }
 
-# `meanwhile NAME COMMAND..`: a step in the background, which only gets idle processor time.
-meanwhile() {
+# `in_background COMMAND..`: await_background prints its output.
+in_background() {
   set -m # its own process group, which ends with this script
-  {
-    chrt --idle --pid 0 "$BASHPID" 2> /dev/null || renice -n 19 -p "$BASHPID" > /dev/null
-    step "$@"
-  } < /dev/null &> "$(mktemp "$TMPDIR/background.XXXXXX")" &
+  "$@" < /dev/null &> "$(mktemp "$TMPDIR/background.XXXXXX")" &
   set +m
+}
+
+# `alongside NAME COMMAND..`: a step in the background, for what needs little processor time.
+alongside() { in_background step "$@"; }
+
+# `meanwhile NAME COMMAND..`: a step in the background, which only gets idle processor time. It
+# delays no other test, and may stand still for minutes: nothing in it may have a deadline.
+meanwhile() { in_background idle_step "$@"; }
+
+idle_step() {
+  chrt --idle --pid 0 "$BASHPID" 2> /dev/null || renice -n 19 -p "$BASHPID" > /dev/null
+  export BRAMA_TEST_TIMEOUT=1h
+  step "$@"
 }
 
 # Waits for the steps in the background, and prints their output.
