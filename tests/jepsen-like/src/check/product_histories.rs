@@ -40,8 +40,7 @@ const PROFILES: [&str; 3] = ["base", "one", "two"];
 /// `BRAMA_HISTORIES=40..1000` chooses other seeds.
 #[test]
 fn histories_of_the_product_are_accepted() {
-    let seeds = std::env::var("BRAMA_HISTORIES")
-        .unwrap_or(if cfg!(debug_assertions) { "0..6" } else { "0..40" }.to_owned());
+    let seeds = std::env::var("BRAMA_HISTORIES").unwrap_or("0..40".to_owned());
     let (first, end) = seeds.split_once("..").expect("a range");
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         let findings = Product::run(seed, 1500, Fault::None);
