@@ -409,8 +409,10 @@ pub(crate) fn event(event: &Event) -> String {
     if !event.metadata.is_empty() {
         let _ = write!(text, " metadata={}", metadata(&event.metadata));
     }
-    if let Some(details) = &event.details {
-        let _ = write!(text, "\n  {}", self::details(details).join(" "));
+    // tests/incidents.rs checks incidents.
+    let shown = event.details.as_deref().map(details).unwrap_or_default();
+    if !shown.is_empty() {
+        let _ = write!(text, "\n  {}", shown.join(" "));
     }
     text
 }

@@ -343,7 +343,8 @@ mod tests {
             .flat_map(|service| service.methods().collect::<Vec<_>>())
         {
             // HTTP/1.1 has no streams of requests. `Report` does the same for one batch.
-            let expected = !method.is_client_streaming();
+            // Only nodes call `NodeClients`.
+            let expected = !method.is_client_streaming() && method.name() != "NodeClients";
             assert_eq!(
                 routed.contains(method.full_name()),
                 expected,
