@@ -127,3 +127,9 @@ groups:
         expr: max(increase(brama_webhook_missed_total[1h])) > 0
         labels: { severity: warning }
         annotations: { summary: "A webhook has missed changes: `brama incidents` lists them" }
+      # Two regular backups in a row are missing. The log of the node has the reason.
+      - alert: BramaBackupOld
+        expr: time() - brama_backup_last_success_timestamp_seconds > 2 * (brama_backup_interval_seconds > 0)
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "{{ $labels.instance }} has written no backup for {{ humanizeDuration $value }}" }

@@ -92,3 +92,19 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations: { summary: "A webhook has missed changes: `brama incidents` lists them" }
+  # Backups every 10 minutes. The first node writes none by design, and those of the third one fail.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_backup_interval_seconds{instance="1"}', values: "0x40" }
+      - { series: 'brama_backup_last_success_timestamp_seconds{instance="1"}', values: "0x40" }
+      - { series: 'brama_backup_interval_seconds{instance="2"}', values: "600x40" }
+      - { series: 'brama_backup_last_success_timestamp_seconds{instance="2"}', values: "0x9 600x9 1200x9 1800x9" }
+      - { series: 'brama_backup_interval_seconds{instance="3"}', values: "600x40" }
+      - { series: 'brama_backup_last_success_timestamp_seconds{instance="3"}', values: "0x40" }
+    alert_rule_test:
+      - { alertname: BramaBackupOld, eval_time: 20m }
+      - alertname: BramaBackupOld
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "3" }
+            exp_annotations: { summary: "3 has written no backup for 35m 0s" }
