@@ -243,8 +243,7 @@ fn paused_webhooks_keep_their_changes_until_they_are_resumed() {
     let mut driver = with_circuits(&["a"]);
     driver.ok(add("w", None));
     let state = driver.machine.freeze();
-    driver.machine =
-        brama_core::Machine::thaw(state.restored(brama_core::command::ClusterId(2), driver.machine.time()));
+    driver.machine = Machine::thaw(state.restored(brama_core::command::ClusterId(2), driver.machine.time()));
     driver.machine = restored(&driver);
     driver.ok(open("a"));
     assert_eq!(
