@@ -296,6 +296,8 @@ fn history_is_read_right_after_a_start_and_at_its_size_limit() {
     let endpoint = &cluster.endpoints()[0];
     json(&["register", "a"], endpoint);
     json(&["failure", "a"], endpoint);
+    // This waits until the history is open. Only then the stop writes today's folder.
+    assert_eq!(json(&["history", "a"], endpoint)["periods"][0]["failures"], 1);
     cluster.stop_node(0);
     let today = Day::from_number((seconds() / 86_400) as u32);
     let filler = cluster.node(0).data_dir().join(format!("history/{today}/filler"));

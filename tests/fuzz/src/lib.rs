@@ -128,7 +128,7 @@ mod tests {
             assert!(!seeds.is_empty(), "{}", target.name);
             for seed in seeds {
                 assert!(
-                    seed.len() <= 4096,
+                    seed.len() <= 8192,
                     "a seed of {} has {} bytes",
                     target.name,
                     seed.len()

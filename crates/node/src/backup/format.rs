@@ -334,7 +334,7 @@ mod tests {
     #[test]
     fn the_bytes_of_a_backup_never_change() {
         let bytes = example();
-        assert_eq!(xxh3_64_with_seed(&bytes, 0), 0, "{}", hex::encode(&bytes));
+        assert_eq!(xxh3_64_with_seed(&bytes, 0), 4_539_022_538_251_341_908);
         let backup = read(&bytes).unwrap();
         assert_eq!((backup.origin, backup.bytes), (origin(), bytes.len() as u64));
     }

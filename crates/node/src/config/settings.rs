@@ -120,9 +120,9 @@ fn value(config: &Config, key: &str) -> Option<String> {
             ranges.collect::<Vec<_>>().join(",")
         }),
         "backup.dir" => backup.dir.as_ref().map(|dir| dir.display().to_string()),
-        "backup.every" => Some(text(backup.every)),
-        "backup.keep" => Some(backup.keep.to_string()),
-        "backup.history" => Some(backup.history.to_string()),
+        "backup.every" => backup.dir.is_some().then(|| text(backup.every)),
+        "backup.keep" => backup.dir.is_some().then(|| backup.keep.to_string()),
+        "backup.history" => backup.dir.is_some().then(|| backup.history.to_string()),
         "history.keep" => Some(history.keep.map_or_else(|| OFF.to_owned(), text)),
         "history.max_bytes" => Some(history.max_bytes.to_string()),
         _ => {

@@ -84,6 +84,11 @@ const COMPLETE: &str = r#"
     [http]
     allowed_hosts = ["brama.internal", "10.0.0.7", "[fd00::7]"]
     idle_timeout = "11m"
+    [backup]
+    dir = "/var/backups/brama"
+    every = "2h"
+    keep = 3
+    history = true
     [history]
     keep = "30days"
     max_bytes = 20000000
@@ -248,6 +253,11 @@ fn every_key_of_a_complete_file_is_read_and_listed() {
     );
     assert_eq!(config.history.keep, Some(Duration::from_secs(30 * 86_400)));
     assert_eq!(config.history.max_bytes, 20_000_000);
+    let backup = &config.backup;
+    assert_eq!(
+        (backup.every.as_secs(), backup.keep, backup.history),
+        (7200, 3, true)
+    );
 
     // The list of keys and the file format agree, and each key can be displayed.
     let written: toml::Table = toml::from_str(&text).expect("TOML");
