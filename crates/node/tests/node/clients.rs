@@ -104,13 +104,16 @@ async fn reflection_lists_the_public_services_only(cluster: &TestCluster) {
         names,
         [
             "brama.v1.Access",
+            "brama.v1.Backups",
             "brama.v1.Circuits",
             "brama.v1.Cluster",
             "brama.v1.Control",
             "brama.v1.Events",
             "brama.v1.Fleet",
             "brama.v1.History",
+            "brama.v1.Monitor",
             "brama.v1.Nodes",
+            "brama.v1.Webhooks",
             "grpc.health.v1.Health"
         ]
     );

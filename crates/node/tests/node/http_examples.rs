@@ -31,6 +31,8 @@ async fn the_examples_work_and_call_every_method() {
     for example in examples {
         let command = example
             .replace("localhost:7401", &address.to_string())
+            // The tests of the command line check the content of a backup.
+            .replace("-o brama.backup", "-o /dev/null -w '{%{size_download}}'")
             // The receiver of a webhook.
             .replace("localhost:9000", &address.to_string())
             .replace("10.0.0.4:7411", &peer_address)
