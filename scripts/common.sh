@@ -91,6 +91,7 @@ count_processor_time() {
   local file
   file=$(mktemp)
   times > "$file"
+  # shellcheck disable=SC2034 # the caller reads it
   processor_seconds=$(LC_ALL=C awk -F '[ms ]' 'END { printf "%.1f", ($1 + $4) * 60 + $2 + $5 }' "$file")
   rm "$file"
 }
