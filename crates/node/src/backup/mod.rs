@@ -2,11 +2,11 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | [`format`] | the bytes of a backup |
+//! | [`format`](mod@format) | the bytes of a backup |
 //! | [`source`] | makes a backup of a running node |
 //! | [`draft`] | replaces a file only with a complete backup |
 //! | [`schedule`] | regular backups |
-//! | [`restore`] | prepares the data directory of a new cluster |
+//! | [`restore`](mod@restore) | prepares the data directory of a new cluster |
 
 mod draft;
 mod error;

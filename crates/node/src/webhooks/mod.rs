@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`payload`] | writes a message as JSON or for Slack |
 //! | [`target`] | checks URLs and addresses |
-//! | [`post`] | signs a message, and makes one attempt to send it |
+//! | [`post`](mod@post) | signs a message, and makes one attempt to send it |
 //!
 //! Backlogs and messages are replicated: see [`brama_core::webhook`]. Each webhook has its own
 //! delivery, so a receiver that hangs delays no other one. No log line has a URL or a key.
