@@ -119,7 +119,7 @@ pub enum Step {
     Failed(Arc<str>),
 }
 
-/// What a receiver is told about one circuit.
+/// What a message says about one circuit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Change {
     /// The revision of its event.

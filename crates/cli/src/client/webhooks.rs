@@ -1,4 +1,4 @@
-//! The commands of `brama webhook`: who is told of incidents.
+//! The commands of `brama webhook`, which manage the receivers of incidents.
 
 use std::io::{BufRead as _, Read as _, Write as _};
 
