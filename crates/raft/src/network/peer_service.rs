@@ -166,7 +166,15 @@ impl Peer for PeerService {
             Ok(result) => Ok(append_result_to_pb(result)),
             Err(fatal) => Err(internal(fatal)),
         });
-        let results = results.take_until(self.node.stop.clone().cancelled_owned());
+        // A node that stops ends the stream with an error. After a normal end, the leader would not
+        // send lost entries again until it has a new one.
+        let stop = self.node.stop.clone();
+        let results = results.take_until(stop.clone().cancelled_owned());
+        let stopping = futures::stream::once(async move {
+            stop.is_cancelled()
+                .then(|| Err(Status::unavailable("the node is stopping")))
+        });
+        let results = results.chain(stopping.filter_map(futures::future::ready));
         Ok(Response::new(Box::pin(results)))
     }
 

@@ -28,7 +28,12 @@ impl Cluster {
                 .any(|member| member.node_id == id && member.peer_address == address)
         };
         while !self.replicas.iter().flatten().all(is_known) {
-            assert!(Instant::now() < deadline, "node {id} is not known at {address}");
+            let replicas = self.replicas.iter().flatten();
+            let states: Vec<_> = replicas.map(|node| (node.status(), node.failure())).collect();
+            assert!(
+                Instant::now() < deadline,
+                "node {id} is not known at {address}: {states:?}"
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -54,6 +59,8 @@ async fn a_member_gets_a_new_address() {
     // The member replicates, votes and leads as before.
     cluster.replica(2).linearize(soon()).await.unwrap();
     cluster.replica(0).transfer_leader(Some(3), soon()).await.unwrap();
+    // A command that still goes to the old leader has an unknown outcome. A read is retried.
+    cluster.replica(1).linearize(soon()).await.unwrap();
     let command = register("a", Policy::default());
     cluster.replica(1).propose(command, soon()).await.unwrap();
     // The address of another node is rejected.
