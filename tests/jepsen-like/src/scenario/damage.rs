@@ -433,6 +433,9 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
         fs::create_dir_all(to.join(folder))?;
     }
     for file in files(from)? {
+        if let Some(folder) = file.parent() {
+            fs::create_dir_all(to.join(folder))?;
+        }
         fs::copy(from.join(&file), to.join(&file))
             .with_context(|| format!("cannot copy {}", file.display()))?;
     }
