@@ -396,21 +396,27 @@ async fn ask_cluster(client: &Client, cached: &Arc<CachedCircuit>) -> Result<Adm
         }
         decision = decide(cached);
     }
-    if matches!(decision, CachedDecision::NotRegistered)
-        && let Some(register) = cached.registration()
-    {
-        let registered =
-            !cached.was_refused() && register_for_call(client, cached, &register, deadline).await;
-        // A call must not fail because of an election, or because the cluster has no room.
-        decision = if registered {
+    // The state can change during each wait. E.g. an empty cluster answers a held call.
+    let mut may_register = true;
+    loop {
+        decision = if matches!(decision, CachedDecision::Held) && Instant::now() < deadline {
+            let _ = tokio::time::timeout_at(deadline, cached.wait_for_answer()).await;
             decide(cached)
+        } else if matches!(decision, CachedDecision::NotRegistered)
+            && let Some(register) = cached.registration()
+        {
+            let registered = std::mem::take(&mut may_register)
+                && !cached.was_refused()
+                && register_for_call(client, cached, &register, deadline).await;
+            // A call must not fail because of an election, or because the cluster has no room.
+            if registered {
+                decide(cached)
+            } else {
+                decide_degraded(cached)
+            }
         } else {
-            decide_degraded(cached)
+            break;
         };
-    }
-    while matches!(decision, CachedDecision::Held) && Instant::now() < deadline {
-        let _ = tokio::time::timeout_at(deadline, cached.wait_for_answer()).await;
-        decision = decide(cached);
     }
     match decision {
         CachedDecision::Allowed(call) => Ok(call),

@@ -1,6 +1,10 @@
+use std::sync::atomic::Ordering;
+
+use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 
 use super::*;
+use crate::cache::client_state::ClientState;
 use crate::cache::tests::{circuit, clock, closed, end, status, take_items};
 
 fn allowed(cached: &CachedCircuit) -> AdmittedCall {
@@ -62,4 +66,27 @@ fn a_degraded_client_decides_as_configured_and_reports_later() {
         (Some(2), 5)
     );
     allowed(&breaker);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_call_is_decided_when_an_empty_cluster_answers() {
+    let mut state = ClientState::new(OnUnreachable::LocalBreaker);
+    state.has_fleet_protocol.store(true, Ordering::Relaxed);
+    state.acquire_timeout = Duration::from_secs(60);
+    let cached = CachedCircuit::new(CircuitName::new(None, "payment_api").unwrap(), Arc::new(state));
+    cached.begin_registration(Policy::new().into()).confirm();
+    cached.update_from_status(&status(StateName::Closed, 2, 9), &clock());
+    for _ in 0..5 {
+        end(&cached, allowed(&cached), Outcome::Failure);
+    }
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let client = Client::builder().endpoints([silent.local_addr().unwrap().to_string()]);
+    let client = client.connect_lazy().unwrap();
+    let mut call = std::pin::pin!(ask_cluster(&client, &cached));
+    assert!(call.as_mut().now_or_never().is_none(), "the call is held");
+
+    cached.accept_any_revision();
+    cached.update_not_registered(1);
+    let result = call.await;
+    assert!(!matches!(result, Err(CallError::Cluster(_))), "{result:?}");
 }
