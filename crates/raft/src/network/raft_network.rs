@@ -19,6 +19,7 @@ use openraft::raft::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 
 use brama_proto::internal as pb;
 
@@ -197,6 +198,11 @@ impl NetStreamAppend<TypeConfig> for Connection {
                     futures::future::ready(!is_left_behind)
                 });
             let input = futures::stream::once(futures::future::ready(first)).chain(input);
+            // The connection can keep `input` after the last response. It would then take requests
+            // away from the next stream, and the follower would miss them until the next write.
+            let ended = CancellationToken::new();
+            let input = input.take_until(ended.clone().cancelled_owned());
+            let end_on_drop = ended.drop_guard();
             let mut client = self.client(self.kind)?;
             let quorum = self.quorum.clone();
             // Sent once per stream. Each heartbeat has its own stream.
@@ -220,6 +226,7 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 }
             });
             let results = results.filter(move |result| {
+                let _owned_by_results = &end_on_drop;
                 futures::future::ready(
                     result
                         .as_ref()
@@ -363,3 +370,6 @@ impl NetBackoff<TypeConfig> for Connection {
         Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
     }
 }
+
+#[cfg(test)]
+mod tests;
