@@ -8,8 +8,10 @@
 //! the nodes start at the time of the last event. Without it, the test skips the comparisons that
 //! depend on time, and prints a note.
 
-#[path = "released_data/format_6.rs"]
-mod format_6;
+#[path = "released_data/format_7.rs"]
+mod format_7;
+#[path = "released_data/since_format_6.rs"]
+mod since_format_6;
 mod support;
 
 use std::collections::BTreeMap;
@@ -56,8 +58,8 @@ fn a_cluster_continues_with_the_data_of_earlier_releases() {
 fn check_archive(archive: &Path) {
     let mut cluster = Cluster::unpack(archive);
     cluster.start();
-    if cluster.expected["feature_level"] == 6 {
-        return cluster.check_format_6();
+    if cluster.format() >= 6 {
+        return cluster.check_since_format_6();
     }
     cluster.check_old_state();
     cluster.check_repeated_batches();
@@ -140,8 +142,12 @@ impl Cluster {
             process.start().expect("brama starts");
             self.running.insert(node, process);
         }
+        self.await_running();
+    }
+
+    fn await_running(&self) {
         let end = Instant::now() + READY_TIMEOUT;
-        for node in self.nodes() {
+        for &node in self.running.keys() {
             while let Err(error) = self.try_run(node, &["policy", "--timeout", "2s"]) {
                 let ended = self.running[&node].exit_status().expect("a child");
                 assert!(
@@ -155,24 +161,19 @@ impl Cluster {
         }
     }
 
+    /// The feature level of the data. 0.1.0 did not report one.
+    fn format(&self) -> u64 {
+        self.expected["feature_level"].as_u64().unwrap_or(1)
+    }
+
     fn nodes(&self) -> [u64; 3] {
-        if self.expected["feature_level"] == 6 {
-            [1, 2, 3]
-        } else {
-            NODES
-        }
+        if self.format() >= 6 { [1, 2, 3] } else { NODES }
     }
 
     /// A node that does not run yet. It must have the address in the data, because the other
     /// members use that.
     fn node(&self, id: u64) -> Node {
-        let spec = NodeSpec {
-            id,
-            client: self.client(id),
-            peer: self.peer(id),
-            peer_address: self.peer(id),
-            folder: self.folder.join(format!("now{id}")),
-        };
+        let spec = self.spec(id);
         let origin = if id < 4 {
             Origin::Members((1..4).map(|id| (id, self.peer(id))).collect())
         } else {
@@ -183,11 +184,29 @@ impl Cluster {
             let data = self.folder.join(format!("node{id}"));
             fs::rename(data, spec.data_dir()).expect("the data of the node");
         }
+        self.configure(spec, &origin)
+    }
+
+    fn spec(&self, id: u64) -> NodeSpec {
+        NodeSpec {
+            id,
+            client: self.client(id),
+            peer: self.peer(id),
+            peer_address: self.peer(id),
+            folder: self.folder.join(format!("now{id}")),
+        }
+    }
+
+    fn configure(&self, spec: NodeSpec, origin: &Origin) -> Node {
         let settings = "cluster.name = 'released'".parse().expect("a setting");
-        spec.write_config(&origin, &settings).expect("a file");
-        let node = Node::new(env!("CARGO_BIN_EXE_brama").into(), spec);
+        spec.write_config(origin, &settings).expect("a file");
+        Node::new(env!("CARGO_BIN_EXE_brama").into(), spec).with_env(self.clock())
+    }
+
+    /// The environment that gives a process the time of the data.
+    fn clock(&self) -> Vec<(String, String)> {
         let Some(library) = &self.faketime else {
-            return node;
+            return Vec::new();
         };
         let now = humantime::format_rfc3339_seconds(self.last_event() + self.started.elapsed()).to_string();
         let now = format!("@{}", now.replace('T', " ").trim_end_matches('Z'));
@@ -199,7 +218,7 @@ impl Cluster {
             ("NO_FAKE_STAT", "1"),
             ("TZ", "UTC"),
         ];
-        node.with_env(variables.map(|(key, value)| (key.into(), value.into())).into())
+        variables.map(|(key, value)| (key.into(), value.into())).into()
     }
 
     /// Stops all nodes the way they were stopped when the data was written.

@@ -1,5 +1,5 @@
-//! The data of 0.6.0: also profiles, modes, tokens and history. The event log no longer has the
-//! period of that history, so it comes from the history's own files.
+//! The data of 0.6.0 and later: also profiles, modes, tokens and history. The event log no longer
+//! has the period of that history, so it comes from the history's own files.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::support::{eventually, http};
 
 impl Cluster {
     /// Compares everything with the responses of the release, also after an upgrade and a restart.
-    pub(crate) fn check_format_6(&mut self) {
+    pub(crate) fn check_since_format_6(&mut self) {
         // Modes, sessions, tokens and history all depend on the time.
         if self.faketime.is_none() {
             return;
@@ -32,6 +32,10 @@ impl Cluster {
             self.compare_state(node);
             self.run(node, &["status", "of_this_build"]);
         }
+        if self.format() >= 7 {
+            self.stop();
+            self.check_backup();
+        }
     }
 
     fn compare_state(&self, node: u64) {
@@ -40,6 +44,15 @@ impl Cluster {
             let reply = self.call(node, "POST", "/v1/reports", &session["request"].to_string());
             self.compare(node, "session", &session["reply"], &reply);
         }
+        self.compare_tables(node);
+        self.compare_history(node);
+        if self.format() >= 7 {
+            self.compare_monitoring(node);
+        }
+    }
+
+    /// Circuits, profiles, the policy and tokens.
+    pub(crate) fn compare_tables(&self, node: u64) {
         let circuits = self.circuits(node);
         for old in self.listed("circuits") {
             let name = old["name"].to_string();
@@ -54,6 +67,9 @@ impl Cluster {
         for (what, command) in [("policy", &["policy"][..]), ("tokens", &["token", "list"])] {
             self.compare(node, what, &self.expected[what][0], &self.run(node, command)[0]);
         }
+    }
+
+    pub(crate) fn compare_history(&self, node: u64) {
         for circuit in self.expected["history"]["circuits"].as_array().expect("circuits") {
             let encoded = |part: &str| {
                 Some(
@@ -81,9 +97,9 @@ impl Cluster {
         }
     }
 
-    /// The audit has each manual command and each change of tokens that 0.6.0 stored.
+    /// The audit has each manual command and each change of tokens that the release stored.
     fn check_audit(&self, node: u64) {
-        let audit = self.run(node, &["audit", "--since", "7d"]);
+        let audit = self.run(node, &["audit", "--since", &self.history_start()]);
         let circuits = self.expected["history"]["circuits"].as_array().expect("circuits");
         let events = circuits
             .iter()
@@ -95,6 +111,10 @@ impl Cluster {
             let new = audit.iter().find(|event| event["revision"] == old["revision"]);
             self.compare(node, "audit", old, new.unwrap_or(&Value::Null));
         }
+    }
+
+    pub(crate) fn history_start(&self) -> String {
+        format!("{}Z", self.expected["history"]["from"].as_str().expect("a time"))
     }
 
     /// The part of a history that the archive has. 0.6.0 also listed events of tokens.
@@ -115,11 +135,11 @@ impl Cluster {
         serde_json::from_str(&body).expect("JSON")
     }
 
-    fn listed(&self, what: &str) -> &[Value] {
+    pub(crate) fn listed(&self, what: &str) -> &[Value] {
         self.expected[what].as_array().expect("a list")
     }
 
-    fn compare(&self, node: u64, what: &str, old: &Value, new: &Value) {
+    pub(crate) fn compare(&self, node: u64, what: &str, old: &Value, new: &Value) {
         let mut found = differences(old, new, |old, new| old == new);
         // The header depends on the node and the time of the response.
         found.retain(|line| !line.starts_with(".header"));
