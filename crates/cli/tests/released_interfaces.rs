@@ -17,6 +17,8 @@ mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::io::{self, Read, Write};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,15 @@ use tonic_health::pb::health_client::HealthClient;
 /// How long the state of a node may take to match the transcript.
 const NODE_TIMEOUT: Duration = Duration::from_secs(15);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The beginnings of the commands that show what a node learns a moment after a change.
+const OF_NODES: [&str; 6] = [
+    "GET ",
+    "HTTP GET ",
+    "brama cluster status",
+    "brama audit",
+    "brama clients",
+    "brama incidents",
+];
 
 #[test]
 fn commands_and_http_requests_respond_as_in_earlier_releases() {
@@ -115,6 +126,14 @@ fn configurations_with_security_are_valid() {
         let parent = tempfile::tempdir().expect("a folder");
         run(parent.path(), &["init"]);
         let folder = parent.path().join("brama");
+        // The certificate for the client port.
+        for end in ["crt", "key"] {
+            fs::copy(
+                folder.join(format!("node2.{end}")),
+                folder.join(format!("public.{end}")),
+            )
+            .expect("copied");
+        }
         fs::copy(file, folder.join("node1.toml")).expect("copied");
         run(&folder, &["config", "check", "--config", "node1.toml"]);
     }
@@ -142,15 +161,23 @@ struct Session {
     cluster: DevCluster,
     /// The newest value of each field. Later commands refer to it as `$field`.
     values: BTreeMap<String, String>,
+    /// Has the files that commands write.
+    files: tempfile::TempDir,
 }
 
 impl Session {
     fn start(release: &Path) -> Self {
+        let files = tempfile::tempdir().expect("a folder");
+        let paths = ["backup_file", "restored_dir"];
+        let paths = paths.map(|name| (name.to_owned(), files.path().join(name).display().to_string()));
+        let mut values = BTreeMap::from(paths);
+        values.insert("receiver_url".to_owned(), start_receiver());
         Self {
             folder: release.to_owned(),
             // A short interval, because some metrics appear only after the first comparison.
             cluster: DevCluster::start(&["--log-level", "error", "--set", "raft.compare_interval=1s"]),
-            values: BTreeMap::new(),
+            values,
+            files,
         }
     }
 
@@ -164,7 +191,7 @@ impl Session {
                 Some(("HTTP", request)) => self.call(request),
                 _ => self.run(command),
             };
-            let shows_nodes = command.starts_with("GET ") || command.starts_with("brama cluster status");
+            let shows_nodes = OF_NODES.iter().any(|start| command.starts_with(start));
             if !shows_nodes || missing(expected, &response).is_empty() || Instant::now() > end {
                 return response;
             }
@@ -197,6 +224,7 @@ impl Session {
             for mut line in output.json_lines() {
                 remove_callers(&mut line);
                 self.remember(&line);
+                self.remove_local_texts(&mut line);
                 lines.push(line.to_string());
             }
         }
@@ -207,8 +235,11 @@ impl Session {
     fn call(&self, request: &str) -> Vec<String> {
         let mut words = request.splitn(3, ' ');
         let [method, path, body] = [(); 3].map(|()| words.next().unwrap_or_default());
-        let (status, body) = http::request(&self.cluster.endpoints[0], method, path, body);
+        let body = body.replace("$receiver_url", &self.values["receiver_url"]);
+        let (status, body) = http::request(&self.cluster.endpoints[0], method, path, &body);
         let mut body: Value = serde_json::from_str(&body).expect("JSON");
+        remove_callers(&mut body);
+        self.remove_local_texts(&mut body);
         if status >= 400 {
             // Texts for people can change.
             body.as_object_mut()
@@ -216,6 +247,19 @@ impl Session {
                 .retain(|key, _| ["status", "type", "reason"].contains(&key.as_str()));
         }
         vec![format!("status {status}"), body.to_string()]
+    }
+
+    /// Empties what differs between runs: temporary paths, and the secrets of webhooks.
+    fn remove_local_texts(&self, value: &mut Value) {
+        match value {
+            Value::Array(values) => values.iter_mut().for_each(|value| self.remove_local_texts(value)),
+            Value::Object(fields) => fields
+                .values_mut()
+                .for_each(|value| self.remove_local_texts(value)),
+            Value::String(text) if text.starts_with("whsec_") => text.truncate("whsec_".len()),
+            Value::String(text) if Path::new(text).starts_with(self.files.path()) => text.clear(),
+            _ => {}
+        }
     }
 
     fn remember(&mut self, response: &Value) {
@@ -238,7 +282,7 @@ impl Session {
             .map(|endpoint| http::request(endpoint, "GET", path, "").1);
         match path {
             "/openapi.json" => routes(&pages.take(1).collect::<String>()),
-            "/metrics" => metrics(&pages.collect::<String>()),
+            "/metrics" | "/metrics/circuits" => metrics(&pages.collect::<String>()),
             _ => pages
                 .take(1)
                 .flat_map(|page| page.lines().map(str::to_owned).collect::<Vec<_>>())
@@ -262,6 +306,21 @@ impl Session {
             }
         });
     }
+}
+
+/// Starts a server that accepts every message of a webhook. Returns its URL.
+fn start_receiver() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}/", listener.local_addr().expect("an address"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            // Errors show in the response of `webhook test`.
+            let _ = stream.read(&mut [0; 1]);
+            let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n");
+            let _ = io::copy(&mut stream, &mut io::sink());
+        }
+    });
+    url
 }
 
 /// Describes what a response lacks. It may have additional lines.
