@@ -13,6 +13,8 @@
 
 #[path = "released_api/added_by_0_6.rs"]
 mod added_by_0_6;
+#[path = "released_api/added_by_0_7.rs"]
+mod added_by_0_7;
 
 use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;
