@@ -71,6 +71,19 @@ python_environment() {
   cp "$2" "$1/installed"
 }
 
+# `unpack_clients NAME FOLDER PATH..`: puts these paths of the newest release into an empty FOLDER.
+# RELEASE names another commit. Without that history, it records NAME as skipped and returns 1.
+unpack_clients() {
+  local release=${RELEASE:-0e911e4}
+  if ! git rev-parse --quiet --verify "$release^{commit}" &> /dev/null; then
+    skip "$1" "this copy has no history up to $release (git fetch --unshallow gets it)"
+    return 1
+  fi
+  rm -rf "$2"
+  mkdir -p "$2"
+  git -C "$(git rev-parse --show-toplevel)" archive "$release" "${@:3}" | tar -x -C "$2" || exit
+}
+
 # `record_tests COMMAND ARGUMENT..`: `debug_cargo`, which records test programs for run-tests.
 record_tests() {
   mkdir -p "$target"
