@@ -16,7 +16,7 @@ import { awaited, now as clock, Signal } from "./time.js";
 import { Watcher } from "./watcher.js";
 import * as wire from "./wire.js";
 
-export const VERSION = "0.7.0";
+export const VERSION = "0.8.0";
 const ATTEMPT_TIMEOUT = 2000;
 /** From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies. */
 const CROWDED_SPREAD = 100;

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from ._errors import ConfigError
 
-VERSION = "0.7.0"
+VERSION = "0.8.0"
 File = str | os.PathLike[str]
 OnUnreachable = Literal["local", "allow", "reject"]
 _UNITS = {"ms|msec|millis": 0.001, "s|secs?|seconds?": 1, "m|mins?|minutes?": 60}
