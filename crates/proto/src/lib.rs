@@ -14,6 +14,7 @@ pub mod rpc;
 #[cfg(feature = "server")]
 pub mod status;
 pub mod transport;
+pub mod view;
 
 /// The protocol of clients, see `proto/brama/v1`.
 #[allow(missing_docs, clippy::all, unreachable_pub, unused_qualifications)]

@@ -13,10 +13,11 @@ use brama_core::command::ReportItem;
 use brama_core::event::{Event, EventKind, EventSubkind};
 use brama_core::{CircuitName, Machine};
 use brama_proto::v1;
+use brama_proto::view::{Sampling, wanted_picks};
 use brama_raft::Replica;
 
 use super::SMALL_FLEET;
-use super::sampling::{self, Rate, Sampling};
+use super::sampling::{self, Rate};
 use super::view::{self, Context, View, Wanted};
 
 /// Events that are read at once. The state is locked while they are read.
@@ -346,11 +347,11 @@ impl Feeds {
             .circuits
             .values()
             .filter(|feed| feed.context.sampling.is_some());
-        let wanted = sampled.map(|feed| feed.calls.at(now).min(sampling::wanted_picks(feed.streams.len())));
+        let wanted = sampled.map(|feed| feed.calls.at(now).min(wanted_picks(feed.streams.len())));
         let limit = sampling::fair_limit(wanted.collect());
         for feed in self.circuits.values_mut() {
             feed.view = None;
-            let picks = sampling::wanted_picks(feed.streams.len()).min(limit);
+            let picks = wanted_picks(feed.streams.len()).min(limit);
             if let Some(sampling) = feed
                 .context
                 .sampling

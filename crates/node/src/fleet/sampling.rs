@@ -15,14 +15,6 @@ use brama_core::report::Summary;
 pub(super) const NODE_PICKS: f64 = 160.0;
 /// Picked calls a second that each circuit gets, however many circuits there are.
 const MIN_PICKS: f64 = 1.0;
-/// The share does not fall further, so that it recovers soon.
-const MIN_SHARE: f64 = 1e-6;
-/// Clients get another share when it is off by this factor.
-const TOLERANCE: f64 = 1.3;
-/// The failures of one client are a burst if the node gets at most this many calls for each.
-const BURST_CALLS: f64 = 4.0;
-/// Or if each takes at most this long: no report of another client comes between them.
-const MIN_BURST_MS: u32 = 3;
 /// From this length on, a run is no accident, and failures that were not picked count too.
 /// Otherwise a high `max_attempts` would be multiplied.
 const CERTAIN_RUN: u32 = 20;
@@ -52,54 +44,6 @@ impl Rate {
     pub(super) fn add(&mut self, count: f64, now: Instant) {
         (self.value, self.at) = (self.at(now) + count / self.memory, now.max(self.at));
     }
-}
-
-/// What the clients of a circuit pick.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Sampling {
-    pub(super) share: f64,
-    pub(super) burst_ms: u32,
-}
-
-impl Sampling {
-    pub(super) const ALL: Self = Self {
-        share: 1.0,
-        burst_ms: MIN_BURST_MS,
-    };
-
-    /// How much more often failures are picked than successes, if `limit` of them open the circuit.
-    ///
-    /// With a share `s`, a factor `f` and a failure rate `p`, a call begins such a run by chance
-    /// with a probability of at most `s f p (f p)^(limit - 1)`. This factor makes that `p^limit`,
-    /// as if all calls counted.
-    pub(super) fn failure_factor(self, limit: u32) -> f64 {
-        self.share.powf(-1.0 / f64::from(limit))
-    }
-
-    /// Adapts to the calls and the wanted picks a second. Returns whether it has changed.
-    pub(super) fn update(&mut self, calls: f64, picks: f64) -> bool {
-        let next = if calls <= picks {
-            Self::ALL
-        } else {
-            Self {
-                share: (picks / calls).max(MIN_SHARE),
-                burst_ms: MIN_BURST_MS.max((BURST_CALLS * 1000.0 / calls) as u32),
-            }
-        };
-        let factor = (next.share / self.share).max(self.share / next.share);
-        // The rate is estimated from the picks, so it is noisy if they are few.
-        let changes =
-            factor > TOLERANCE.max(1.0 + 1.5 / picks.sqrt()) || (next == Self::ALL && *self != next);
-        if changes {
-            *self = next;
-        }
-        changes
-    }
-}
-
-/// Picked calls a second that a node wants of a circuit with this many clients.
-pub(super) fn wanted_picks(clients: usize) -> f64 {
-    (16.0 + clients as f64 / 24.0).min(32.0)
 }
 
 /// The most picks a second of one circuit, so that all stay within [`NODE_PICKS`]. Rarely called
@@ -160,47 +104,5 @@ mod tests {
         assert_eq!(fair_limit(vec![100.0, 3.0]), NODE_PICKS);
         assert_eq!(fair_limit([vec![100.0; 10], vec![5.0; 20]].concat()), 6.0);
         assert_eq!(fair_limit(vec![100.0; 10_000]), MIN_PICKS);
-    }
-
-    #[test]
-    fn picked_calls_have_no_more_runs_by_chance_than_all_calls() {
-        use rand::{Rng, SeedableRng};
-        let mut random = rand::rngs::SmallRng::seed_from_u64(1);
-        let mut runs_of_three = |share: f64| {
-            let factor = Sampling {
-                share,
-                ..Sampling::ALL
-            }
-            .failure_factor(3);
-            let (mut run, mut runs) = (0, 0);
-            for _ in 0..300_000 {
-                let fails = random.random_bool(0.1);
-                if random.random_bool(if fails { share * factor } else { share }) {
-                    run = if fails { run + 1 } else { 0 };
-                    runs += u32::from(run == 3);
-                }
-            }
-            runs
-        };
-        let (all, picked) = (runs_of_three(1.0), runs_of_three(0.02));
-        assert!((all / 4..all).contains(&picked), "{picked} of {all}");
-    }
-
-    #[test]
-    fn the_share_ignores_noise_and_returns_to_all_calls() {
-        let mut sampling = Sampling::ALL;
-        assert!(!sampling.update(110.0, 100.0));
-        assert!(sampling.update(1000.0, 100.0));
-        assert!(!sampling.update(1200.0, 100.0));
-        assert_eq!(
-            sampling,
-            Sampling {
-                share: 0.1,
-                burst_ms: 4
-            }
-        );
-        assert!(sampling.update(110.0, 100.0));
-        assert!(sampling.update(99.0, 100.0));
-        assert_eq!(sampling, Sampling::ALL);
     }
 }

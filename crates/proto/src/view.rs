@@ -1,0 +1,363 @@
+//! Turns a circuit and its policy into what a client must do. See `docs/protocol.md`.
+//!
+//! Nodes send these views. The Rust client makes them for its fake cluster, and from the statuses
+//! of nodes that send none.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use prost::Message as _;
+
+use brama_core::circuit::StateName;
+use brama_core::event::Event;
+use brama_core::policy::{ClassRule, EffectivePolicy, Window};
+use brama_core::query::CircuitStatus;
+use brama_core::{CircuitName, ClusterTime, Machine, relevance};
+
+use crate::v1;
+
+/// The offline breaker has this window in place of a window of calls.
+const OFFLINE_WINDOW_MS: u64 = 60_000;
+/// Rates wait at most this long for reporters.
+const MAX_RATE_INTERVAL_MS: u32 = 1000;
+/// The share does not fall further, so that it recovers soon.
+const MIN_SHARE: f64 = 1e-6;
+/// Clients get another share when it is off by this factor.
+const TOLERANCE: f64 = 1.3;
+/// The failures of one client are a burst if the node gets at most this many calls for each.
+const BURST_CALLS: f64 = 4.0;
+/// Or if each takes at most this long: no report of another client comes between them.
+const MIN_BURST_MS: u32 = 3;
+
+/// What the clients of a circuit pick.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Sampling {
+    /// The probability with which a success is picked.
+    pub share: f64,
+    /// See `Reporting.burst_ms`.
+    pub burst_ms: u32,
+}
+
+impl Sampling {
+    /// Each call is picked.
+    pub const ALL: Self = Self {
+        share: 1.0,
+        burst_ms: MIN_BURST_MS,
+    };
+
+    /// How much more often failures are picked than successes, if `limit` of them open the circuit.
+    ///
+    /// With a share `s`, a factor `f` and a failure rate `p`, a call begins such a run by chance
+    /// with a probability of at most `s f p (f p)^(limit - 1)`. This factor makes that `p^limit`,
+    /// as if all calls counted.
+    pub fn failure_factor(self, limit: u32) -> f64 {
+        self.share.powf(-1.0 / f64::from(limit))
+    }
+
+    /// Adapts to the calls and the wanted picks a second. Returns whether it has changed.
+    pub fn update(&mut self, calls: f64, picks: f64) -> bool {
+        let next = if calls <= picks {
+            Self::ALL
+        } else {
+            Self {
+                share: (picks / calls).max(MIN_SHARE),
+                burst_ms: MIN_BURST_MS.max((BURST_CALLS * 1000.0 / calls) as u32),
+            }
+        };
+        let factor = (next.share / self.share).max(self.share / next.share);
+        // The rate is estimated from the picks, so it is noisy if they are few.
+        let changes =
+            factor > TOLERANCE.max(1.0 + 1.5 / picks.sqrt()) || (next == Self::ALL && *self != next);
+        if changes {
+            *self = next;
+        }
+        changes
+    }
+}
+
+/// Picked calls a second that a node wants of a circuit with this many clients.
+pub fn wanted_picks(clients: usize) -> f64 {
+    (16.0 + clients as f64 / 24.0).min(32.0)
+}
+
+/// The view of a circuit, registered or not, without `tag` and `suspension`. A registered one has
+/// its `status`. `sampling`: `None` for a small fleet.
+pub fn of_machine(
+    machine: &Machine,
+    name: &CircuitName,
+    now: ClusterTime,
+    sampling: Option<Sampling>,
+) -> v1::CircuitView {
+    let view = match machine.status(name).zip(machine.available(name, now)) {
+        Some((status, availability)) => v1::CircuitView {
+            reason: availability.reason.as_deref().map(str::to_owned),
+            status: Some((&status).into()),
+            ..of_status(&status, now, sampling)
+        },
+        None => missing(&machine.global_config().1),
+    };
+    v1::CircuitView {
+        name: Some(name.into()),
+        revision: machine.revision(),
+        ..view
+    }
+}
+
+/// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension` and
+/// `status`. `sampling`: `None` for a small fleet.
+pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Sampling>) -> v1::CircuitView {
+    let policy = &status.policy;
+    let hold_after = |max_attempts| {
+        if status.mode.is_none() {
+            unless_off(max_attempts)
+        } else {
+            0
+        }
+    };
+    let class = |rule: &ClassRule| match rule {
+        ClassRule::MaxAttempts(max) => v1::ViewClass {
+            ignored: false,
+            hold_after: hold_after(*max),
+        },
+        _ => v1::ViewClass {
+            ignored: true,
+            hold_after: 0,
+        },
+    };
+    v1::CircuitView {
+        admit: i32::from(match status.state {
+            StateName::Closed => v1::Admit::All,
+            StateName::Open => v1::Admit::None,
+            StateName::HalfOpen => v1::Admit::Ask,
+        }),
+        state: v1::State::from(status.state).into(),
+        generation: status.generation,
+        retry_after_ms: remaining_ms(now, status.expires_at),
+        mode: status.mode.as_ref().map(|mode| v1::ViewMode {
+            mode: v1::Mode::from(mode.mode).into(),
+            remaining_ms: remaining_ms(now, mode.ends_at),
+        }),
+        ramp: status.ramp_ends_at.map(|end| v1::ViewRamp {
+            elapsed_ms: status.changed_at.ms_until(now),
+            total_ms: status.changed_at.ms_until(end).max(1),
+            min: policy.ramp_min,
+        }),
+        hold_after: hold_after(policy.max_attempts),
+        slow_ms: policy.slow_call_duration_ms,
+        classes: policy
+            .classes
+            .iter()
+            .map(|(name, rule)| (name.to_string(), class(rule)))
+            .collect(),
+        report: Some(reporting(status, sampling)),
+        offline: Some(offline_rules(policy)),
+        ..Default::default()
+    }
+}
+
+/// The view of a circuit that is not registered, without `name`, `tag` and `revision`.
+pub fn missing(defaults: &EffectivePolicy) -> v1::CircuitView {
+    v1::CircuitView {
+        admit: v1::Admit::Missing.into(),
+        offline: Some(offline_rules(defaults)),
+        ..Default::default()
+    }
+}
+
+/// The suspension that a `reporter_suspect` event adds to `view`. `None`: it has ended, with its
+/// time, with its generation, or by a mode.
+pub fn suspension(event: &Event, view: &v1::CircuitView, now: ClusterTime) -> Option<v1::Suspension> {
+    let is_running = view.admit() != v1::Admit::Missing
+        && event.generation == view.generation
+        && view.mode.is_none()
+        && event.expires_at.is_none_or(|end| now < end);
+    is_running.then(|| v1::Suspension {
+        revision: event.revision,
+        sessions: event
+            .details
+            .iter()
+            .flat_map(|details| &details.suspects)
+            .map(|id| id.to_be_bytes().to_vec())
+            .collect(),
+        remaining_ms: remaining_ms(now, event.expires_at),
+        reason: event.reason.as_deref().map(str::to_owned),
+    })
+}
+
+/// The tag of a view that has its `status`. `context`: what else makes two views differ, such as
+/// the id of the cluster.
+///
+/// It covers the times at which countdowns end, and neither the countdowns nor any counts.
+pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
+    let v1::CircuitView {
+        // Tags are compared for one circuit, and the revision also changes with other circuits.
+        name: _,
+        tag: _,
+        revision: _,
+        // These depend on the request.
+        unregistered: _,
+        error: _,
+        // The status has the end of this countdown.
+        retry_after_ms: _,
+        admit,
+        state,
+        generation,
+        reason,
+        mode,
+        ramp,
+        suspension,
+        hold_after,
+        slow_ms,
+        classes,
+        report,
+        offline,
+        status,
+    } = view;
+    let mut tag = DefaultHasher::new();
+    (context, admit, state, generation, reason, hold_after, slow_ms).hash(&mut tag);
+    (
+        mode.map(|mode| mode.mode),
+        ramp.map(|ramp| (ramp.total_ms, ramp.min.to_bits())),
+        suspension.as_ref().map(|suspension| suspension.revision),
+        classes.iter().collect::<BTreeMap<_, _>>(),
+        report.map(|report| report.encode_to_vec()),
+        offline.map(|rules| rules.encode_to_vec()),
+    )
+        .hash(&mut tag);
+    if let Some(status) = status {
+        // A client that has reported its success is asked again when another run begins.
+        let asks_for_success = report.is_some_and(|report| report.next_success);
+        (
+            status.expires_at,
+            status.ramp_ends_at,
+            status.changed_at,
+            status.policy.as_ref().map(|policy| policy.encode_to_vec()),
+            status.last_success_at.filter(|_| asks_for_success),
+        )
+            .hash(&mut tag);
+    }
+    format!("{:016x}", tag.finish())
+}
+
+/// It holds in all states, because a client can learn of a transition before its stream does.
+fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reporting {
+    let policy = &status.policy;
+    let has_count = policy.failure_count_threshold > 0;
+    let rates = relevance::has_rate_rules(policy);
+    let failures = if sampling.is_some() {
+        has_count
+    } else {
+        relevance::failure_matters(policy)
+    };
+    let counts = status.state == StateName::Closed && status.underlying_state() != StateName::Open;
+    let picks = sampling.filter(|_| relevance::has_run_rules(policy));
+    let limit_of = |rule: &ClassRule| {
+        if let ClassRule::MaxAttempts(max) = rule {
+            unless_off(*max)
+        } else {
+            0
+        }
+    };
+    let longest_limit = policy
+        .classes
+        .values()
+        .map(limit_of)
+        .fold(unless_off(policy.max_attempts), u32::max);
+    let (every_ms, every_calls) = match (policy.window, sampling) {
+        _ if !rates => (0, 0),
+        (Window::Ms(ms), _) => (MAX_RATE_INTERVAL_MS.min((ms / 10) as u32), 0),
+        (Window::Calls(calls), None) => (0, (calls / 10).max(1)),
+        (Window::Calls(calls), Some(sampling)) => (
+            MAX_RATE_INTERVAL_MS,
+            (calls / 10).max(sampling.share.recip() as u32),
+        ),
+    };
+    v1::Reporting {
+        failures,
+        next_success: failures
+            && counts
+            && sampling.is_none()
+            && relevance::success_matters(status.failure_count),
+        slow_calls: has_count && policy.slow_as_failure,
+        retry_after: policy.honor_retry_after,
+        share: picks.map(|picks| picks.share),
+        failure_factor: picks.map_or(1.0, |picks| picks.failure_factor(longest_limit)),
+        burst_ms: picks.map_or(0, |picks| picks.burst_ms),
+        every_ms,
+        every_calls,
+        rates,
+        order: (rates || has_count) && matches!(policy.window, Window::Calls(_)),
+    }
+}
+
+fn offline_rules(policy: &EffectivePolicy) -> v1::OfflineRules {
+    let (window_ms, min_calls) = match policy.window {
+        Window::Ms(ms) => (ms, policy.minimum_calls),
+        Window::Calls(calls) => (OFFLINE_WINDOW_MS, policy.minimum_calls.min(calls)),
+    };
+    // So many consecutive failures also reach a number of failures.
+    let limits = [unless_off(policy.max_attempts), policy.failure_count_threshold];
+    v1::OfflineRules {
+        failures: limits.into_iter().filter(|limit| *limit > 0).min().unwrap_or(0),
+        rate: policy.failure_rate_threshold,
+        min_calls,
+        window_ms,
+        open_ms: policy.opening_ms(1),
+    }
+}
+
+/// Views say "off" with 0, because not every language has an unsigned type.
+fn unless_off(max_attempts: u32) -> u32 {
+    if max_attempts == u32::MAX { 0 } else { max_attempts }
+}
+
+fn remaining_ms(now: ClusterTime, end: Option<ClusterTime>) -> Option<u64> {
+    end.map(|end| now.ms_until(end).max(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn picked_calls_have_no_more_runs_by_chance_than_all_calls() {
+        use rand::{Rng, SeedableRng};
+        let mut random = rand::rngs::SmallRng::seed_from_u64(1);
+        let mut runs_of_three = |share: f64| {
+            let factor = Sampling {
+                share,
+                ..Sampling::ALL
+            }
+            .failure_factor(3);
+            let (mut run, mut runs) = (0, 0);
+            for _ in 0..300_000 {
+                let fails = random.random_bool(0.1);
+                if random.random_bool(if fails { share * factor } else { share }) {
+                    run = if fails { run + 1 } else { 0 };
+                    runs += u32::from(run == 3);
+                }
+            }
+            runs
+        };
+        let (all, picked) = (runs_of_three(1.0), runs_of_three(0.02));
+        assert!((all / 4..all).contains(&picked), "{picked} of {all}");
+    }
+
+    #[test]
+    fn the_share_ignores_noise_and_returns_to_all_calls() {
+        let mut sampling = Sampling::ALL;
+        assert!(!sampling.update(110.0, 100.0));
+        assert!(sampling.update(1000.0, 100.0));
+        assert!(!sampling.update(1200.0, 100.0));
+        assert_eq!(
+            sampling,
+            Sampling {
+                share: 0.1,
+                burst_ms: 4
+            }
+        );
+        assert!(sampling.update(110.0, 100.0));
+        assert!(sampling.update(99.0, 100.0));
+        assert_eq!(sampling, Sampling::ALL);
+    }
+}
