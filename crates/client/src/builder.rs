@@ -10,7 +10,6 @@ use crate::client::Client;
 use crate::connectivity::OnUnreachable;
 use crate::error::Error;
 use crate::random;
-use crate::sync::legacy::policy_refresh;
 use crate::transport::channel::{CredentialSources, TokenSource};
 
 /// The longest timeout of a request. The nodes have the same limit.
@@ -30,8 +29,6 @@ pub struct ClientBuilder {
     pub(crate) drop_limit: Option<Duration>,
     pub(crate) caller: Caller,
     pub(crate) credentials: CredentialSources,
-    /// See [`policy_refresh`].
-    pub(crate) policy_interval: Duration,
 }
 
 impl ClientBuilder {
@@ -47,7 +44,6 @@ impl ClientBuilder {
             drop_limit: None,
             caller: caller::this_program(),
             credentials: CredentialSources::default(),
-            policy_interval: policy_refresh::INTERVAL,
         }
     }
 

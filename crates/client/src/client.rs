@@ -86,7 +86,7 @@ impl Client {
         state.caller = settings.caller.clone();
         state.info = caller::client_info(&settings.caller);
         state.acquire_timeout = clamp(settings.acquire_timeout);
-        state.has_fleet_protocol = pool.has_fleet_protocol.clone();
+        state.has_holds = pool.has_holds.clone();
         let state = Arc::new(state);
         let registry = Arc::new(Registry::new(state.clone()));
         let timeout = clamp(settings.timeout);
@@ -101,7 +101,6 @@ impl Client {
             registry: registry.clone(),
             state: state.clone(),
             unreachable_after: settings.unreachable_after,
-            policy_interval: settings.policy_interval,
         };
         let parts = Parts {
             pool,
@@ -313,6 +312,10 @@ impl Client {
         self.parts.registry.get(name)
     }
 
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.parts.registry
+    }
+
     pub(crate) fn pool(&self) -> &Pool {
         &self.parts.pool
     }
@@ -325,9 +328,10 @@ impl Client {
         circuits.is_empty()
             || (self.parts.state.cluster_id() == cluster
                 && self.parts.state.known_revision() >= revision
-                && self.parts.state.has_policies()
                 && self.parts.state.cluster_time() >= time
-                && circuits.iter().all(|circuit| circuit.is_known()))
+                && circuits
+                    .iter()
+                    .all(|circuit| circuit.is_known(self.pool().has_fleet_protocol())))
     }
 
     /// Who sends the requests: the fields `actor` and `origin`.

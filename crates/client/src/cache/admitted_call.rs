@@ -26,7 +26,7 @@ pub(crate) enum HeldPermit {
     Cluster(PermitId),
     /// The local breaker admitted the call.
     LocalBreaker {
-        /// Which local breaker, see `LockedState::local_breaker_number`.
+        /// Which local breaker, see `OfflineState::number`.
         number: u64,
         /// The generation of that breaker.
         generation: u64,
@@ -64,7 +64,7 @@ impl CachedCircuit {
             return call.state;
         }
         // An index in memory fits into the 60 bits of a key.
-        PackedState::from_call_key(self.locked.lock().admitted_calls.insert(call) as u64)
+        PackedState::from_call_key(self.locked.lock().admission.calls.insert(call) as u64)
     }
 
     /// Removes a stored call.
@@ -87,7 +87,7 @@ impl CachedCircuit {
         };
         let found = usize::try_from(index)
             .ok()
-            .and_then(|index| find(&mut self.locked.lock().admitted_calls, index));
+            .and_then(|index| find(&mut self.locked.lock().admission.calls, index));
         // Only its permit has the key, and removes the call once, when it ends.
         found.unwrap_or_else(|| unreachable!("a call is stored as long as its permit lives"))
     }

@@ -1,16 +1,13 @@
 //! Reports the calls of a circuit with a window of calls often enough.
 //!
-//! The cluster decides when it has the calls. So a regular report is sent after a tenth of the
-//! window's calls at the latest. This also keeps the calls of one client from filling the window.
+//! The cluster decides when it has the calls. So a regular report is sent after `every_calls` of
+//! the view at the latest. This also keeps the calls of one client from filling the window.
 //!
 //! Other circuits do not count here: see [`PackedState::with_checked_calls`].
 //!
 //! [`PackedState::with_checked_calls`]: super::packed_state::PackedState::with_checked_calls
 
 use std::sync::atomic::{AtomicU32, Ordering};
-
-use brama_core::policy::{EffectivePolicy, Window};
-use brama_core::relevance;
 
 /// The calls since the last regular report.
 #[derive(Debug, Default)]
@@ -21,14 +18,8 @@ pub(super) struct CallWindow {
 }
 
 impl CallWindow {
-    /// `of_node`: the most calls of a report, if the node says it.
-    pub(super) fn set_policy(&self, policy: &EffectivePolicy, of_node: Option<u32>) {
-        let max_calls = match policy.window {
-            Window::Calls(calls) if relevance::has_rate_rules(policy) => (calls / 10).max(1),
-            _ => 0,
-        };
-        self.max_calls
-            .store(of_node.unwrap_or(max_calls), Ordering::Relaxed);
+    pub(super) fn set_max_calls(&self, max_calls: u32) {
+        self.max_calls.store(max_calls, Ordering::Relaxed);
     }
 
     /// Whether the calls of the circuit must be counted.

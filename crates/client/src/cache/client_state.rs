@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use brama_core::ClusterTime;
 use brama_core::command::Caller;
@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use super::pace::Pace;
 use super::pending_outcomes::Recorded;
-use super::rate_sample::RateReports;
+use super::rate_sample::ShortInterval;
 use super::slow_calls::SlowCallTimers;
 use super::{CachedCircuit, ClusterClock};
 use crate::connectivity::{Connectivity, OnUnreachable};
@@ -29,8 +29,8 @@ pub(crate) struct ClientState {
     pub(crate) info: v1::ClientInfo,
     pub(crate) acquire_timeout: Duration,
     pub(crate) pace: Pace,
-    /// Set by the pool of connections.
-    pub(crate) has_fleet_protocol: Arc<AtomicBool>,
+    /// Whether the views of the cluster have holds. Set by the pool of connections.
+    pub(crate) has_holds: Arc<AtomicBool>,
     /// Whether the node must not hold the next batch.
     pub(crate) cannot_wait: AtomicBool,
     pub(crate) connectivity: Connectivity,
@@ -43,8 +43,8 @@ pub(crate) struct ClientState {
     /// Notified when a registration of the program got no answer.
     pub(crate) registration_unanswered: Notify,
     pub(crate) reports: ReportCounters,
-    /// When regular reports are necessary for rates.
-    pub(crate) rate_reports: RateReports,
+    /// For circuits that need regular reports more often than the others.
+    pub(crate) short_interval: ShortInterval,
     /// Of the reports of all circuits.
     pub(crate) sessions: Arc<SessionIds>,
     pub(crate) slow_call_timers: SlowCallTimers,
@@ -53,10 +53,6 @@ pub(crate) struct ClientState {
     /// `None` until the first message with a time has arrived.
     clock: Mutex<Option<ClusterClock>>,
     known_revision: AtomicU64,
-    /// The last event that changed a policy.
-    policies_changed_at: AtomicU64,
-    /// The revision of the last snapshot, which has all policies.
-    policies_read_at: AtomicU64,
 }
 
 /// What the client knows of its cluster, beside the circuits.
@@ -90,7 +86,7 @@ impl ClientState {
             info: v1::ClientInfo::default(),
             acquire_timeout: Duration::from_secs(1),
             pace: Pace::default(),
-            has_fleet_protocol: Arc::default(),
+            has_holds: Arc::default(),
             cannot_wait: AtomicBool::new(false),
             connectivity: Connectivity::new(),
             decides_alone: AtomicBool::new(false),
@@ -98,14 +94,12 @@ impl ClientState {
             urgent_added: Notify::new(),
             registration_unanswered: Notify::new(),
             reports: ReportCounters::default(),
-            rate_reports: RateReports::default(),
+            short_interval: ShortInterval::default(),
             sessions: Arc::default(),
             slow_call_timers: SlowCallTimers::default(),
             cluster: Mutex::default(),
             clock: Mutex::new(None),
             known_revision: AtomicU64::new(0),
-            policies_changed_at: AtomicU64::new(0),
-            policies_read_at: AtomicU64::new(0),
         }
     }
 
@@ -118,23 +112,6 @@ impl ClientState {
         self.known_revision.load(Ordering::Acquire)
     }
 
-    /// The event with this revision changed a policy. Only a later snapshot has it.
-    pub(crate) fn expect_policies(&self, revision: u64) {
-        self.policies_changed_at.fetch_max(revision, Ordering::Release);
-    }
-
-    /// The client has all policies up to this revision.
-    pub(crate) fn advance_policies(&self, revision: u64) {
-        self.policies_read_at.fetch_max(revision, Ordering::Release);
-    }
-
-    /// Whether the client has the policies of all events that it has received.
-    #[cfg(feature = "testing")]
-    pub(crate) fn has_policies(&self) -> bool {
-        let changed_at = self.policies_changed_at.load(Ordering::Acquire);
-        self.policies_read_at.load(Ordering::Acquire) >= changed_at
-    }
-
     /// The id of the cluster whose circuits are cached. Empty before the first snapshot.
     pub(crate) fn cluster_id(&self) -> String {
         self.cluster.lock().id.clone()
@@ -143,13 +120,7 @@ impl ClientState {
     /// From now on the circuits of this cluster are cached. Forgets the revision and the clock of
     /// the one before.
     pub(crate) fn set_cluster(&self, id: String) {
-        for revision in [
-            &self.known_revision,
-            &self.policies_changed_at,
-            &self.policies_read_at,
-        ] {
-            revision.store(0, Ordering::Release);
-        }
+        self.known_revision.store(0, Ordering::Release);
         *self.clock.lock() = None;
         *self.cluster.lock() = ClusterInfo { id, defaults: None };
     }
@@ -172,9 +143,12 @@ impl ClientState {
     }
 
     /// The cluster time, as far as the client knows it.
+    #[cfg(feature = "testing")]
     pub(crate) fn cluster_time(&self) -> ClusterTime {
         let clock = *self.clock.lock();
-        clock.map_or(ClusterTime::ZERO, |clock| clock.time_at(Instant::now()))
+        clock.map_or(ClusterTime::ZERO, |clock| {
+            clock.time_at(std::time::Instant::now())
+        })
     }
 
     /// Tells the report task to report the outcomes of this circuit at once.

@@ -2,39 +2,49 @@
 //!
 //! - After the circuit closed, `ramp_duration` of the policy can allow only a rising share of the
 //!   calls, so that the fleet does not overload a dependency that has just recovered.
-//! - If the cluster finds that a rule holds, but that only this client reports the failures, the
-//!   client is suspended: its [own breaker](super::local_breaker) opens. The circuit stays closed
-//!   for the others.
+//! - If the cluster finds that only this client reports failures, a view suspends the client: its
+//!   [own breaker](super::local_breaker) opens. The circuit stays closed for the others.
 //!
 //! Calls of other closed circuits do not get here, see [`super::packed_state`].
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use brama_core::circuit::StateName;
-use brama_core::event::{Event, EventSubkind};
+use brama_core::query::CircuitStatus;
 use brama_core::reply::Admission;
 use brama_core::{ClusterTime, ramp};
+use brama_proto::v1;
 
 use super::admitted_call::AdmittedCall;
+use super::details::from_now;
 use super::packed_state::PackedState;
-use super::{CachedCircuit, CircuitDetails, LockedState};
+use super::{CachedCircuit, LockedState};
 use crate::random;
 use crate::reports::item::fitting_reason;
 
 /// The time after a circuit closed in which clients allow a rising share of the calls.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Ramp {
-    pub(crate) began_at: ClusterTime,
-    pub(crate) ends_at: ClusterTime,
+    pub(super) began_at: ClusterTime,
+    pub(super) ends_at: ClusterTime,
+    /// The share at the beginning.
+    pub(super) min: f64,
 }
 
 impl Ramp {
+    /// The ramp of a circuit in a state machine.
+    pub(crate) fn of(status: &CircuitStatus) -> Option<Self> {
+        Some(Self {
+            began_at: status.changed_at,
+            ends_at: status.ramp_ends_at?,
+            min: status.policy.ramp_min,
+        })
+    }
+
     /// Decides by chance about a call at `now`. Returns the rejection if the call is not in the
-    /// share. `min`: `ramp_min` of the policy.
-    pub(crate) fn reject(self, min: f64, now: ClusterTime, generation: u64) -> Option<Admission> {
-        let share = ramp::share(self.began_at, self.ends_at, min, now);
+    /// share.
+    pub(crate) fn reject(self, now: ClusterTime, generation: u64) -> Option<Admission> {
+        let share = ramp::share(self.began_at, self.ends_at, self.min, now);
         let is_rejected = share < 1.0 && random::random::<f64>() >= share;
         is_rejected.then(|| Admission {
             admitted: false,
@@ -57,10 +67,17 @@ impl CachedCircuit {
         if self.allows_all() {
             return Ok(self.admit(state));
         }
-        if self.locked.lock().is_suspended {
+        let locked = self.locked.lock();
+        if locked.offline.is_suspended() {
+            drop(locked);
             return self.ask_local_breaker();
         }
-        match self.reject_by_ramp() {
+        let details = self.details.load();
+        if details.running_ramp().is_none() && self.packed_state().is_closed() {
+            self.update_allowed_part(&locked);
+        }
+        drop(locked);
+        match details.reject_by_ramp() {
             Some(rejection) => Err(rejection),
             None => Ok(self.admit(state)),
         }
@@ -71,70 +88,37 @@ impl CachedCircuit {
         !self.allows_part.load(Ordering::Relaxed)
     }
 
-    /// See [`Ramp::reject`]. Without a ramp, nothing is rejected.
-    pub(super) fn reject_by_ramp(&self) -> Option<Admission> {
-        let details = self.details.load();
-        let ramp = details.ramp?;
-        let now = self.client.cluster_time();
-        if now >= ramp.ends_at {
-            self.end_ramp(ramp);
-            return None;
-        }
-        ramp.reject(details.policy.ramp_min, now, details.generation)
-    }
-
-    #[cold]
-    fn end_ramp(&self, ramp: Ramp) {
-        let locked = self.locked.lock();
-        let details = self.details.load();
-        if details.ramp == Some(ramp) {
-            let details = CircuitDetails {
-                ramp: None,
-                ..CircuitDetails::clone(&details)
-            };
-            self.details.store(Arc::new(details));
-            self.update_allowed_part(&locked);
-        }
-    }
-
     /// Updates whether the closed circuit allows all calls, also in the packed state.
     pub(super) fn update_allowed_part(&self, locked: &LockedState) {
-        let allows_part = locked.is_suspended || locked.hold.is_some() || self.details.load().ramp.is_some();
+        let allows_part = locked.stops_own_calls() || self.details.load().running_ramp().is_some();
         self.allows_part.store(allows_part, Ordering::Relaxed);
         self.set_packed_state(self.packed_state());
     }
 
-    /// Whether the event says that only this client reports failures.
-    pub(super) fn is_suspected(&self, event: &Event) -> bool {
-        let details = event.details.as_ref();
-        event.subkind == Some(EventSubkind::ReporterSuspect)
-            && details.is_some_and(|details| self.client.sessions.contain_any(&details.suspects))
-    }
-
-    /// Stops the calls of this client. Then probes decide, as for any open
-    /// circuit.
-    pub(super) fn suspend(&self, locked: &mut LockedState, reason: Option<&str>, ends_at: Option<Instant>) {
-        if locked.is_suspended || !self.packed_state().is_closed() {
+    /// Stops the calls of this client if the suspension is new and names it. It replaces a running
+    /// one. Then probes decide, as for any open circuit.
+    pub(super) fn suspend(&self, locked: &mut LockedState, suspension: &v1::Suspension) {
+        let applies =
+            self.packed_state().is_closed() && self.client.sessions.contain_any(&suspension.sessions);
+        if !applies || !locked.offline.begin_suspension(suspension.revision) {
             return;
         }
         let mut text = "only the calls of this client fail".to_owned();
-        if let Some(reason) = reason {
+        if let Some(reason) = &suspension.reason {
             text.push_str(": ");
             text.push_str(reason);
         }
-
-        let breaker = self.new_local_breaker(locked);
-        breaker.suspend(ends_at, fitting_reason(&text));
-        locked.is_suspended = true;
+        let ends_at = suspension.remaining_ms.and_then(from_now);
+        self.new_local_breaker(locked, Some((ends_at, fitting_reason(&text))));
         self.set_shown_state(Some(StateName::Open));
         self.update_allowed_part(locked);
     }
 
     /// The calls of this client succeed again.
     pub(super) fn end_suspension(&self, locked: &mut LockedState) {
-        locked.is_suspended = false;
+        locked.offline.end_suspension();
         if self.packed_state().is_closed() {
-            locked.local_breaker = None;
+            locked.offline.drop_breaker();
         }
         self.update_allowed_part(locked);
     }
@@ -142,11 +126,12 @@ impl CachedCircuit {
 
 #[cfg(test)]
 mod tests {
-    use brama_core::event::{EventDetails, EventKind};
+    use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
     use brama_core::report::Outcome;
 
     use super::*;
-    use crate::cache::tests::{clock, closed, end, status, take_items};
+    use crate::cache::tests::{clock, closed, end, status, take_items, view};
+    use crate::cache::{ClusterClock, Source};
 
     #[test]
     fn the_allowed_share_rises_until_the_ramp_ends() {
@@ -155,10 +140,9 @@ mod tests {
             let ramp = Ramp {
                 began_at: at(0),
                 ends_at: at(1000),
+                min: 0.1,
             };
-            let allowed = (0..10_000)
-                .filter(|_| ramp.reject(0.1, at(ms), 1).is_none())
-                .count();
+            let allowed = (0..10_000).filter(|_| ramp.reject(at(ms), 1).is_none()).count();
             allowed as f64 / 10_000.0
         };
         // The standard deviation is 0.005 at most.
@@ -171,16 +155,17 @@ mod tests {
     fn a_ramp_ends_by_itself() {
         let circuit = closed(1, 1);
         let mut after = status(StateName::Closed, 3, 3);
-        let clock = circuit.client.observe_time(after.changed_at);
         after.ramp_ends_at = Some(after.changed_at.plus_ms(60_000));
         after.policy.ramp_min = 0.001;
-        circuit.update_from_status(&after, &clock);
+        circuit.update_from_status(&after, &clock());
         assert!(circuit.packed_state().is_closed() && !circuit.packed_state().is_closed_and_unchecked());
         let allowed = (0..1000)
             .filter(|_| circuit.admit_checked(circuit.packed_state()).is_ok())
             .count();
         assert!(allowed < 50, "{allowed}");
-        circuit.client.observe_time(after.changed_at.plus_ms(60_001));
+        // A view from shortly before the end, and no further one.
+        circuit.update_from_status(&after, &ClusterClock::new(after.changed_at.plus_ms(59_980)));
+        std::thread::sleep(std::time::Duration::from_millis(25));
         assert!(circuit.admit_checked(circuit.packed_state()).is_ok());
         assert!(circuit.packed_state().is_closed_and_unchecked());
     }
@@ -235,5 +220,49 @@ mod tests {
         assert!(admit().is_err());
         circuit.update_from_status(&status(StateName::Closed, 3, 7), &clock());
         assert!(circuit.packed_state().is_closed_and_unchecked());
+    }
+
+    #[test]
+    fn a_new_suspension_replaces_the_running_one() {
+        let circuit = closed(1, 1);
+        circuit.client.sessions.begin(7);
+        let send = |revision, remaining_ms: Option<u64>| {
+            let mut view = view(&status(StateName::Closed, 1, revision));
+            view.message.suspension = remaining_ms.map(|ms| v1::Suspension {
+                revision,
+                sessions: vec![7_u128.to_be_bytes().to_vec()],
+                remaining_ms: Some(ms),
+                reason: None,
+            });
+            // Only the probe can be a reason to report at once.
+            view.message.report = Some(v1::Reporting::default());
+            circuit.update(view, Source::Stream);
+        };
+        let admit = || circuit.admit_checked(circuit.packed_state());
+        let pause_ms = || admit().unwrap_err().retry_after_ms.unwrap();
+        send(2, Some(5000));
+        send(3, None);
+        assert!(
+            (4000..=5000).contains(&pause_ms()),
+            "it goes on without a suspension"
+        );
+        send(5, Some(20_000));
+        send(4, Some(1));
+        assert!(
+            (19_000..=20_000).contains(&pause_ms()),
+            "an earlier one is ignored"
+        );
+        for (revision, outcome) in [(6, Outcome::Failure), (7, Outcome::Success)] {
+            send(revision, Some(1));
+            std::thread::sleep(std::time::Duration::from_millis(5));
+            end(&circuit, admit().unwrap(), outcome);
+            assert_eq!(circuit.client.take_urgent().len(), 1, "{outcome:?}");
+            take_items(&circuit);
+        }
+        send(7, Some(5000));
+        assert!(
+            circuit.packed_state().is_closed_and_unchecked(),
+            "each is obeyed once"
+        );
     }
 }

@@ -1,202 +1,170 @@
-//! What is known of a circuit beyond its packed state: for rejections, and for the local breaker.
+//! The view of a circuit, as far as its packed state does not have it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::event::{Event, EventKind, EventSubkind};
 use brama_core::mode::Mode;
 use brama_core::policy::EffectivePolicy;
 use brama_core::query::CircuitStatus;
+use brama_core::reply::Admission;
+use brama_core::{ClusterTime, Name};
+use brama_proto::v1;
 
 use super::ClusterClock;
 use super::closed_limit::Ramp;
-use super::known_mode::{KnownMode, UnderlyingState, rejection_reason};
+use crate::error::Error;
+use crate::transport::from_proto;
 
-/// A circuit as the cluster last sent it.
+/// The reason of a rejection if the operator gave none.
+pub(crate) const FORCED_OPEN: &str = "the circuit is forced open";
+
+/// A view that has arrived now, or that the client has made for an older node.
+#[derive(Debug)]
+pub(crate) struct View {
+    /// Without its status.
+    pub(crate) message: v1::CircuitView,
+    /// `None`: the circuit is not registered.
+    pub(crate) status: Option<KnownStatus>,
+}
+
+/// The status that came with a view. It is for the local breaker, and for what programs are shown.
 #[derive(Clone, Debug)]
+pub(crate) struct KnownStatus {
+    pub(crate) circuit: Arc<CircuitStatus>,
+    /// For the times in the status.
+    pub(crate) clock: ClusterClock,
+}
+
+/// The last view of a circuit.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CircuitDetails {
     /// The state that calls obey. `None`: not registered, or not known yet.
     pub(crate) state: Option<StateName>,
     pub(crate) generation: u64,
-    pub(crate) failure_count: u32,
-    pub(crate) openings_in_a_row: u32,
+    /// The view includes all events up to this revision.
+    pub(crate) revision: u64,
+    /// Empty if no node has made the view.
+    pub(crate) tag: String,
     /// Why the circuit is not closed.
     pub(crate) reason: Option<Arc<str>>,
-    /// When the current opening began.
-    pub(crate) opened_at: Option<ClusterTime>,
-    /// When the circuit becomes half-open or the mode ends that keeps it open, by this process's
-    /// clock. `None` if it is not open, or stays open until somebody closes it.
-    pub(crate) half_opens_at: Option<Instant>,
-    /// Set while the circuit is closed and does not allow all calls yet.
-    pub(crate) ramp: Option<Ramp>,
-    /// `None`: calls obey the state that the circuit has by its policy.
-    pub(crate) mode: Option<Box<KnownMode>>,
-    pub(crate) policy: Arc<EffectivePolicy>,
-    /// The newest event of the circuit that is included.
-    pub(crate) revision: u64,
+    /// When the circuit becomes half-open or the mode ends that keeps it open. `None` if it is not
+    /// open, or stays open until somebody closes it.
+    pub(super) retry_at: Option<Instant>,
+    /// With the time at which the view arrived.
+    ramp: Option<(v1::ViewRamp, Instant)>,
+    /// Whether an operator decides about the calls.
+    pub(crate) has_mode: bool,
+    pub(super) rules: Rules,
+    pub(crate) status: Option<KnownStatus>,
+}
+
+/// The parts of a view that follow from the policy and the mode.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rules {
+    /// See [`super::hold`]. 0: never.
+    pub(super) hold_after: u32,
+    /// A call that takes longer is slow.
+    pub(super) slow_limit: Option<Duration>,
+    pub(super) classes: BTreeMap<String, v1::ViewClass>,
+}
+
+impl View {
+    /// Checks a view of a node.
+    pub(crate) fn received(mut message: v1::CircuitView, clock: ClusterClock) -> Result<Self, Error> {
+        let status = match (message.admit(), message.status.take()) {
+            (v1::Admit::Missing, _) => None,
+            (v1::Admit::Unspecified, _) => return Err(Error::protocol("a view has an unknown `admit`")),
+            (_, None) => return Err(Error::protocol("a view has no status")),
+            (_, Some(status)) => Some(KnownStatus::new(from_proto::circuit(status)?, clock)),
+        };
+        Ok(Self { message, status })
+    }
+}
+
+impl KnownStatus {
+    pub(crate) fn new(mut status: CircuitStatus, clock: ClusterClock) -> Self {
+        // It can be large, and the cache never reads it.
+        status.metadata = Default::default();
+        Self {
+            circuit: Arc::new(status),
+            clock,
+        }
+    }
+}
+
+impl Rules {
+    fn of(view: &v1::CircuitView) -> Self {
+        Self {
+            hold_after: view.hold_after,
+            slow_limit: (view.slow_ms > 0).then(|| Duration::from_millis(view.slow_ms)),
+            classes: view.classes.clone(),
+        }
+    }
+
+    /// The rule of a class of failures, if it has one of its own.
+    pub(super) fn class(&self, class: Option<&Name>) -> Option<v1::ViewClass> {
+        self.classes.get(class?.as_str()).copied()
+    }
 }
 
 impl CircuitDetails {
-    /// Before the cluster has sent anything.
-    pub(crate) fn unknown() -> Self {
-        Self {
-            state: None,
-            generation: 0,
-            failure_count: 0,
-            openings_in_a_row: 0,
-            reason: None,
-            opened_at: None,
-            half_opens_at: None,
-            ramp: None,
-            mode: None,
-            policy: Arc::default(),
-            revision: 0,
-        }
-    }
-
-    pub(crate) fn from_status(status: &CircuitStatus, clock: &ClusterClock) -> Self {
-        let reason = rejection_reason(status.mode(), status.last_reason.clone());
-        Self {
-            state: Some(status.state),
-            generation: status.generation,
-            failure_count: status.failure_count,
-            openings_in_a_row: status.openings_in_a_row,
-            reason: reason.filter(|_| status.state != StateName::Closed),
-            opened_at: status.opened_at,
-            half_opens_at: status.expires_at.map(|at| clock.to_instant(at)),
-            ramp: status.ramp_ends_at.map(|ends_at| Ramp {
-                began_at: status.changed_at,
-                ends_at,
-            }),
-            mode: KnownMode::from_status(status, clock).map(Box::new),
-            policy: Arc::new(status.policy.clone()),
-            revision: status.revision,
-        }
-    }
-
-    /// The details after `event`.
-    pub(crate) fn after(&self, event: &Event, clock: &ClusterClock) -> Self {
-        let mut details = Self {
-            state: event.new_state,
-            generation: event.generation.max(self.generation),
-            failure_count: event.failure_count,
-            openings_in_a_row: event.openings_in_a_row,
-            revision: event.revision,
-            ..self.clone()
+    /// The details of a view that arrives now.
+    pub(super) fn of(
+        View {
+            message: view,
+            status,
+        }: &View,
+    ) -> Self {
+        let state = match view.admit() {
+            v1::Admit::All => Some(StateName::Closed),
+            v1::Admit::None => Some(StateName::Open),
+            v1::Admit::Ask => Some(StateName::HalfOpen),
+            _ => None,
         };
-        if event.subkind == Some(EventSubkind::ModeChanged) {
-            details.change_mode(self, event, clock);
-        } else if let Some(mode) = &mut details.mode
-            && event.new_state.is_some()
-        {
-            mode.underlying.update(event, clock);
-        } else {
-            details.mode = None;
-            details.change_state(event, clock);
-        }
-        details
-    }
-
-    fn change_state(&mut self, event: &Event, clock: &ClusterClock) {
-        match event.kind {
-            EventKind::CircuitOpened => {
-                self.reason = event.reason.clone();
-                self.opened_at = Some(event.time);
-                self.half_opens_at = event.expires_at.map(|at| clock.to_instant(at));
-            }
-            EventKind::CircuitHalfOpened => self.half_opens_at = None,
-            _ if event.subkind == Some(EventSubkind::ExpiryChanged) => {
-                self.half_opens_at = event.expires_at.map(|at| clock.to_instant(at));
-            }
-            _ if event.new_state == Some(StateName::Open) => {}
-            _ if event.new_state == Some(StateName::HalfOpen) => {}
-            _ => (self.reason, self.opened_at, self.half_opens_at) = (None, None, None),
-        }
-        if let Some(ends_at) = ramp_end(event) {
-            let began_at = event.time;
-            self.ramp = Some(Ramp { began_at, ends_at });
-        } else if matches!(event.kind, EventKind::CircuitClosed | EventKind::CircuitReset)
-            || event.new_state != Some(StateName::Closed)
-        {
-            self.ramp = None;
+        let is_forced_open = view.mode.is_some() && state == Some(StateName::Open);
+        let reason = view.reason.as_deref().or(is_forced_open.then_some(FORCED_OPEN));
+        Self {
+            state,
+            generation: view.generation,
+            revision: view.revision,
+            tag: view.tag.clone(),
+            reason: reason.map(Arc::from),
+            retry_at: view.retry_after_ms.and_then(from_now),
+            ramp: view.ramp.map(|ramp| (ramp, Instant::now())),
+            has_mode: view.mode.is_some(),
+            rules: Rules::of(view),
+            status: status.clone(),
         }
     }
 
-    /// Calls obey another mode, or again the state underneath. `before`: the details before the
-    /// event.
-    fn change_mode(&mut self, before: &Self, event: &Event, clock: &ClusterClock) {
-        let change = event.details.as_ref().and_then(|details| details.mode);
-        let mode = change.map_or(Mode::Normal, |change| change.mode);
-        let underlying = before.underlying_state();
-        (self.reason, self.opened_at) = match mode {
-            // The event may have the reason of the command that ended the mode.
-            Mode::Normal => (
-                underlying.reason.clone().or_else(|| event.reason.clone()),
-                underlying.opened_at.or(Some(event.time)),
-            ),
-            _ => (rejection_reason(mode, event.reason.clone()), Some(event.time)),
-        };
-        self.half_opens_at = event.expires_at.map(|at| clock.to_instant(at));
-        if event.new_state == Some(StateName::Closed) {
-            (self.reason, self.opened_at, self.half_opens_at) = (None, None, None);
-        }
-        self.ramp = ramp_end(event).map(|ends_at| Ramp {
-            began_at: underlying.began_at.unwrap_or(event.time),
-            ends_at,
-        });
-        self.mode = (mode != Mode::Normal).then(|| {
-            let ends_at = change.and_then(|change| change.ends_at);
-            Box::new(KnownMode {
-                mode,
-                ends_at: ends_at.map(|at| clock.to_instant(at)),
-                reason: event.reason.clone(),
-                underlying,
-                replaced: Vec::new(),
-            })
-        });
+    /// `None`: the circuit is not registered, or not known yet.
+    pub(crate) fn policy(&self) -> Option<&EffectivePolicy> {
+        Some(&self.status.as_ref()?.circuit.policy)
     }
 
-    /// The state that the circuit has by its policy.
-    fn underlying_state(&self) -> UnderlyingState {
-        match &self.mode {
-            Some(mode) => mode.underlying.clone(),
-            None => UnderlyingState {
-                state: self.state.unwrap_or(StateName::Closed),
-                began_at: self.ramp.map(|ramp| ramp.began_at),
-                reason: self.reason.clone(),
-                opened_at: self.opened_at,
-                half_opens_at: self.half_opens_at,
-            },
-        }
+    /// When the current opening began.
+    pub(crate) fn opened_at(&self) -> Option<ClusterTime> {
+        self.status.as_ref()?.circuit.opened_at
     }
 
-    /// The circuit as if it had no mode.
-    pub(super) fn without_mode(&self) -> Self {
-        let mut details = self.clone();
-        if details.mode.is_some() {
-            let underlying = self.underlying_state();
-            details.state = Some(underlying.state);
-            details.reason = underlying.reason;
-            details.opened_at = underlying.opened_at;
-            details.half_opens_at = underlying.half_opens_at;
-            details.mode = None;
-        }
-        details
+    /// Whether a node would send the same [`Rules`] with both.
+    pub(super) fn has_rules_of(&self, other: &Self) -> bool {
+        self.has_mode == other.has_mode && self.policy() == other.policy()
     }
 
     /// Whether the outcomes of calls can change the circuit. With a mode, calls also pass while it
-    /// is open underneath.
+    /// is open underneath. Only the status says that.
     pub(super) fn counts_outcomes(&self) -> bool {
-        let mode = self.mode.as_ref();
-        mode.is_none_or(|mode| mode.underlying.state != StateName::Open)
+        let status = self.status.as_ref().filter(|_| self.has_mode);
+        status.is_none_or(|status| status.circuit.underlying_state() != StateName::Open)
     }
 
     /// When a rejected caller should try again. `None` if the circuit stays open until somebody
     /// closes it.
     pub(crate) fn retry_after(&self, now: Instant) -> Option<Duration> {
-        match (self.state, self.half_opens_at) {
+        match (self.state, self.retry_at) {
             // The opening may have ended by this clock: the cluster decides when it does.
             (Some(StateName::Open), Some(at)) => {
                 Some(at.saturating_duration_since(now).max(Duration::from_millis(1)))
@@ -205,9 +173,36 @@ impl CircuitDetails {
             _ => Some(Duration::from_millis(1)),
         }
     }
+
+    /// The ramp unless it has ended, with the time since it began.
+    pub(super) fn running_ramp(&self) -> Option<(Ramp, ClusterTime)> {
+        let (ramp, arrived_at) = self.ramp?;
+        let age_ms = u64::try_from(arrived_at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now = ClusterTime::ZERO.plus_ms(ramp.elapsed_ms.saturating_add(age_ms));
+        let ramp = Ramp {
+            began_at: ClusterTime::ZERO,
+            ends_at: ClusterTime::ZERO.plus_ms(ramp.total_ms),
+            min: ramp.min,
+        };
+        (now < ramp.ends_at).then_some((ramp, now))
+    }
+
+    /// See [`Ramp::reject`]. Without a ramp, nothing is rejected.
+    pub(super) fn reject_by_ramp(&self) -> Option<Admission> {
+        let (ramp, now) = self.running_ramp()?;
+        ramp.reject(now, self.generation)
+    }
 }
 
-/// When the ramp ends that the event begins.
-fn ramp_end(event: &Event) -> Option<ClusterTime> {
-    event.details.as_ref()?.ramp_ends_at
+/// The end of a duration in a view that arrives now.
+pub(super) fn from_now(ms: u64) -> Option<Instant> {
+    Instant::now().checked_add(Duration::from_millis(ms))
+}
+
+/// Why the circuit was last opened, whatever its mode is. With `forced_open`, a node sends the
+/// reason of the mode in its place.
+pub(crate) fn underlying_reason(status: &CircuitStatus) -> Option<Arc<str>> {
+    let forced_open = status.mode.as_ref().filter(|mode| mode.mode == Mode::ForcedOpen);
+    let is_of_mode = forced_open.is_some_and(|mode| mode.reason == status.last_reason);
+    status.last_reason.clone().filter(|_| !is_of_mode)
 }

@@ -4,8 +4,9 @@
 //! rule: then the cluster decides as if it had got the outcomes one by one.
 
 use brama_core::Name;
-use brama_core::policy::{ClassRule, EffectivePolicy};
+use brama_proto::v1;
 
+use super::details::Rules;
 use super::outcomes::Outcomes;
 
 /// The rule for a failure.
@@ -23,20 +24,16 @@ pub(super) enum FailureRule {
 
 impl FailureRule {
     /// `None`: there is no failure.
-    pub(super) fn of(outcomes: &Outcomes, policy: &EffectivePolicy) -> Option<Self> {
+    pub(super) fn of(outcomes: &Outcomes, rules: &Rules, reporting: &v1::Reporting) -> Option<Self> {
         if outcomes.summary.failures == 0 {
             return None;
         }
-        let of_class = outcomes
-            .class
-            .as_ref()
-            .and_then(|class| policy.classes.get(class));
-        Some(match (of_class, &outcomes.class) {
-            (Some(ClassRule::Ignored), _) => Self::Ignored,
-            _ if policy.honor_retry_after && outcomes.retry_after_ms.is_some_and(|ms| ms > 0) => {
+        Some(match (rules.class(outcomes.class.as_ref()), &outcomes.class) {
+            (Some(rule), _) if rule.ignored => Self::Ignored,
+            _ if reporting.retry_after && outcomes.retry_after_ms.is_some_and(|ms| ms > 0) => {
                 Self::RetryAfter
             }
-            (Some(ClassRule::MaxAttempts(_)), Some(class)) => Self::Class(class.clone()),
+            (Some(_), Some(class)) => Self::Class(class.clone()),
             _ => Self::General,
         })
     }

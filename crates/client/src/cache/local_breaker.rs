@@ -29,7 +29,7 @@ use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata};
 
 use super::admitted_call::{AdmittedCall, HeldPermit};
 use super::closed_limit::Ramp;
-use super::known_mode::rejection_reason;
+use super::details::{FORCED_OPEN, KnownStatus, underlying_reason};
 use super::local_policy::{as_defaults, for_one_reporter, without_inheritance};
 use super::outcomes::Outcomes;
 use super::packed_state::Tag;
@@ -70,8 +70,7 @@ struct Closed {
     generation: u64,
     /// A success cannot change a decision: the machine need not count it.
     skips_successes: bool,
-    /// With `ramp_min` of the policy.
-    ramp: Option<(Ramp, f64)>,
+    ramp: Option<Ramp>,
     /// The next timer of the machine. It can open the circuit.
     due_at: Option<ClusterTime>,
 }
@@ -93,16 +92,18 @@ impl CachedCircuit {
     pub(crate) fn ask_local_breaker(&self) -> Result<AdmittedCall, Admission> {
         let asked = {
             let mut locked = self.lock_to_change();
-            if locked.local_breaker.is_none() && locked.hold.is_none() && self.packed_state().is_closed() {
+            let has_breaker = locked.offline.breaker().is_some();
+            let hold = locked.admission.hold().map(|hold| (None, hold.reason.clone()));
+            if !has_breaker && hold.is_none() && self.packed_state().is_closed() {
                 // The cluster decides again since a moment ago.
                 None
             } else {
-                if locked.local_breaker.is_none() {
-                    self.new_local_breaker(&mut locked);
+                if !has_breaker {
+                    self.new_local_breaker(&mut locked, hold);
                 }
-                let admission = locked.local_breaker.as_mut().and_then(LocalBreaker::acquire);
+                let admission = locked.offline.breaker().and_then(LocalBreaker::acquire);
                 self.set_shown_state(admission.as_ref().map(|admission| admission.state));
-                admission.map(|admission| (admission, locked.local_breaker_number))
+                admission.map(|admission| (admission, locked.offline.number()))
             }
         };
         // The machine always answers. If it ever does not, the call is allowed.
@@ -119,7 +120,7 @@ impl CachedCircuit {
         let state = self.packed_state();
         if admission.state == StateName::Closed
             && state.tag() == Tag::Degraded
-            && let Some(rejection) = self.reject_by_ramp()
+            && let Some(rejection) = self.details.load().reject_by_ramp()
         {
             return Err(rejection);
         }
@@ -134,18 +135,22 @@ impl CachedCircuit {
         }))
     }
 
-    /// Creates the local breaker with the last known state.
-    pub(super) fn new_local_breaker<'a>(&self, locked: &'a mut LockedState) -> &'a mut LocalBreaker {
+    /// Creates the local breaker with the last known state. `opening`: its end and its reason, if
+    /// the breaker begins open; see [`LocalBreaker::suspend`].
+    pub(super) fn new_local_breaker(
+        &self,
+        locked: &mut LockedState,
+        opening: Option<(Option<Instant>, Arc<str>)>,
+    ) {
         let details = self.details.load();
         let own = locked.registration.local_policy(details.state.is_some());
         let defaults = self.client.defaults();
         let mut breaker = LocalBreaker::new(&self.name, &details, own, defaults.as_deref());
-        if let Some(hold) = &locked.hold {
-            breaker.suspend(None, hold.reason.clone());
+        if let Some((ends_at, reason)) = opening {
+            breaker.suspend(ends_at, reason);
         }
-        self.set_slow_limit(locked, breaker.slow_call_duration());
-        locked.local_breaker_number += 1;
-        locked.local_breaker.insert(breaker)
+        self.set_slow_limit(&mut locked.outcomes, breaker.slow_call_duration());
+        locked.offline.set_breaker(breaker);
     }
 }
 
@@ -158,11 +163,10 @@ impl LocalBreaker {
         own: Option<&Policy>,
         defaults: Option<&EffectivePolicy>,
     ) -> Self {
-        let is_known = details.state.is_some();
-        let (own, inherited) = match own {
-            Some(own) => (own.clone(), defaults),
-            None if is_known => (without_inheritance(&details.policy), None),
-            None => (Policy::default(), defaults),
+        let (own, inherited) = match (own, details.policy()) {
+            (Some(own), _) => (own.clone(), defaults),
+            (None, Some(known)) => (without_inheritance(known), None),
+            (None, None) => (Policy::default(), defaults),
         };
         let mut breaker = Self {
             machine: Machine::new(),
@@ -190,13 +194,18 @@ impl LocalBreaker {
             slow_call_duration_ms: Some(0),
             ..own.clone()
         });
-        breaker.restore(&details.without_mode());
+        if let Some(status) = &details.status {
+            breaker.restore(status, details);
+        }
         breaker.set_policy(&own);
-        if let Some(mode) = &details.mode {
-            for (replaced, ends_at) in mode.replaced.iter().rev() {
-                breaker.set_mode(replaced.mode, *ends_at, replaced.reason.clone());
+        if let Some(KnownStatus { circuit, clock }) = &details.status
+            && let Some(mode) = &circuit.mode
+        {
+            let instant = |at: Option<ClusterTime>| at.map(|at| clock.to_instant(at));
+            for replaced in mode.replaced.iter().rev() {
+                breaker.set_mode(replaced.mode, instant(replaced.ends_at), replaced.reason.clone());
             }
-            breaker.set_mode(mode.mode, mode.ends_at, mode.reason.clone());
+            breaker.set_mode(mode.mode, instant(mode.ends_at), mode.reason.clone());
         }
         breaker
     }
@@ -239,47 +248,53 @@ impl LocalBreaker {
             name: self.name.clone(),
             mode,
             duration_ms,
-            reason: rejection_reason(mode, reason),
+            reason: reason.or_else(|| (mode == Mode::ForcedOpen).then(|| FORCED_OPEN.into())),
             caller: Caller::default(),
         })));
         self.update_closed();
     }
 
-    /// Repeats the failures and openings that led to the given state.
-    fn restore(&mut self, details: &CircuitDetails) {
+    /// Repeats the failures and openings that led to the state that the circuit has by its policy.
+    fn restore(&mut self, KnownStatus { circuit, clock }: &KnownStatus, details: &CircuitDetails) {
+        let state = circuit.underlying_state();
+        let (reason, half_opens_at) = match &circuit.mode {
+            Some(mode) => (
+                underlying_reason(circuit),
+                mode.underlying.expires_at.map(|at| clock.to_instant(at)),
+            ),
+            None => (details.reason.clone(), details.retry_at),
+        };
         let policy = self.machine.status(&self.name).map(|circuit| circuit.policy);
-        if details.state == Some(StateName::Closed)
+        if state == StateName::Closed
             && let Some(policy) = policy
             // The failures can be those of a class.
             && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
         {
-            let failures = details.failure_count.min(policy.max_attempts.saturating_sub(1));
+            let failures = circuit.failure_count.min(policy.max_attempts.saturating_sub(1));
             let run = Summary::of_failures(failures.into());
             self.apply_report(run.into(), None, None);
         }
-        let openings = match details.state {
-            Some(StateName::Open) => details.openings_in_a_row.saturating_sub(1),
-            Some(StateName::HalfOpen) => details.openings_in_a_row.max(1),
-            Some(StateName::Closed) | None => 0,
+        let openings = match state {
+            StateName::Open => circuit.openings_in_a_row.saturating_sub(1),
+            StateName::HalfOpen => circuit.openings_in_a_row.max(1),
+            StateName::Closed => 0,
         };
         for _ in 0..openings.min(MAX_OPENINGS) {
-            self.open(Some(Expiry::Ms(1)), details.reason.clone());
+            self.open(Some(Expiry::Ms(1)), reason.clone());
             self.start_time = self.start_time.plus_ms(1);
             self.fire_timers();
         }
-        if details.state == Some(StateName::Open) {
-            let left = details
-                .half_opens_at
-                .map(|at| at.saturating_duration_since(self.started_at));
+        if state == StateName::Open {
+            let left = half_opens_at.map(|at| at.saturating_duration_since(self.started_at));
             let expiry = left.map_or(Expiry::Never, |left| {
                 Expiry::Ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
             });
-            self.open(Some(expiry), details.reason.clone());
+            self.open(Some(expiry), reason);
         }
     }
 
     /// Opens the circuit until `ends_at`, or for the expiry of the policy.
-    pub(crate) fn suspend(&mut self, ends_at: Option<Instant>, reason: Arc<str>) {
+    fn suspend(&mut self, ends_at: Option<Instant>, reason: Arc<str>) {
         let left = ends_at.map(|at| at.saturating_duration_since(Instant::now()));
         let expiry = left.map(|left| Expiry::from(left.max(Duration::from_millis(1))));
         self.open(expiry, Some(reason));
@@ -363,10 +378,7 @@ impl LocalBreaker {
             due_at: self.machine.next_due(),
             skips_successes: !relevance::success_matters(circuit.failure_count)
                 && !counts_successes(&circuit.policy),
-            ramp: circuit.ramp_ends_at.map(|ends_at| {
-                let began_at = circuit.changed_at;
-                (Ramp { began_at, ends_at }, circuit.policy.ramp_min)
-            }),
+            ramp: Ramp::of(&circuit),
         });
     }
 
@@ -432,9 +444,7 @@ impl LocalBreaker {
 
 impl Closed {
     fn admit(&self, now: ClusterTime) -> Admission {
-        let rejection = self
-            .ramp
-            .and_then(|(ramp, min)| ramp.reject(min, now, self.generation));
+        let rejection = self.ramp.and_then(|ramp| ramp.reject(now, self.generation));
         rejection.unwrap_or(Admission {
             admitted: true,
             state: StateName::Closed,
@@ -458,13 +468,12 @@ mod tests {
     use brama_core::report::Outcome;
 
     use super::*;
+    use crate::cache::tests::{status, view};
 
-    fn details(state: StateName, policy: EffectivePolicy) -> CircuitDetails {
-        CircuitDetails {
-            state: Some(state),
-            generation: 7,
-            policy: Arc::new(policy),
-            ..CircuitDetails::unknown()
+    fn known(state: StateName, policy: EffectivePolicy) -> CircuitStatus {
+        CircuitStatus {
+            policy,
+            ..status(state, 7, 1)
         }
     }
 
@@ -478,13 +487,13 @@ mod tests {
         }
     }
 
-    fn local_breaker(details: &CircuitDetails) -> LocalBreaker {
-        LocalBreaker::new(&CircuitName::new(None, "alone").unwrap(), details, None, None)
+    fn local_breaker(status: &CircuitStatus) -> LocalBreaker {
+        LocalBreaker::new(&status.name, &CircuitDetails::of(&view(status)), None, None)
     }
 
     #[test]
     fn a_circuit_without_failures_for_days_still_opens() {
-        let mut breaker = local_breaker(&details(StateName::Closed, quick()));
+        let mut breaker = local_breaker(&known(StateName::Closed, quick()));
         breaker.start_time = breaker.start_time.plus_ms(3 * 24 * 3600 * 1000);
         for _ in 0..3 {
             let call = breaker.acquire().unwrap();
@@ -495,9 +504,9 @@ mod tests {
 
     #[test]
     fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
-        let closed = CircuitDetails {
+        let closed = CircuitStatus {
             failure_count: 2,
-            ..details(StateName::Closed, quick())
+            ..known(StateName::Closed, quick())
         };
         let mut breaker = local_breaker(&closed);
         let call = breaker.acquire().unwrap();
@@ -533,11 +542,11 @@ mod tests {
 
     #[test]
     fn an_opening_keeps_its_remaining_time() {
-        let open = CircuitDetails {
+        let open = CircuitStatus {
             openings_in_a_row: 1,
-            half_opens_at: Some(Instant::now() + Duration::from_millis(60)),
-            reason: Some("open for long".into()),
-            ..details(StateName::Open, quick())
+            expires_at: Some(ClusterTime::from_micros(1_060_000)),
+            last_reason: Some("open for long".into()),
+            ..known(StateName::Open, quick())
         };
         let mut breaker = local_breaker(&open);
         let rejected = breaker.acquire().unwrap();
@@ -546,16 +555,16 @@ mod tests {
         std::thread::sleep(Duration::from_millis(70));
         assert!(breaker.acquire().unwrap().admitted);
 
-        let without_expiry = CircuitDetails {
-            half_opens_at: None,
-            ..details(StateName::Open, quick())
+        let without_expiry = CircuitStatus {
+            expires_at: None,
+            ..known(StateName::Open, quick())
         };
         let rejected = local_breaker(&without_expiry).acquire().unwrap();
         assert_eq!((rejected.admitted, rejected.retry_after_ms), (false, None));
 
-        let half_open = CircuitDetails {
+        let half_open = CircuitStatus {
             openings_in_a_row: 3,
-            ..details(StateName::HalfOpen, quick())
+            ..known(StateName::HalfOpen, quick())
         };
         let probe = local_breaker(&half_open).acquire().unwrap();
         assert!(probe.admitted && probe.permit.is_some());
@@ -568,7 +577,7 @@ mod tests {
             max_expiry_ms: Some(400),
             ..quick()
         };
-        let mut breaker = local_breaker(&details(StateName::Closed, policy));
+        let mut breaker = local_breaker(&known(StateName::Closed, policy));
         for expected in [StateName::Closed, StateName::Closed, StateName::Open] {
             let call = breaker.acquire().unwrap();
             breaker.report(Outcome::Failure.into(), call.generation, None);
@@ -578,7 +587,12 @@ mod tests {
 
     #[test]
     fn irrelevant_successes_are_skipped_and_an_unknown_circuit_has_the_built_in_policy() {
-        let mut breaker = local_breaker(&CircuitDetails::unknown());
+        let mut breaker = LocalBreaker::new(
+            &CircuitName::new(None, "alone").unwrap(),
+            &CircuitDetails::default(),
+            None,
+            None,
+        );
         let revision = breaker.machine.revision();
         for _ in 0..1000 {
             let call = breaker.acquire().unwrap();
@@ -605,7 +619,7 @@ mod tests {
             ..EffectivePolicy::default()
         };
         let name = CircuitName::new(None, "alone").unwrap();
-        let unknown = CircuitDetails::unknown();
+        let unknown = CircuitDetails::default();
         let breaker = LocalBreaker::new(&name, &unknown, Some(&own), Some(&defaults));
         let policy = breaker.machine.status(&name).unwrap().policy;
         assert_eq!((policy.max_attempts, policy.expiry), (2, Expiry::Ms(40)));
@@ -650,7 +664,7 @@ mod tests {
             // One process cannot have two reporters.
             policy.min_reporters = 2;
             change(&mut policy);
-            local_breaker(&details(StateName::Closed, policy))
+            local_breaker(&known(StateName::Closed, policy))
         };
         let every_second_fails = || {
             let outcomes = [Outcome::Success, Outcome::Failure].into_iter().cycle();
@@ -691,9 +705,9 @@ mod tests {
             expiry: Expiry::Ms(5000),
             ..quick()
         };
-        let closed = CircuitDetails {
+        let closed = CircuitStatus {
             failure_count: 45,
-            ..details(StateName::Closed, policy)
+            ..known(StateName::Closed, policy)
         };
         let failures = || std::iter::repeat_with(|| Outcome::Failure.into());
         assert_eq!(calls_until_open(&mut local_breaker(&closed), failures()), 5);
@@ -709,9 +723,9 @@ mod tests {
             ramp_min: 0.001,
             ..quick()
         };
-        let half_open = CircuitDetails {
+        let half_open = CircuitStatus {
             openings_in_a_row: 1,
-            ..details(StateName::HalfOpen, policy)
+            ..known(StateName::HalfOpen, policy)
         };
         let mut breaker = local_breaker(&half_open);
         let probe = breaker.acquire().unwrap();

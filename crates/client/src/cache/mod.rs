@@ -2,11 +2,14 @@
 //! outcomes of calls that are not reported yet.
 //!
 //! ```text
-//!  events of a watch ──► update ──► packed state, details ──► crate::calls::admission
+//!  views ──► update ──► packed state, details ──► crate::calls::admission
 //!
 //!  successes that cannot matter ──► counters ─┐ collected
 //!  all other outcomes ──────────────────► pending outcomes ──► crate::sync::report_task
 //! ```
+//!
+//! While the client is connected, views decide: see docs/protocol.md. The status in a view is for
+//! the [local breaker](local_breaker), and for what programs are shown.
 //!
 //! # Order of outcomes
 //! The cluster gets the outcomes of a circuit as one sequence, in an order that can have happened:
@@ -22,6 +25,7 @@
 //! An outcome belongs to the generation at which its call was admitted. Before the packed state
 //! changes, the outcomes counted so far are collected under the old generation.
 
+mod admission_state;
 pub(crate) mod admitted_call;
 mod call_time;
 mod call_window;
@@ -29,12 +33,13 @@ pub(crate) mod client_state;
 mod closed_limit;
 mod cluster_clock;
 mod counters;
-mod details;
+pub(crate) mod details;
 mod failure_rule;
 mod hold;
-mod known_mode;
 mod local_breaker;
 mod local_policy;
+mod offline_state;
+mod outcome_state;
 pub(crate) mod outcomes;
 mod pace;
 pub(crate) mod packed_state;
@@ -59,13 +64,11 @@ use arc_swap::{ArcSwap, Guard};
 use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
-use brama_proto::v1;
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;
-use slab::Slab;
 use tokio::sync::Notify;
 
-use self::admitted_call::AdmittedCall;
+use self::admission_state::AdmissionState;
 use self::call_time::TimeLimits;
 use self::call_window::CallWindow;
 use self::client_state::ClientState;
@@ -74,15 +77,13 @@ pub(crate) use self::closed_limit::Ramp;
 pub(crate) use self::cluster_clock::ClusterClock;
 use self::counters::{Counter, ThreadCounters};
 pub(crate) use self::details::CircuitDetails;
-use self::hold::{Hold, OwnRun};
-use self::local_breaker::LocalBreaker;
+use self::offline_state::OfflineState;
+use self::outcome_state::OutcomeState;
 use self::packed_state::{PackedState, Tag};
-use self::pending_outcomes::PendingOutcomes;
-use self::permit_backoff::PermitBackoff;
 use self::picker::Picker;
 use self::registration::Registration;
 use self::shown_state::ShownState;
-use self::slow_calls::WatchedCalls;
+pub(crate) use self::update::Source;
 use crate::connectivity::OnUnreachable;
 
 /// One circuit in the cache of a client.
@@ -111,28 +112,25 @@ pub(crate) struct CachedCircuit {
 /// What calls of a closed circuit without failures do not need.
 #[derive(Debug, Default)]
 struct LockedState {
-    /// Calls that hold a [`Permit`](crate::Permit) and were not admitted by a closed circuit.
-    admitted_calls: Slab<AdmittedCall>,
-    watched_calls: WatchedCalls,
-    pending: PendingOutcomes,
-    /// Exists in degraded mode, from the first call on, and while the client is suspended.
-    local_breaker: Option<LocalBreaker>,
-    /// Incremented for each local breaker, so that an outcome is reported only to the one that
-    /// admitted its call.
-    local_breaker_number: u64,
-    /// Whether the local breaker decides although the cluster is reachable, see [`closed_limit`].
-    is_suspended: bool,
-    /// The revision of the last suspension in a view.
-    last_suspension: u64,
-    /// Failures of this process since its last success, in the current generation.
-    own_failures: u32,
-    /// Those of them that have begun no hold, by rule.
-    own_runs: Vec<OwnRun>,
-    hold: Option<Hold>,
-    /// How the node wants reports. `None`: it sends no views.
-    reporting: Option<v1::Reporting>,
-    permit_backoff: PermitBackoff,
+    admission: AdmissionState,
+    outcomes: OutcomeState,
+    offline: OfflineState,
     registration: Registration,
+    /// Whether a stream of `brama.v1.Fleet` has sent a view of the circuit.
+    is_watched: bool,
+}
+
+impl LockedState {
+    /// Whether a hold or a suspension stops the calls of this client.
+    fn stops_own_calls(&self) -> bool {
+        self.admission.hold().is_some() || self.offline.is_suspended()
+    }
+
+    /// A success or another generation ends the consecutive failures of this client.
+    fn end_own_runs(&mut self) {
+        self.admission.end_runs();
+        self.outcomes.end_run();
+    }
 }
 
 impl CachedCircuit {
@@ -150,7 +148,7 @@ impl CachedCircuit {
             packed_state: CachePadded::new(AtomicU64::new(PackedState::new(tag, 0, false).bits())),
             counters: ThreadCounters::new(),
             picker: Picker::new(),
-            details: ArcSwap::from_pointee(CircuitDetails::unknown()),
+            details: ArcSwap::from_pointee(CircuitDetails::default()),
             locked: Mutex::default(),
             became_known: Notify::new(),
             permit_requests: AtomicU32::new(0),
@@ -169,8 +167,8 @@ impl CachedCircuit {
         self.client.on_unreachable
     }
 
-    pub(crate) fn client_info(&self) -> &v1::ClientInfo {
-        &self.client.info
+    pub(crate) fn client(&self) -> &ClientState {
+        &self.client
     }
 
     /// Who sends the requests of the client.
@@ -200,9 +198,11 @@ impl CachedCircuit {
         }
     }
 
+    /// Whether the cluster decides, and with `needs_stream` also keeps the view up to date.
     #[cfg(feature = "testing")]
-    pub(crate) fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self, needs_stream: bool) -> bool {
         !matches!(self.packed_state().tag(), Tag::Unknown | Tag::Degraded)
+            && (!needs_stream || self.locked.lock().is_watched)
     }
 
     /// Waits until the state is known.
@@ -222,14 +222,9 @@ impl CachedCircuit {
         self.client.connectivity.log_if_stopped();
     }
 
-    /// The interval of regular reports that the rates of the circuit need.
-    pub(crate) fn rate_report_interval(&self) -> Option<Duration> {
-        match self.locked.lock().reporting {
-            Some(reporting) => {
-                (reporting.every_ms > 0).then(|| Duration::from_millis(reporting.every_ms.into()))
-            }
-            None => rate_sample::report_interval(&self.details.load().policy),
-        }
+    /// The longest interval of regular reports. `None`: any interval is good enough.
+    pub(crate) fn report_interval(&self) -> Option<Duration> {
+        self.locked.lock().outcomes.report_interval()
     }
 
     pub(crate) fn count_rejection(&self) {

@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use brama_core::Name;
 use brama_core::circuit::StateName;
-use brama_core::policy::EffectivePolicy;
-use brama_core::relevance;
 use brama_core::report::{Outcome, Summary};
 
 use super::admitted_call::{AdmittedCall, HeldPermit};
 use super::counters::Counter;
 use super::failure_rule::FailureRule;
-use super::local_breaker::{LocalBreaker, Transition};
+use super::local_breaker::Transition;
+use super::outcome_state::Kind;
 use super::packed_state::{PackedState, Tag};
 use super::pending_outcomes::PendingOutcomes;
 use super::rate_sample::ReportKind;
@@ -116,7 +115,7 @@ impl CachedCircuit {
         }
         self.add_success(call.state);
         if self.call_window.count() {
-            self.announce_early(&mut self.locked.lock().pending);
+            self.announce_early(&mut self.locked.lock().outcomes.pending);
         }
     }
 
@@ -159,33 +158,29 @@ impl CachedCircuit {
     pub(super) fn record_locked(&self, locked: &mut LockedState, call: AdmittedCall, outcomes: Outcomes) {
         let admitted_in = call.state.reported_generation();
         let state = self.packed_state();
-        self.collect_counted(&mut locked.pending, state);
+        self.collect_counted(&mut locked.outcomes.pending, state);
         let details = self.details.load();
-        let rule = FailureRule::of(&outcomes, &details.policy);
-        let (pending, reports) = (&mut locked.pending, &self.client.reports);
+        let reporting = *locked.outcomes.reporting();
+        let rule = FailureRule::of(&outcomes, &details.rules, &reporting);
+        let kind = Kind::of(&outcomes.summary, rule.as_ref());
+        let (pending, reports) = (&mut locked.outcomes.pending, &self.client.reports);
         match call.permit {
             HeldPermit::Cluster(permit) => {
                 reports.add_recorded(pending.append_probe(admitted_in, permit, outcomes));
                 self.announce(pending);
             }
             HeldPermit::None => {
-                let mut matters = Relevance::of(&outcomes.summary, rule.as_ref(), &details.policy);
-                let is_result = matches!(matters.kind, Kind::Success | Kind::Failure);
                 let is_sampled = pending.is_sampled && state.is_closed();
-                let of_failure = locked.reporting.filter(|_| matches!(matters.kind, Kind::Failure));
                 let is_picked = is_sampled
-                    && is_result
-                    && self
-                        .picker
-                        .picks(of_failure.map_or(1.0, |reporting| reporting.failure_factor));
-                if let Some(reporting) = locked.reporting.filter(|_| is_result) {
-                    matters.is_urgent =
-                        reporting.failures && (!is_sampled || matches!(matters.kind, Kind::Failure));
-                }
+                    && match kind {
+                        Kind::Success => self.picker.picks(1.0),
+                        Kind::Failure => self.picker.picks(reporting.failure_factor),
+                        Kind::Slow | Kind::Ignored => false,
+                    };
                 let is_current = state.is_closed()
                     && state.generation() == call.state.generation()
                     && details.counts_outcomes();
-                let own_failure = (is_current && matches!(matters.kind, Kind::Failure)).then(|| Outcomes {
+                let own_failure = (is_current && kind == Kind::Failure).then(|| Outcomes {
                     is_unpicked: is_sampled && !is_picked,
                     ..outcomes.clone()
                 });
@@ -208,7 +203,7 @@ impl CachedCircuit {
                 if self.call_window.count() || is_picked {
                     self.announce_early(pending);
                 }
-                self.recorded(locked, state, call, matters);
+                self.recorded(locked, state, call, kind);
                 if let Some(failure) = own_failure {
                     self.count_own_failure(locked, &failure);
                 }
@@ -220,12 +215,14 @@ impl CachedCircuit {
             } => {
                 // If the circuit is closed in the cluster, the client is suspended.
                 let decides_alone = !state.is_closed();
-                let is_closed = locked.local_breaker.as_ref().is_some_and(LocalBreaker::is_closed);
-                if decides_alone && is_closed {
-                    pending.end_window(&details.policy, Instant::now());
+                let is_closed = locked
+                    .offline
+                    .breaker()
+                    .is_some_and(|breaker| breaker.is_closed());
+                if let Some(policy) = details.policy().filter(|_| decides_alone && is_closed) {
+                    pending.end_window(policy, Instant::now());
                 }
-                let matters = Relevance::of(&outcomes.summary, rule.as_ref(), &details.policy);
-                let reported = if outcomes.summary.slow > 0 && details.policy.slow_call_duration_ms == 0 {
+                let reported = if kind == Kind::Slow && details.rules.slow_limit.is_none() {
                     // Only the program has this option yet, and perhaps the cluster does not know
                     // it.
                     Outcome::Ignored.into()
@@ -233,8 +230,11 @@ impl CachedCircuit {
                     outcomes.clone()
                 };
                 reports.add_recorded(pending.append(admitted_in, reported, rule));
-                let is_current = locked.local_breaker_number == number;
-                match locked.local_breaker.as_mut().filter(|_| is_current) {
+                if !decides_alone && permit.is_some() {
+                    // The cluster answers a failed probe with the next suspension.
+                    self.announce(pending);
+                }
+                match locked.offline.breaker_with(number) {
                     Some(breaker) => {
                         let transition = breaker.report(outcomes, generation, permit);
                         if transition != Transition::None {
@@ -242,10 +242,10 @@ impl CachedCircuit {
                             self.on_local_transition(locked, transition, state);
                         }
                         if !decides_alone {
-                            self.recorded(locked, self.packed_state(), call, matters);
+                            self.recorded(locked, self.packed_state(), call, kind);
                         }
                     }
-                    None => self.recorded(locked, state, call, matters),
+                    None => self.recorded(locked, state, call, kind),
                 }
             }
         }
@@ -255,9 +255,9 @@ impl CachedCircuit {
     fn on_local_transition(&self, locked: &mut LockedState, transition: Transition, state: StateName) {
         if transition == Transition::Closed {
             if !self.packed_state().is_closed() {
-                locked.pending.mark_stale();
+                locked.outcomes.pending.mark_stale();
             }
-            if locked.is_suspended {
+            if locked.offline.is_suspended() {
                 self.end_suspension(locked);
             }
         }
@@ -265,32 +265,32 @@ impl CachedCircuit {
     }
 
     /// Updates whether the next success matters, and reports at once what can change a decision.
-    fn recorded(&self, locked: &mut LockedState, state: PackedState, call: AdmittedCall, outcome: Relevance) {
+    fn recorded(&self, locked: &mut LockedState, state: PackedState, call: AdmittedCall, kind: Kind) {
         let details = self.details.load();
         let is_closed = match state.tag() {
             Tag::Closed => details.counts_outcomes(),
             // Calls from before the mode count for the circuit underneath.
-            Tag::Open => details.mode.is_some() && details.counts_outcomes(),
+            Tag::Open => details.has_mode && details.counts_outcomes(),
             _ => false,
         };
         let is_counted = is_closed && state.generation() == call.state.generation();
-        match outcome.kind {
-            Kind::Failure if is_counted => locked.own_failures = locked.own_failures.saturating_add(1),
+        let is_urgent = locked.outcomes.is_urgent(kind);
+        match kind {
+            Kind::Failure if is_counted => locked.outcomes.on_failure(),
             Kind::Success if is_counted && state.success_matters() => {
-                locked.own_failures = 0;
-                locked.own_runs.clear();
+                locked.outcomes.on_success();
+                locked.end_own_runs();
             }
-            Kind::Slow if is_counted && outcome.is_urgent => return self.announce(&mut locked.pending),
+            Kind::Slow if is_counted && is_urgent => return self.announce(&mut locked.outcomes.pending),
             // The state of the circuit was not known: the cluster counts the failure.
             Kind::Failure if call.state.reported_generation().is_none() => {
-                return self.announce(&mut locked.pending);
+                return self.announce(&mut locked.outcomes.pending);
             }
             _ => return,
         }
-        let success_matters = relevance::success_matters(locked.own_failures);
-        self.set_packed_state(state.with_success_matters(success_matters));
-        if outcome.is_urgent {
-            self.announce(&mut locked.pending);
+        self.set_packed_state(state.with_success_matters(locked.outcomes.awaits_success()));
+        if is_urgent {
+            self.announce(&mut locked.outcomes.pending);
         }
     }
 
@@ -322,7 +322,7 @@ impl CachedCircuit {
 
     /// Adds what the counters have counted to the client's [`ReportStats`](crate::ReportStats).
     pub(crate) fn update_stats(&self) {
-        self.collect_counted(&mut self.locked.lock().pending, self.packed_state());
+        self.collect_counted(&mut self.locked.lock().outcomes.pending, self.packed_state());
     }
 
     /// Passes the pending items to `take`, in order, as long as `has_room` returns true. Returns
@@ -334,11 +334,11 @@ impl CachedCircuit {
         mut take: impl FnMut(Item),
     ) -> bool {
         let mut locked = self.locked.lock();
-        let pending = &mut locked.pending;
+        let has_rates = locked.outcomes.reporting().rates;
+        let pending = &mut locked.outcomes.pending;
         let state = self.packed_state();
         self.collect_counted(pending, state);
-        let policy = &self.details.load().policy;
-        if relevance::has_rate_rules(policy) {
+        if has_rates {
             let kind = if self.call_window.is_full() {
                 ReportKind::Regular
             } else {
@@ -347,7 +347,7 @@ impl CachedCircuit {
             if kind == ReportKind::Regular {
                 self.call_window.clear();
             }
-            pending.add_samples(kind, state.reported_generation(), policy);
+            pending.add_samples(kind, state.reported_generation(), &self.details.load());
         }
         while !pending.is_empty() {
             if !has_room() {
@@ -359,43 +359,7 @@ impl CachedCircuit {
             }
         }
         pending.is_announced = false;
-        if let Some(hold) = &mut locked.hold {
-            hold.is_sent = true;
-        }
+        locked.admission.on_sent();
         true
-    }
-}
-
-/// What the outcome of a call can change.
-#[derive(Clone, Copy, Debug)]
-struct Relevance {
-    kind: Kind,
-    /// Whether a rule can decide by it before the next regular report.
-    is_urgent: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Kind {
-    Success,
-    Failure,
-    Slow,
-    Ignored,
-}
-
-impl Relevance {
-    fn of(summary: &Summary, rule: Option<&FailureRule>, policy: &EffectivePolicy) -> Self {
-        let kind = match rule {
-            Some(FailureRule::Ignored) => Kind::Ignored,
-            Some(_) => Kind::Failure,
-            None if summary.successes > 0 => Kind::Success,
-            None if summary.slow > 0 => Kind::Slow,
-            None => Kind::Ignored,
-        };
-        let is_urgent = match kind {
-            Kind::Success | Kind::Failure => relevance::failure_matters(policy),
-            Kind::Slow => policy.slow_as_failure && policy.failure_count_threshold > 0,
-            Kind::Ignored => false,
-        };
-        Self { kind, is_urgent }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct PendingOutcomes {
     last_rule: Option<FailureRule>,
     pub(super) unreported_calls: UnreportedCalls,
     pub(super) unreported_results: UnreportedCalls,
-    /// Whether the policy has a window of calls, which needs their order.
+    /// Whether the view asks for the order of the calls.
     pub(super) keeps_order: bool,
     /// Whether only picked calls count for consecutive failures, see [`super::picker`].
     pub(super) is_sampled: bool,
@@ -219,11 +219,14 @@ impl PendingOutcomes {
 #[cfg(test)]
 mod tests {
     use brama_core::Name;
+    use brama_core::circuit::StateName;
     use brama_core::limits::MAX_CLASSES;
     use brama_core::policy::ClassRule;
     use brama_core::report::Outcome;
 
     use super::*;
+    use crate::cache::CircuitDetails;
+    use crate::cache::tests::{status, view};
 
     struct Test {
         pending: PendingOutcomes,
@@ -247,7 +250,11 @@ mod tests {
         }
 
         fn add(&mut self, outcomes: Outcomes) {
-            let rule = FailureRule::of(&outcomes, &self.policy);
+            let mut status = status(StateName::Closed, 1, 1);
+            status.policy = self.policy.clone();
+            let view = view(&status);
+            let rules = CircuitDetails::of(&view).rules;
+            let rule = FailureRule::of(&outcomes, &rules, &view.message.report.unwrap());
             let recorded = self.pending.append(Some(1), outcomes, rule);
             assert_eq!(recorded.dropped, 0);
         }

@@ -12,7 +12,7 @@ use crate::random;
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause after refused permits. An event of the circuit resets it.
+/// The pause after refused permits. A new view of the circuit resets it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PermitBackoff {
     refusals: u32,
@@ -43,8 +43,12 @@ impl CachedCircuit {
     /// Returns false if no request may be sent now: as many are in progress as the circuit has
     /// permits, or the cluster has just refused one.
     pub(crate) fn begin_permit_request(&self) -> bool {
-        let max = self.details.load().policy.half_open_max_probes;
-        if !self.locked.lock().permit_backoff.allows_request() {
+        let max = self
+            .details
+            .load()
+            .policy()
+            .map_or(1, |policy| policy.half_open_max_probes);
+        if !self.locked.lock().admission.permit_backoff.allows_request() {
             return false;
         }
         let may_begin = self.permit_requests.fetch_add(1, Ordering::Relaxed) < max;
@@ -57,7 +61,7 @@ impl CachedCircuit {
     /// Asks for no permit during this time. A whole fleet learns at once that a circuit is
     /// half-open, and only one of its clients gets the permit.
     pub(crate) fn delay_permit_requests(&self, delay: Duration) {
-        self.locked.lock().permit_backoff.until = Some(Instant::now() + delay);
+        self.locked.lock().admission.permit_backoff.until = Some(Instant::now() + delay);
     }
 
     pub(crate) fn end_permit_request(&self) {
@@ -66,7 +70,11 @@ impl CachedCircuit {
 
     /// The cluster refused a permit. `free_in`: when it expects to have one again.
     pub(crate) fn permit_refused(&self, free_in: Option<Duration>, min_pause: Duration) {
-        self.locked.lock().permit_backoff.refused(free_in, min_pause);
+        self.locked
+            .lock()
+            .admission
+            .permit_backoff
+            .refused(free_in, min_pause);
     }
 }
 

@@ -4,13 +4,13 @@
 //! consecutive.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
 
 use brama_core::report::{Outcome, Summary};
 use brama_proto::v1;
 
+use super::CachedCircuit;
+use super::outcome_state::OutcomeState;
 use super::packed_state::PackedState;
-use super::{CachedCircuit, LockedState};
 use crate::random;
 
 /// 2^32 divided by the golden ratio. Its multiples are spread evenly.
@@ -48,33 +48,30 @@ impl CachedCircuit {
     /// Reports a success that is counted already.
     #[cold]
     pub(super) fn pick_success(&self, admitted_at: PackedState) {
-        let pending = &mut self.locked.lock().pending;
+        let pending = &mut self.locked.lock().outcomes.pending;
         self.collect_counted(pending, self.packed_state());
         pending.pick(admitted_at.reported_generation(), &Summary::of(Outcome::Success));
         self.announce_early(pending);
     }
 
-    /// Reports as the node says. `None`: the node sends no views, and the policy says it.
-    pub(crate) fn set_reporting(&self, reporting: Option<v1::Reporting>) {
-        let mut locked = self.locked.lock();
-        self.collect_counted(&mut locked.pending, self.packed_state());
-        locked.reporting = reporting;
-        self.apply_share(&mut locked);
-        if let Some(reporting) = reporting.filter(|reporting| reporting.every_ms > 0) {
-            self.client
-                .rate_reports
-                .shorten(Duration::from_millis(reporting.every_ms.into()));
+    /// Reports as a view says. The caller sets the packed state afterwards.
+    pub(super) fn set_reporting(&self, outcomes: &mut OutcomeState, reporting: v1::Reporting) {
+        self.collect_counted(&mut outcomes.pending, self.packed_state());
+        outcomes.set_reporting(reporting);
+        self.apply_share(outcomes);
+        self.call_window.set_max_calls(reporting.every_calls);
+        if let Some(interval) = outcomes.report_interval() {
+            self.client.short_interval.shorten(interval);
         }
     }
 
     /// The limit for the shares of all circuits has changed.
     pub(crate) fn update_share(&self) {
-        self.apply_share(&mut self.locked.lock());
+        self.apply_share(&self.locked.lock().outcomes);
     }
 
-    fn apply_share(&self, locked: &mut LockedState) {
-        let share = locked.reporting.and_then(|reporting| reporting.share);
-        locked.pending.is_sampled = share.is_some();
+    fn apply_share(&self, outcomes: &OutcomeState) {
+        let share = outcomes.reporting().share;
         let share = share.unwrap_or(0.0).min(self.client.pace.max_share());
         self.picker
             .threshold

@@ -1,7 +1,7 @@
 //! Reports the calls for rates, so that the times of reports do not bias them.
 //!
 //! Failures are reported at once and successes later. The rate over what has arrived would be too
-//! high. So if the policy has rate rules, an early report adds nothing to the rates (its items have
+//! high. So if the view asks for rates, an early report adds nothing to the rates (its items have
 //! an empty sample), and the next regular one has a sample with all calls since the regular one
 //! before it.
 
@@ -11,17 +11,13 @@ use std::time::Duration;
 
 use brama_core::Name;
 use brama_core::limits::MAX_OUTCOMES;
-use brama_core::policy::{ClassRule, EffectivePolicy, Window};
-use brama_core::relevance;
 use brama_core::report::{CallResults, Order, Sample, Summary};
 use tokio::sync::Notify;
 
+use super::details::{CircuitDetails, Rules};
 use super::pending_item::PendingItem;
 use super::pending_outcomes::PendingOutcomes;
 use crate::reports::details::{joined_order, known_order};
-
-/// The shortest interval of regular reports that a window causes.
-const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Why the outcomes of a circuit are reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,21 +37,9 @@ pub(super) struct UnreportedCalls {
     order: Order,
 }
 
-/// The longest interval of regular reports for the rates of this policy: a tenth of its window.
-/// `None`: any interval is good enough.
-pub(crate) fn report_interval(policy: &EffectivePolicy) -> Option<Duration> {
-    match policy.window {
-        Window::Ms(ms) if relevance::has_rate_rules(policy) => {
-            Some(Duration::from_millis(ms / 10).max(MIN_INTERVAL))
-        }
-        _ => None,
-    }
-}
-
-/// How often the report task must send regular reports for rates: for the shortest window of all
-/// circuits.
+/// The shortest `every_ms` in the views of all circuits.
 #[derive(Debug)]
-pub(crate) struct RateReports {
+pub(crate) struct ShortInterval {
     /// In milliseconds; [`NEVER`].
     interval: AtomicU64,
     shortened: Notify,
@@ -63,7 +47,7 @@ pub(crate) struct RateReports {
 
 const NEVER: u64 = u64::MAX;
 
-impl Default for RateReports {
+impl Default for ShortInterval {
     fn default() -> Self {
         Self {
             interval: AtomicU64::new(NEVER),
@@ -72,8 +56,8 @@ impl Default for RateReports {
     }
 }
 
-impl RateReports {
-    /// `None`: no circuit needs them.
+impl ShortInterval {
+    /// `None`: no circuit has one.
     pub(crate) fn interval(&self) -> Option<Duration> {
         match self.interval.load(Ordering::Relaxed) {
             NEVER => None,
@@ -89,13 +73,11 @@ impl RateReports {
         }
     }
 
-    /// Replaces the interval, unless it was shortened meanwhile.
-    pub(crate) fn replace(&self, before: Option<Duration>, interval: Option<Duration>) {
-        let ms = |interval: Option<Duration>| interval.map_or(NEVER, millis);
-        let (before, interval) = (ms(before), ms(interval));
-        let _ = self
-            .interval
-            .compare_exchange(before, interval, Ordering::Relaxed, Ordering::Relaxed);
+    /// Sets the interval to what `find` returns, or to a shorter one that a view sets meanwhile.
+    pub(crate) fn recompute(&self, find: impl FnOnce() -> Option<Duration>) {
+        self.interval.store(NEVER, Ordering::Relaxed);
+        self.interval
+            .fetch_min(find().map_or(NEVER, millis), Ordering::Relaxed);
     }
 
     /// Waits until the interval is shorter.
@@ -114,18 +96,36 @@ impl PendingOutcomes {
         &mut self,
         kind: ReportKind,
         generation: Option<u64>,
-        policy: &EffectivePolicy,
+        details: &CircuitDetails,
     ) {
         let items = &mut self.items;
+        let report = SampledReport {
+            kind,
+            generation,
+            rules: &details.rules,
+            needs_order: self.keeps_order,
+        };
         self.unreported_calls
-            .add_samples(items, |item| &mut item.calls, kind, generation, policy);
+            .add_samples(items, |item| &mut item.calls, report);
         // A number of failures needs no samples. They would move its failures within a window of
-        // calls, only because the policy also has a limit for slow calls.
-        if policy.failure_rate_threshold > 0.0 || policy.failure_count_threshold == 0 {
+        // calls, only because the policy also has a limit for slow calls. Views do not say this.
+        let only_counts = details
+            .policy()
+            .is_some_and(|policy| policy.failure_rate_threshold == 0.0 && policy.failure_count_threshold > 0);
+        if !only_counts {
             self.unreported_results
-                .add_samples(items, |item| &mut item.results, kind, generation, policy);
+                .add_samples(items, |item| &mut item.results, report);
         }
     }
+}
+
+/// A report whose items get samples.
+#[derive(Clone, Copy)]
+struct SampledReport<'a> {
+    kind: ReportKind,
+    generation: Option<u64>,
+    rules: &'a Rules,
+    needs_order: bool,
 }
 
 impl UnreportedCalls {
@@ -134,10 +134,9 @@ impl UnreportedCalls {
         &mut self,
         items: &mut VecDeque<PendingItem>,
         counted: fn(&mut PendingItem) -> &mut CallResults,
-        kind: ReportKind,
-        generation: Option<u64>,
-        policy: &EffectivePolicy,
+        report: SampledReport<'_>,
     ) {
+        let generation = report.generation;
         if self.generation != generation {
             // The rates begin again.
             *self = Self {
@@ -156,7 +155,7 @@ impl UnreportedCalls {
             if calls.sample.is_some() {
                 continue;
             }
-            let (order, summary) = for_rates(calls, policy);
+            let (order, summary) = for_rates(calls, report.rules);
             if summary.sample().calls == 0 {
                 continue;
             }
@@ -166,7 +165,7 @@ impl UnreportedCalls {
             }
         }
         let sample = self.calls.sample();
-        if kind == ReportKind::Early || sample.calls == 0 {
+        if report.kind == ReportKind::Early || sample.calls == 0 {
             return;
         }
         // The item of an earlier regular report can still wait, with its own sample.
@@ -182,7 +181,7 @@ impl UnreportedCalls {
         if let Some(last) = items.back_mut().map(counted) {
             // A sample that says the same as the summary is left out.
             last.sample = (sample != last.summary.sample()).then_some(sample);
-            let needs_order = matches!(policy.window, Window::Calls(_)) && !sample.is_run();
+            let needs_order = report.needs_order && !sample.is_run();
             last.order = order.filter(|_| needs_order).unwrap_or_default();
         }
     }
@@ -198,8 +197,8 @@ impl UnreportedCalls {
 }
 
 /// Calls as the rates count them: without failures of ignored classes.
-fn for_rates(calls: &CallResults, policy: &EffectivePolicy) -> (Order, Summary) {
-    let is_ignored = |(class, _): &&(Name, u64)| policy.classes.get(class) == Some(&ClassRule::Ignored);
+fn for_rates(calls: &CallResults, rules: &Rules) -> (Order, Summary) {
+    let is_ignored = |(class, _): &&(Name, u64)| rules.class(Some(class)).is_some_and(|rule| rule.ignored);
     let ignored: u64 = calls
         .classes
         .iter()
@@ -224,6 +223,7 @@ fn for_rates(calls: &CallResults, policy: &EffectivePolicy) -> (Order, Summary) 
 #[cfg(test)]
 mod tests {
     use brama_core::circuit::StateName;
+    use brama_core::policy::{ClassRule, EffectivePolicy, Window};
     use brama_core::report::Outcome;
 
     use super::*;
@@ -346,14 +346,15 @@ mod tests {
     #[test]
     fn the_interval_is_a_tenth_of_the_window() {
         let interval = |window, rate| {
-            report_interval(&EffectivePolicy {
-                window,
-                failure_rate_threshold: rate,
-                ..EffectivePolicy::default()
-            })
+            with_policy(|policy| (policy.window, policy.failure_rate_threshold) = (window, rate))
+                .report_interval()
         };
-        assert_eq!(interval(Window::Ms(1000), 0.5), Some(MIN_INTERVAL));
-        assert_eq!(interval(Window::Ms(60_000), 0.5), Some(Duration::from_secs(6)));
+        assert_eq!(interval(Window::Ms(1000), 0.5), Some(Duration::from_millis(100)));
+        assert_eq!(
+            interval(Window::Ms(60_000), 0.5),
+            Some(Duration::from_secs(1)),
+            "at most"
+        );
         assert_eq!(interval(Window::Ms(1000), 0.0), None);
         assert_eq!(interval(Window::Calls(100), 0.5), None);
     }

@@ -73,6 +73,16 @@ impl Registration {
         self.was_registered = false;
     }
 
+    /// The cluster had the circuit, and does not have it any more.
+    pub(super) fn on_missing(&mut self, was_unregistered: bool) {
+        // The program may be registering it again.
+        if was_unregistered && self.answer != Answer::Awaited {
+            self.forget();
+        } else if !was_unregistered {
+            self.on_removed();
+        }
+    }
+
     /// The policy for the local breaker. `None`: that of the cluster applies.
     ///
     /// `is_known`: the cluster has sent the circuit.
@@ -189,17 +199,6 @@ impl CachedCircuit {
         self.locked.lock().registration.forget();
     }
 
-    /// Somebody has unregistered the circuit before `revision`, unless the program has registered
-    /// it again since.
-    pub(crate) fn on_unregistered_before(&self, revision: u64) {
-        if self.is_missing_at(revision) {
-            let mut locked = self.locked.lock();
-            if locked.registration.answer != Answer::Awaited {
-                locked.registration.forget();
-            }
-        }
-    }
-
     /// Whether a snapshot at `revision` without the circuit means that it was removed, perhaps by
     /// somebody who does not want this program to register it again.
     pub(crate) fn is_missing_at(&self, revision: u64) -> bool {
@@ -210,12 +209,12 @@ impl CachedCircuit {
 
     fn update_local_policy(&self, locked: &mut LockedState) {
         let is_known = self.details.load().state.is_some();
-        if let Some(breaker) = &mut locked.local_breaker
+        if let Some(breaker) = locked.offline.breaker()
             && let Some(policy) = locked.registration.local_policy(is_known)
         {
             breaker.set_policy(policy);
             let slow_limit = breaker.slow_call_duration();
-            self.set_slow_limit(locked, slow_limit);
+            self.set_slow_limit(&mut locked.outcomes, slow_limit);
         }
     }
 }

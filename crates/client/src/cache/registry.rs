@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use brama_core::CircuitName;
+use brama_proto::{convert, v1};
 use hashbrown::{Equivalent, HashMap};
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
 use tokio::sync::Notify;
 
-use super::CachedCircuit;
 use super::client_state::ClientState;
+use super::details::View;
+use super::{CachedCircuit, Source};
 use crate::error::Error;
 
 /// Circuits of one client. Each takes about a kilobyte, and a name in the watch.
@@ -93,6 +95,32 @@ impl Registry {
         }
         self.added.notify_one();
         Ok(circuit)
+    }
+
+    /// Takes the views and the pace in the response to a `Sync`.
+    pub(crate) fn on_response(&self, response: v1::SyncResponse) {
+        if let Some(pace) = response.pace {
+            self.set_max_share(pace.max_share);
+        }
+        if response.views.is_empty() || !response.has_quorum || self.client.connectivity.has_stopped() {
+            return;
+        }
+        let (header, cached_cluster) = (response.header.unwrap_or_default(), self.client.cluster_id());
+        if !cached_cluster.is_empty() && cached_cluster != header.cluster_id {
+            // Only a stream changes over to another cluster.
+            return;
+        }
+        let time = convert::cluster_time(&header.cluster_time.unwrap_or_default());
+        let clock = self.client.observe_time(time);
+        // The stream logs errors and invalid views.
+        for view in response.views.into_iter().filter(|view| view.error.is_none()) {
+            if let Ok(name) = convert::circuit_name(view.name.as_ref())
+                && let Some(circuit) = self.get(&name)
+                && let Ok(view) = View::received(view, clock)
+            {
+                circuit.update(view, Source::Sync);
+            }
+        }
     }
 
     /// Limits the share of picked calls of all circuits.

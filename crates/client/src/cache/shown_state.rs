@@ -117,7 +117,7 @@ impl CachedCircuit {
             Tag::Degraded => "this client",
             // It is suspended, see `closed_limit`.
             Tag::Closed if is_open => "this client",
-            _ if self.details.load().mode.is_some() => "an operator",
+            _ if self.details.load().has_mode => "an operator",
             _ => "the cluster",
         };
         match (was_open, is_open) {

@@ -17,10 +17,11 @@ use tokio::sync::Notify;
 // The clock of timeouts, which a test can pause.
 use tokio::time::Instant;
 
+use super::CachedCircuit;
 use super::admitted_call::AdmittedCall;
 use super::call_time::StartTime;
+use super::outcome_state::OutcomeState;
 use super::outcomes::Outcomes;
-use super::{CachedCircuit, LockedState};
 use crate::time::sleep_until;
 
 const INDEX_BITS: u32 = 14;
@@ -124,15 +125,15 @@ impl WatchedCalls {
 
 impl CachedCircuit {
     /// Sets the `slow_call_duration` in effect.
-    pub(super) fn set_slow_limit(&self, locked: &mut LockedState, limit: Option<Duration>) {
+    pub(super) fn set_slow_limit(&self, outcomes: &mut OutcomeState, limit: Option<Duration>) {
         if self.time_limits.set_slow_limit(limit) {
-            self.schedule_check(&mut locked.watched_calls);
+            self.schedule_check(&mut outcomes.watched_calls);
         }
     }
 
     /// Watches a call whose time is measured.
     pub(super) fn watch(&self, call: AdmittedCall) -> AdmittedCall {
-        let watched = &mut self.locked.lock().watched_calls;
+        let watched = &mut self.locked.lock().outcomes.watched_calls;
         let Some(place) = watched.add(call) else {
             return call;
         };
@@ -158,16 +159,16 @@ impl CachedCircuit {
     /// scheduled.
     fn count_slow_calls(&self, check_at: Instant) {
         let mut locked = self.lock_to_change();
-        if locked.watched_calls.check_at != Some(check_at) {
+        if locked.outcomes.watched_calls.check_at != Some(check_at) {
             // The limit has changed, and with it the time.
             return;
         }
         while let Some(limit) = self.time_limits.slow_limit()
-            && let Some(call) = locked.watched_calls.next_slow(limit)
+            && let Some(call) = locked.outcomes.watched_calls.next_slow(limit)
         {
             self.record_locked(&mut locked, call, Outcomes::slow(limit));
         }
-        self.schedule_check(&mut locked.watched_calls);
+        self.schedule_check(&mut locked.outcomes.watched_calls);
     }
 
     /// Ends the measurement of a call. `None`: it is a slow probe, which has failed already.
@@ -186,7 +187,7 @@ impl CachedCircuit {
     #[cold]
     fn end_watch_of_timed(&self, mut ended: EndedCall, started_at: StartTime) -> Option<EndedCall> {
         if let Some(place) = started_at.place() {
-            ended = self.locked.lock().watched_calls.remove(place)?;
+            ended = self.locked.lock().outcomes.watched_calls.remove(place)?;
         }
         let slow_limit = self.time_limits.slow_limit().filter(|_| !ended.was_slow);
         if let Some((limit, started_at)) = slow_limit.zip(ended.call.started_at)
@@ -326,8 +327,8 @@ mod tests {
         circuit.dropped(hanging);
         pass(5000).await;
         assert_eq!(counted(&circuit), (0, 0, 0));
-        assert!(circuit.locked.lock().watched_calls.calls.is_empty());
-        assert!(circuit.locked.lock().watched_calls.slow.is_empty());
+        assert!(circuit.locked.lock().outcomes.watched_calls.calls.is_empty());
+        assert!(circuit.locked.lock().outcomes.watched_calls.slow.is_empty());
         assert!(circuit.client.slow_call_timers.timers.lock().by_time.is_empty());
     }
 

@@ -9,6 +9,8 @@ use brama_core::report::{Outcome, Summary};
 use brama_core::{ClusterTime, SharedMetadata};
 use proptest::prelude::*;
 
+use super::admitted_call::AdmittedCall;
+use super::details::View;
 use super::rate_sample::ReportKind;
 use super::*;
 use crate::reports::item::Item;
@@ -54,6 +56,11 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         slow_failures: 0,
         incident: None,
     }
+}
+
+/// The view of a node with a small fleet.
+pub(crate) fn view(status: &CircuitStatus) -> View {
+    crate::sync::legacy::views::view_of(status.clone(), clock())
 }
 
 pub(crate) fn closed(generation: u64, revision: u64) -> Arc<CachedCircuit> {
@@ -247,9 +254,9 @@ fn older_messages_of_another_node_are_ignored() {
         &event(EventKind::CircuitOpened, StateName::Open, 3, 9, 5),
         &clock(),
     );
-    circuit.update_not_registered(9);
+    circuit.update_not_registered(9, false);
     assert_eq!(state(&circuit), (Tag::Closed, 4));
-    circuit.update_not_registered(11);
+    circuit.update_not_registered(11, false);
     assert_eq!(circuit.packed_state().tag(), Tag::NotRegistered);
     circuit.update_from_status(&status(StateName::Closed, 4, 10), &clock());
     assert_eq!(circuit.packed_state().tag(), Tag::NotRegistered);
@@ -343,4 +350,34 @@ fn waiting_outcomes_are_limited_and_dropped_ones_are_counted() {
     let kept = take_items(&circuit).len() as u64;
     let dropped = circuit.client.reports.dropped.load(Ordering::Relaxed);
     assert_eq!((kept, kept + dropped), (128, 300));
+}
+
+#[test]
+fn the_view_decides_and_not_the_policy_in_its_status() {
+    let circuit = circuit(OnUnreachable::default());
+    let mut streamed = view(&status(StateName::Closed, 1, 1));
+    (streamed.message.hold_after, streamed.message.report) = (2, Some(Default::default()));
+    circuit.update(streamed, Source::Stream);
+    // The response to a request has the same policy, with 5 attempts.
+    circuit.update_from_response(&status(StateName::Closed, 1, 2));
+    end(&circuit, admit(&circuit), Outcome::Failure);
+    assert!(!circuit.client.has_urgent() && circuit.held_until().is_none());
+    end(&circuit, admit(&circuit), Outcome::Failure);
+    assert!(circuit.client.has_urgent() && circuit.held_until().is_some());
+}
+
+#[test]
+fn the_stream_says_how_to_report_while_it_watches() {
+    let circuit = circuit(OnUnreachable::default());
+    let send = |revision, every_ms, source| {
+        let mut view = view(&status(StateName::Closed, 1, revision));
+        view.message.report.as_mut().unwrap().every_ms = every_ms;
+        circuit.update(view, source);
+        circuit.report_interval().map(|interval| interval.as_millis())
+    };
+    assert_eq!(send(1, 300, Source::Sync), Some(300));
+    assert_eq!(send(2, 200, Source::Stream), Some(200));
+    assert_eq!(send(9, 300, Source::Sync), Some(200));
+    assert_eq!(send(3, 0, Source::Stream), None, "also with an older view");
+    assert_eq!(circuit.details().revision, 9);
 }

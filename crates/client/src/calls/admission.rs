@@ -350,7 +350,7 @@ fn decide_degraded(cached: &CachedCircuit) -> CachedDecision {
                 state: details.state.unwrap_or(StateName::Open),
                 reason: Some(Arc::from("the cluster is unreachable")),
                 retry_after: Some(Duration::from_secs(1)),
-                opened_at: details.opened_at,
+                opened_at: details.opened_at(),
                 generation: details.generation,
             })
         }
@@ -376,7 +376,7 @@ fn reject(cached: &CachedCircuit, state: StateName) -> Rejection {
         state,
         reason: details.reason.clone(),
         retry_after: details.retry_after(std::time::Instant::now()),
-        opened_at: details.opened_at,
+        opened_at: details.opened_at(),
         generation: details.generation,
     }
 }
@@ -455,15 +455,7 @@ async fn request_permit(
     let Some(mut request) = PermitRequest::begin(cached) else {
         return Err(reject(cached, StateName::HalfOpen).into());
     };
-    match send_acquire(
-        client,
-        Some(cached.client_info()),
-        cached.name(),
-        request.permit,
-        deadline,
-    )
-    .await
-    {
+    match send_acquire(client, Some(cached), cached.name(), request.permit, deadline).await {
         Ok((admission, pause)) => {
             request.may_be_granted = false;
             if admission.admitted {
@@ -542,22 +534,33 @@ impl Drop for PermitRequest<'_> {
 }
 
 /// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
-/// See [`fleet::acquire`].
+/// `cached`: set if the client decides about the call. Also returns the shortest pause after a
+/// refusal.
 async fn send_acquire(
     client: &Client,
-    info: Option<&v1::ClientInfo>,
+    cached: Option<&CachedCircuit>,
     name: &CircuitName,
     permit: PermitId,
     deadline: Instant,
 ) -> Result<(Admission, Duration), RequestError> {
-    let request = v1::AcquireRequest {
+    let acquire = v1::AcquireRequest {
         name: Some(name.into()),
         permit_id: to_proto::permit(permit),
     };
-    let send = |channel, request| fleet::acquire(client.pool(), channel, info, request);
-    let (response, pause) =
-        retry::call(client.pool(), request.idempotency(), deadline, request, send).await?;
-    from_proto::admission(response)
+    let idempotency = acquire.idempotency();
+    let request = v1::SyncRequest {
+        client: cached.map(|cached| cached.client().info.clone()),
+        circuits: cached.map(CachedCircuit::wanted).into_iter().collect(),
+        acquire: vec![acquire],
+        with_status: true,
+        ..Default::default()
+    };
+    let send = |channel, request| fleet::acquire(client.pool(), channel, request);
+    let (answer, response) = retry::call(client.pool(), idempotency, deadline, request, send).await?;
+    let pause_ms = response.permits.first().map_or(0, |permit| permit.pause_ms);
+    let pause = Duration::from_millis(pause_ms.into());
+    client.registry().on_response(response);
+    from_proto::admission(answer)
         .map(|admission| (admission, pause))
         .map_err(|error| RequestError {
             error,

@@ -229,8 +229,8 @@ fn acquire_if_closed(
 fn compare_policy(circuit: &Circuit, new_policy: Option<Box<Policy>>) {
     if let (Some(policy), Some(cached)) = (new_policy, circuit.used()) {
         let details = cached.details();
-        if details.state.is_some() {
-            policy_differences::warn(circuit.name(), &policy, &details.policy);
+        if let Some(known) = details.policy() {
+            policy_differences::warn(circuit.name(), &policy, known);
         }
     }
 }

@@ -71,10 +71,12 @@ impl SessionIds {
         *ids = [id, ids[0]];
     }
 
-    pub(crate) fn contain_any(&self, ids: &[u128]) -> bool {
+    /// `ids`: as in messages.
+    pub(crate) fn contain_any(&self, ids: &[Vec<u8>]) -> bool {
         let own = *self.0.lock();
         // 0 stands for no session.
-        own.iter().any(|id| *id != 0 && ids.contains(id))
+        let mut own = own.into_iter().filter(|id| *id != 0);
+        own.any(|own| ids.iter().any(|id| *id == own.to_be_bytes()))
     }
 }
 
@@ -108,6 +110,7 @@ struct Pending {
     first_sent: Instant,
     may_be_applied: bool,
     can_wait: bool,
+    circuits: Vec<v1::WantedCircuit>,
 }
 
 /// The answer to a batch.
@@ -116,7 +119,8 @@ pub(crate) struct Acknowledgement {
     revision: u64,
     /// Only `Fleet.Sync` refuses single items.
     pub(crate) items: Vec<Result<ItemReply, v1::ReportError>>,
-    pub(crate) pace: Option<v1::Pace>,
+    /// For its views and its pace.
+    pub(crate) response: v1::SyncResponse,
 }
 
 impl Acknowledgement {
@@ -185,14 +189,18 @@ impl Reporter {
     /// # Errors
     /// [`ReportError`]. Only with [`Pending`](ReportError::Pending) the session keeps the items.
     pub async fn report(&mut self, items: Vec<Item>) -> Result<BatchReply, ReportError> {
-        self.send(items, false).await.map(Acknowledgement::into_reply)
+        self.send(items, false, Vec::new())
+            .await
+            .map(Acknowledgement::into_reply)
     }
 
     /// As [`Reporter::report`]. `can_wait`: the node may hold the batch for a moment.
+    /// `circuits`: those whose views the response has if they have changed.
     pub(crate) async fn send(
         &mut self,
         items: Vec<Item>,
         can_wait: bool,
+        circuits: Vec<v1::WantedCircuit>,
     ) -> Result<Acknowledgement, ReportError> {
         let reconnect_at = self.pool.reconnect_at.lock().take_if(|_| can_wait);
         if let Some(at) = reconnect_at {
@@ -216,6 +224,7 @@ impl Reporter {
             first_sent: Instant::now(),
             may_be_applied: false,
             can_wait,
+            circuits,
         });
         self.send_pending().await
     }
@@ -268,6 +277,8 @@ impl Reporter {
                 session: Some(session),
                 items: pending.items.clone(),
                 can_wait: pending.can_wait,
+                circuits: pending.circuits.clone(),
+                with_status: true,
                 ..Default::default()
             };
             let (pool, lacked_rights) = (&*self.pool, &self.lacked_rights);
@@ -289,6 +300,10 @@ impl Reporter {
                 Err(failed) => failed,
             };
             pending.may_be_applied = before || failed.may_be_applied;
+            if matches!(failed.error, Error::OutcomeUnknown { .. }) {
+                // Many views can take longer than a short timeout. The outcomes matter more.
+                pending.circuits.clear();
+            }
             match failed.error {
                 error if is_temporary(&error) => return Err(ReportError::Pending(error)),
                 error if pending.may_be_applied => return Err(self.give_up(error)),
@@ -305,7 +320,7 @@ impl Reporter {
 
     fn acknowledged(&mut self, response: v1::SyncResponse) -> Result<Acknowledgement, ReportError> {
         self.sequence += 1;
-        let header = response.header.unwrap_or_default();
+        let header = response.header.clone().unwrap_or_default();
         self.cluster_id = header.cluster_id;
         let merged_into = self
             .pending
@@ -328,7 +343,7 @@ impl Reporter {
             items: items
                 .collect::<Result<_, _>>()
                 .map_err(ReportError::OutcomeUnknown)?,
-            pace: response.pace,
+            response,
         })
     }
 

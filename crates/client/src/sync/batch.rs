@@ -41,6 +41,11 @@ impl Batch {
 
     pub(super) fn add(&mut self, item: Item, origin: Origin) {
         self.bytes += item.cost_bytes();
+        if let Origin::Circuit(circuit) = &origin {
+            // The request names the circuit a second time.
+            let name = circuit.name();
+            self.bytes += name.identifier.len() + name.scope.as_ref().map_or(0, |scope| scope.len());
+        }
         #[cfg(feature = "metrics")]
         {
             crate::metrics::add_outcomes(&item.0);
@@ -60,6 +65,17 @@ impl Batch {
     pub(super) fn append(&mut self, other: Self) {
         self.items.extend(other.items);
         self.origins.extend(other.origins);
+    }
+
+    /// The cached circuits of the items. Those of a circuit follow each other, so it comes once.
+    pub(super) fn circuits(&self) -> Vec<Arc<CachedCircuit>> {
+        let circuits = self.origins.iter().filter_map(|origin| match origin {
+            Origin::Circuit(circuit) => Some(circuit.clone()),
+            Origin::Caller(_) => None,
+        });
+        let mut circuits: Vec<_> = circuits.collect();
+        circuits.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        circuits
     }
 
     pub(super) fn outcomes(&self) -> u64 {

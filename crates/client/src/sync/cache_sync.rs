@@ -31,8 +31,6 @@ pub(crate) struct CacheSync {
     pub(crate) registry: Arc<Registry>,
     pub(crate) state: Arc<ClientState>,
     pub(crate) unreachable_after: Duration,
-    /// See [`legacy::policy_refresh`].
-    pub(crate) policy_interval: Duration,
 }
 
 /// When and where the next watch is opened.

@@ -7,12 +7,12 @@ use std::time::Duration;
 use brama_core::CircuitName;
 use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_proto::v1;
-use brama_proto::v1::fleet_client::FleetClient;
 use futures::StreamExt;
 use futures::stream::{BoxStream, SelectAll};
 use tonic::Status;
 
 use crate::cache::CachedCircuit;
+use crate::transport::fleet;
 use crate::transport::pool::Pool;
 
 /// The tags of views.
@@ -82,10 +82,7 @@ async fn open(
             circuits,
             ..request.clone()
         };
-        let mut stream = FleetClient::new(channel.clone())
-            .watch(request)
-            .await?
-            .into_inner();
+        let mut stream = fleet::client(channel.clone()).watch(request).await?.into_inner();
         let mut more = true;
         while more {
             let message = stream.message().await?.ok_or_else(ended)?;
@@ -105,11 +102,9 @@ async fn open(
 }
 
 fn wanted(circuit: &CachedCircuit, tags: &Tags) -> v1::WantedCircuit {
-    let details = circuit.details();
     v1::WantedCircuit {
-        name: Some(circuit.name().into()),
+        // The view of a `Sync` does not say how a client with a stream reports.
         tag: tags.get(circuit.name()).cloned().unwrap_or_default(),
-        seen: details.state.map_or(0, |_| details.revision),
-        register: None,
+        ..circuit.wanted()
     }
 }

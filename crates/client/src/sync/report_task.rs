@@ -8,9 +8,11 @@
 //!
 //! A batch begins at once if a caller waits, or if an outcome can change a decision: a failure, a
 //! success after one, the end of a probe. Other outcomes wait for at most `report_interval`, or for
-//! a tenth of the circuit's window if that is shorter (see [`crate::cache::rate_sample`]). A
-//! program with constant failures would send a batch in each round trip, so a [`RateLimit`]
-//! applies. In a large fleet, the node sets a longer interval, and only picked calls begin a batch.
+//! `every_ms` of the circuit's view if that is shorter. A program with constant failures would send
+//! a batch in each round trip, so a [`RateLimit`] applies. In a large fleet, the node sets a longer
+//! interval, and only picked calls begin a batch.
+//!
+//! The response has the views of the batch's circuits that have changed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -103,7 +105,7 @@ impl ReportQueue {
             report_interval,
             collect_at: None,
             has_collected: false,
-            collect_rates_at: None,
+            collect_short_at: None,
             rate_limit: RateLimit::default(),
             denied: DeniedScopes::default(),
         };
@@ -192,8 +194,8 @@ struct ReportTask {
     /// When the outcomes of all circuits are collected.
     collect_at: Option<Instant>,
     has_collected: bool,
-    /// When those of circuits with short windows are collected. `None`: there are no such circuits.
-    collect_rates_at: Option<Instant>,
+    /// When those of circuits with a short interval are collected. `None`: there are no such circuits.
+    collect_short_at: Option<Instant>,
     rate_limit: RateLimit,
     denied: DeniedScopes,
 }
@@ -235,12 +237,14 @@ impl ReportTask {
         let collect_at = *self
             .collect_at
             .get_or_insert_with(|| Instant::now() + random_delay(interval, has_collected));
-        let rate_interval = self.client.rate_reports.interval();
-        self.collect_rates_at = rate_interval.filter(|rates| *rates < interval).map(|rates| {
-            let at = self.collect_rates_at;
-            at.unwrap_or_else(|| Instant::now() + random_delay(rates, false))
+        let short = self.client.short_interval.interval();
+        self.collect_short_at = short.filter(|short| *short < interval).map(|short| {
+            // The interval can have become shorter since the time was set.
+            let now = Instant::now();
+            let at = self.collect_short_at.filter(|at| *at <= now + short);
+            at.unwrap_or_else(|| now + random_delay(short, false))
         });
-        let collect_rates = sleep_until(self.collect_rates_at);
+        let collect_short = sleep_until(self.collect_short_at);
         let client = &self.client;
         let allowed_at = self.rate_limit.next_at();
         let urgent = async {
@@ -256,11 +260,11 @@ impl ReportTask {
             // The rare ones first: on a busy machine, there may always be urgent outcomes.
             biased;
             () = tokio::time::sleep_until(collect_at) => self.collect(),
-            () = collect_rates => self.collect_rates(),
+            () = collect_short => self.collect_short(),
             count = queue.recv_many(received, QUEUE_CAPACITY) => return count > 0,
             () = urgent => self.rate_limit.count(),
             // The next call of this function has the new interval.
-            () = client.rate_reports.shortened() => {}
+            () = client.short_interval.shortened() => {}
         }
         true
     }
@@ -279,19 +283,21 @@ impl ReportTask {
         self.circuits = all.map(|circuit| (circuit, ReportKind::Regular)).collect();
     }
 
-    /// Puts the outcomes of circuits with short windows into the next batches.
-    fn collect_rates(&mut self) {
-        let before = self.client.rate_reports.interval();
-        let mut shortest: Option<Duration> = None;
-        for circuit in self.registry.all() {
-            let interval = circuit.rate_report_interval();
-            if let Some(interval) = interval.filter(|rates| *rates < self.interval()) {
-                shortest = Some(shortest.map_or(interval, |shortest| shortest.min(interval)));
-                self.circuits.push_back((circuit, ReportKind::Regular));
-            }
-        }
-        self.client.rate_reports.replace(before, shortest);
-        self.collect_rates_at = shortest.map(|rates| Instant::now() + random_delay(rates, true));
+    /// Puts the outcomes of circuits with a short interval into the next batches.
+    fn collect_short(&mut self) {
+        let regular = self.interval();
+        self.client.short_interval.recompute(|| {
+            let intervals = self.registry.all().into_iter().filter_map(|circuit| {
+                let interval = circuit.report_interval()?;
+                if interval < regular {
+                    self.circuits.push_back((circuit, ReportKind::Regular));
+                }
+                Some(interval)
+            });
+            intervals.min()
+        });
+        let short = self.client.short_interval.interval();
+        self.collect_short_at = short.map(|short| Instant::now() + random_delay(short, true));
     }
 
     fn next_batch(&mut self) -> Batch {
@@ -341,11 +347,7 @@ impl ReportTask {
     /// for it.
     async fn send(&mut self, mut batch: Batch, queue: &mpsc::Receiver<Message>) -> Vec<oneshot::Sender<()>> {
         let flushes = std::mem::take(&mut batch.flushes);
-        let circuit = |origin: &Origin| match origin {
-            Origin::Circuit(circuit) => Some(circuit.clone()),
-            Origin::Caller(_) => None,
-        };
-        let circuits: Vec<_> = batch.origins.iter().filter_map(circuit).collect();
+        let circuits = batch.circuits();
         let not_found = self.send_items(batch, queue).await;
         circuits.iter().for_each(|circuit| circuit.on_batch_done());
         let (registered, unknown) = self.register(not_found, queue).await;
@@ -385,7 +387,11 @@ impl ReportTask {
         let mut pauses = pauses();
         self.reporter
             .set_dropped_outcomes(counters.dropped.load(Ordering::Relaxed));
-        let mut result = self.reporter.send(batch.items.clone(), batch.can_wait).await;
+        let wanted = batch.circuits().iter().map(|circuit| circuit.wanted()).collect();
+        let mut result = self
+            .reporter
+            .send(batch.items.clone(), batch.can_wait, wanted)
+            .await;
         while let Err(ReportError::Pending(error)) = &result {
             if queue.is_closed() {
                 tracing::warn!(%error, outcomes, "the client was dropped before its outcomes were reported");
@@ -403,9 +409,7 @@ impl ReportTask {
                 if reply.items.first().is_some_and(Result::is_ok) {
                     self.denied.remove(&first);
                 }
-                if let Some(pace) = reply.pace {
-                    self.registry.set_max_share(pace.max_share);
-                }
+                self.registry.on_response(reply.response);
                 Ok(reply.items)
             }
             Err(ReportError::OutcomeUnknown(error)) => {

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 use super::cache_sync::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
 use super::denied_scopes::DeniedScopes;
 use super::open_views::{Opened, Tags, ViewRequest, ViewStreams, open_views};
-use crate::cache::ClusterClock;
+use crate::cache::details::View;
+use crate::cache::{ClusterClock, Source};
 use crate::error::Error;
 use crate::random;
 use crate::time::sleep_until;
@@ -64,7 +65,7 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
     sync.registry
         .all()
         .iter()
-        .for_each(|circuit| circuit.set_reporting(None));
+        .for_each(|circuit| circuit.end_watching());
 }
 
 impl ViewSync<'_> {
@@ -235,7 +236,7 @@ impl ViewSync<'_> {
         true
     }
 
-    fn on_view(&mut self, mut view: v1::CircuitView, clock: &ClusterClock) -> Result<(), Error> {
+    fn on_view(&mut self, view: v1::CircuitView, clock: &ClusterClock) -> Result<(), Error> {
         let name = convert::circuit_name(view.name.as_ref())?;
         let (Some(circuit), Some(streams)) = (self.sync.registry.get(&name), &mut self.streams) else {
             return Ok(());
@@ -252,15 +253,13 @@ impl ViewSync<'_> {
             self.plan.open_within(DENIED_RETRY);
         }
         streams.tags.remove(&name);
-        match view.status.take() {
-            Some(status) => {
-                circuit.update_from_view(&view, from_proto::circuit(status)?, clock);
-                if view.admit() == v1::Admit::Ask && self.sync.pool.is_crowded() {
-                    circuit.delay_permit_requests(self.sync.pool.patience().mul_f64(random::random()));
-                }
-                streams.tags.insert(name, view.tag);
-            }
-            None => circuit.update_from_missing(&view),
+        let (admit, tag) = (view.admit(), view.tag.clone());
+        circuit.update(View::received(view, *clock)?, Source::Stream);
+        if admit == v1::Admit::Ask && self.sync.pool.is_crowded() {
+            circuit.delay_permit_requests(self.sync.pool.patience().mul_f64(random::random()));
+        }
+        if admit != v1::Admit::Missing {
+            streams.tags.insert(name, tag);
         }
         Ok(())
     }

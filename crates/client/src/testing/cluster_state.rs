@@ -1,19 +1,26 @@
 //! The state of the fake cluster, and its clock.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use brama_core::command::{Batch, Bootstrap, ClusterId, Command};
+use brama_core::event::{Event, EventSubkind};
 use brama_core::event_log::KeptEvent;
 use brama_core::limits::MAX_FIRE;
 use brama_core::reply::Reply;
-use brama_core::{ClusterTime, FeatureLevel, Machine, Refusal};
+use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Refusal};
+use brama_proto::{convert, v1, view};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+
+use crate::sync::legacy::views::remove_holds;
 
 /// The only term, because there are no elections.
 const TERM: u64 = 1;
 /// The time at the start. It is not 0, so that a missing time cannot go unnoticed.
 const START: ClusterTime = ClusterTime::from_micros(1_700_000_000_000_000);
+/// No report causes more events.
+const MAX_NEW_EVENTS: usize = 100_000;
 
 /// The real state machine, without a log and without other nodes.
 #[derive(Debug)]
@@ -29,6 +36,8 @@ pub(super) struct ClusterState {
 struct State {
     machine: Machine,
     now: ClusterTime,
+    /// The last `reporter_suspect` event of each circuit.
+    suspicions: HashMap<CircuitName, Event>,
 }
 
 impl ClusterState {
@@ -99,6 +108,31 @@ impl ClusterState {
         self.reachable.send_replace(is_reachable);
     }
 
+    /// A response with the views that the client lacks. Updates `circuits` to what it has then.
+    pub(super) fn views(&self, circuits: &mut [v1::WantedCircuit], with_status: bool) -> v1::SyncResponse {
+        let state = self.state.lock();
+        let views = circuits.iter_mut().filter_map(|wanted| {
+            let mut view = state.view(wanted).filter(|view| view.tag != wanted.tag)?;
+            wanted.tag.clone_from(&view.tag);
+            if view.status.is_some() {
+                wanted.seen = view.revision;
+            }
+            view.status.take_if(|_| !with_status);
+            Some(view)
+        });
+        v1::SyncResponse {
+            header: Some(v1::ResponseHeader {
+                cluster_id: state.machine.cluster_id().unwrap_or_default().to_string(),
+                revision: state.machine.revision(),
+                cluster_time: Some(convert::timestamp(state.now)),
+                ..Default::default()
+            }),
+            has_quorum: true,
+            views: views.collect(),
+            ..Default::default()
+        }
+    }
+
     /// Up to 256 events after a revision.
     pub(super) fn events_after(&self, revision: u64) -> Vec<KeptEvent> {
         self.read(|machine| machine.events_after(revision, 256).unwrap_or_default())
@@ -110,6 +144,7 @@ impl State {
         let mut state = Self {
             machine: Machine::new(),
             now: START,
+            suspicions: HashMap::new(),
         };
         let bootstrap = Command::Bootstrap(Box::new(Bootstrap {
             cluster_id: ClusterId(crate::random::random()),
@@ -127,8 +162,42 @@ impl State {
             commands: vec![command],
             random: 0,
         };
+        let before = self.machine.revision();
         let reply = self.machine.apply(TERM, &batch).pop();
+        for event in self
+            .machine
+            .events_after(before, MAX_NEW_EVENTS)
+            .unwrap_or_default()
+        {
+            if let (Some(name), Some(EventSubkind::ReporterSuspect)) = (&event.name, event.subkind) {
+                self.suspicions.insert(name.clone(), Event::clone(&event));
+            }
+        }
         reply.unwrap_or(Ok(Reply::Done))
+    }
+
+    /// `None`: the name is invalid.
+    fn view(&self, wanted: &v1::WantedCircuit) -> Option<v1::CircuitView> {
+        let name = convert::circuit_name(wanted.name.as_ref()).ok()?;
+        let mut view = view::of_machine(&self.machine, &name, self.now, None);
+        remove_holds(&mut view);
+        if let Some(event) = self.suspicions.get(&name) {
+            view.suspension = view::suspension(event, &view, self.now);
+        }
+        let unregistered_at = self
+            .machine
+            .unregistered_at(&name)
+            .filter(|_| view.status.is_none());
+        view.unregistered = wanted.seen > 0 && unregistered_at.is_some_and(|at| at > wanted.seen);
+        // The clock jumps, so countdowns are sent again. So is the status after each event: a test
+        // that cuts the cluster off expects the local breaker to begin with the exact counts.
+        let last_event = view.status.as_ref().map(|status| status.revision);
+        let cluster = self.machine.cluster_id().map(|id| id.0);
+        view.tag = view::tag(
+            &view,
+            (cluster, self.now.as_micros(), last_event, unregistered_at),
+        );
+        Some(view)
     }
 
     fn run_until(&mut self, until: ClusterTime) {

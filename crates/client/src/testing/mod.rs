@@ -51,9 +51,12 @@
 
 mod cluster_state;
 mod control;
+mod fleet;
 #[cfg(feature = "macros")]
 pub(crate) mod scope;
 mod services;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +72,7 @@ use brama_core::{CircuitName, Metadata};
 use brama_proto::v1::circuits_server::CircuitsServer;
 use brama_proto::v1::control_server::ControlServer;
 use brama_proto::v1::events_server::EventsServer;
+use brama_proto::v1::fleet_server::FleetServer;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -110,15 +114,24 @@ impl FakeCluster {
     /// # Errors
     /// No port is free.
     pub async fn start() -> std::io::Result<Self> {
+        Self::start_with(true).await
+    }
+
+    /// `serves_views`: see [`Services::serves_views`].
+    async fn start_with(serves_views: bool) -> std::io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let state = Arc::new(ClusterState::new());
-        let services = Services { state: state.clone() };
+        let services = Services {
+            state: state.clone(),
+            serves_views,
+        };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let server = Server::builder()
             .add_service(CircuitsServer::new(services.clone()))
             .add_service(ControlServer::new(services.clone()))
+            .add_optional_service(serves_views.then(|| FleetServer::new(services.clone())))
             .add_service(EventsServer::new(services));
         tokio::spawn(async move {
             let incoming = TcpListenerStream::new(listener);
@@ -158,10 +171,7 @@ impl FakeCluster {
     /// # Errors
     /// As [`ClientBuilder::connect_lazy`].
     pub fn client_with(&self, settings: ClientBuilder) -> Result<Client, Error> {
-        let mut settings = settings.endpoints([self.address.clone()]);
-        // Tests wait until clients have new policies.
-        settings.policy_interval = Duration::ZERO;
-        let client = settings.connect_lazy()?;
+        let client = settings.endpoints([self.address.clone()]).connect_lazy()?;
         self.clients.lock().push(client.clone());
         Ok(client)
     }
@@ -312,7 +322,7 @@ impl FakeCluster {
         })
     }
 
-    /// Waits until all clients have reported their outcomes and have received all events, for at
+    /// Waits until all clients have reported their outcomes and have received all changes, for at
     /// most 10 s. Returns at once while the cluster is unreachable.
     pub async fn settle(&self) {
         let clients = self.clients.lock().clone();

@@ -15,22 +15,26 @@ use brama_proto::reason::ErrorReason;
 use brama_proto::status::{self, refusal};
 use brama_proto::v1::circuits_server::Circuits;
 use brama_proto::v1::events_server::Events;
-use brama_proto::{convert, v1};
+use brama_proto::{FLEET_HEADER, convert, v1};
 use futures::{Stream, StreamExt};
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::cluster_state::ClusterState;
 use crate::cache::Ramp;
 use crate::random;
+use crate::transport::identify::NO_HOLDS_HEADER;
 
 /// The only node of the fake cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     pub(super) state: Arc<ClusterState>,
+    /// False: it is like a node before `brama.v1.Fleet`.
+    pub(super) serves_views: bool,
 }
 
 pub(super) type RpcResult<T> = Result<Response<T>, Status>;
-type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type Messages<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl Services {
     pub(super) fn apply(&self, command: Result<Command, Refusal>) -> Result<(Reply, u64), Status> {
@@ -63,11 +67,7 @@ impl Services {
     /// During the ramp after the circuit closed, nodes reject a part of the calls.
     fn reject_by_ramp(&self, name: &CircuitName) -> Option<Admission> {
         let circuit = self.state.read(|machine| machine.status(name))?;
-        let ramp = Ramp {
-            began_at: circuit.changed_at,
-            ends_at: circuit.ramp_ends_at?,
-        };
-        ramp.reject(circuit.policy.ramp_min, self.state.now(), circuit.generation)
+        Ramp::of(&circuit)?.reject(self.state.now(), circuit.generation)
     }
 
     fn outcome(&self, command: Result<Command, Refusal>) -> RpcResult<v1::OutcomeResponse> {
@@ -237,7 +237,15 @@ impl Circuits for Services {
                 }
             }
         };
-        Ok(Response::new(response))
+        let mut response = Response::new(response);
+        if self.serves_views {
+            for header in [FLEET_HEADER, NO_HOLDS_HEADER] {
+                response
+                    .metadata_mut()
+                    .insert(header, MetadataValue::from_static("1"));
+            }
+        }
+        Ok(response)
     }
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {

@@ -1,8 +1,6 @@
 //! Sends reports and requests for permits with `Fleet.Sync`, or with the methods of `Circuits` if
 //! the cluster lacks it. Sessions and permits are the same for both, so a retry can use the other.
 
-use std::time::Duration;
-
 use brama_proto::reason::ERROR_DOMAIN;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
@@ -13,6 +11,13 @@ use tonic_types::{ErrorDetails, StatusExt};
 use super::channel::Channel;
 use super::pool::Pool;
 
+/// The views of 1,000 circuits with the longest texts are larger than tonic's default of 4 MiB.
+const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+
+pub(crate) fn client(channel: Channel) -> FleetClient<Channel> {
+    FleetClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
 /// One attempt to report. A request without `client` is not that of a deciding client.
 pub(crate) async fn report(
     pool: &Pool,
@@ -20,7 +25,7 @@ pub(crate) async fn report(
     request: Request<v1::SyncRequest>,
 ) -> Result<Response<v1::SyncResponse>, Status> {
     if pool.has_fleet_protocol() && request.get_ref().client.is_some() {
-        return FleetClient::new(channel).sync(request).await;
+        return client(channel).sync(request).await;
     }
     let request = request.map(|sync| v1::ReportRequest {
         session: sync.session,
@@ -44,36 +49,22 @@ pub(crate) async fn report(
     }))
 }
 
-/// One attempt to get a permit. Also returns the shortest pause after a refusal.
+/// One attempt to get a permit, for the only entry of `acquire`. Also returns the response, for its
+/// views and the pause after a refusal.
 pub(crate) async fn acquire(
     pool: &Pool,
     channel: Channel,
-    client: Option<&v1::ClientInfo>,
-    request: Request<v1::AcquireRequest>,
-) -> Result<Response<(v1::AcquireResponse, Duration)>, Status> {
-    if !pool.has_fleet_protocol() || client.is_none() {
-        return Ok(CircuitsClient::new(channel)
-            .acquire(request)
-            .await?
-            .map(|answer| (answer, Duration::ZERO)));
+    request: Request<v1::SyncRequest>,
+) -> Result<Response<(v1::AcquireResponse, v1::SyncResponse)>, Status> {
+    if !pool.has_fleet_protocol() || request.get_ref().client.is_none() {
+        let request = request.map(|mut sync| sync.acquire.pop().unwrap_or_default());
+        let response = CircuitsClient::new(channel).acquire(request).await?;
+        return Ok(response.map(|answer| (answer, v1::SyncResponse::default())));
     }
-    let request = request.map(|acquire| v1::SyncRequest {
-        client: client.cloned(),
-        acquire: vec![acquire],
-        ..Default::default()
-    });
-    let permit = FleetClient::new(channel)
-        .sync(request)
-        .await?
-        .into_inner()
-        .permits
-        .pop()
-        .unwrap_or_default();
+    let response = client(channel).sync(request).await?.into_inner();
+    let permit = response.permits.first().cloned().unwrap_or_default();
     match permit.answer {
-        Some(answer) => Ok(Response::new((
-            answer,
-            Duration::from_millis(permit.pause_ms.into()),
-        ))),
+        Some(answer) => Ok(Response::new((answer, response))),
         None => Err(status(permit.error.unwrap_or_default())),
     }
 }

@@ -20,12 +20,17 @@ use super::from_proto;
 /// A node that is still recovering its state waits for this long, and then says so.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 
+/// A header of the fake cluster in the response to `GetConfig`: its views have no holds. So the
+/// view that the client makes from the response to `Register` has none either.
+pub(crate) const NO_HOLDS_HEADER: &str = "brama-no-holds";
+
 /// What a node says about its cluster.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterInfo {
     pub(super) defaults: Arc<EffectivePolicy>,
     /// `None`: the node is older than `brama.v1.Fleet`.
     pub(super) has_fleet_protocol: Option<bool>,
+    pub(super) has_holds: bool,
 }
 
 /// Why an endpoint cannot be used.
@@ -64,12 +69,15 @@ pub(super) async fn identify(
                 .metadata()
                 .get(brama_proto::FLEET_HEADER)
                 .map(|value| value == "1");
+            let has_holds =
+                has_fleet_protocol == Some(true) && !response.metadata().contains_key(NO_HOLDS_HEADER);
             let v1::GetConfigResponse { header, policy, .. } = response.into_inner();
             // A new cluster has no feature level before it has an id.
             let policy = policy.filter(|_| header.is_none_or(|header| !header.cluster_id.is_empty()));
             Ok(from_proto::effective(policy).ok().map(|policy| ClusterInfo {
                 defaults: Arc::new(policy),
                 has_fleet_protocol,
+                has_holds,
             }))
         }
         Err(status) if is_from_node(&status) => Ok(None),

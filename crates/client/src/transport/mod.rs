@@ -4,7 +4,7 @@ pub(crate) mod attempt_error;
 pub(crate) mod channel;
 pub(crate) mod fleet;
 pub(crate) mod from_proto;
-mod identify;
+pub(crate) mod identify;
 pub(crate) mod pool;
 pub(crate) mod retry;
 pub(crate) mod to_proto;

@@ -37,7 +37,8 @@ pub(crate) struct Pool {
     nodes: Vec<Node>,
     preferred: AtomicUsize,
     /// What the last new connection has found.
-    pub(crate) has_fleet_protocol: Arc<AtomicBool>,
+    has_fleet_protocol: Arc<AtomicBool>,
+    pub(crate) has_holds: Arc<AtomicBool>,
     /// See [`Pool::patience`].
     patience_ms: AtomicU32,
     /// After the loss of a node, reports that can wait do so until this time.
@@ -92,6 +93,7 @@ impl Pool {
             nodes,
             preferred: AtomicUsize::new(0),
             has_fleet_protocol: Arc::default(),
+            has_holds: Arc::default(),
             patience_ms: AtomicU32::new(0),
             reconnect_at: Mutex::new(None),
             credentials,
@@ -306,6 +308,7 @@ impl Node {
 
 fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
     let (credentials, has_fleet_protocol) = (pool.credentials.clone(), pool.has_fleet_protocol.clone());
+    let has_holds = pool.has_holds.clone();
     let patience = pool.patience();
     let [connect_timeout, identify_timeout] = [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + patience);
     let endpoint = endpoint.connect_timeout(connect_timeout);
@@ -328,6 +331,7 @@ fn connect(endpoint: Endpoint, pool: &Pool) -> Connection {
         match tokio::time::timeout(identify_timeout, identify(channel.clone(), patience)).await {
             Ok(Ok(cluster)) => {
                 if let Some(cluster) = &cluster {
+                    has_holds.store(cluster.has_holds, Ordering::Relaxed);
                     has_fleet_protocol.store(cluster.has_fleet_protocol == Some(true), Ordering::Relaxed);
                 }
                 Ok(NodeChannel {

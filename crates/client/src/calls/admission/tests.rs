@@ -35,7 +35,7 @@ fn each_state_has_its_decision() {
     );
     cached.update_from_status(&status(StateName::HalfOpen, 3, 3), &clock());
     assert!(matches!(decide(&cached), CachedDecision::NeedsPermit));
-    cached.update_not_registered(4);
+    cached.update_not_registered(4, false);
     assert!(matches!(decide(&cached), CachedDecision::NotRegistered));
 }
 
@@ -71,7 +71,7 @@ fn a_degraded_client_decides_as_configured_and_reports_later() {
 #[tokio::test(start_paused = true)]
 async fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     let mut state = ClientState::new(OnUnreachable::LocalBreaker);
-    state.has_fleet_protocol.store(true, Ordering::Relaxed);
+    state.has_holds.store(true, Ordering::Relaxed);
     state.acquire_timeout = Duration::from_secs(60);
     let cached = CachedCircuit::new(CircuitName::new(None, "payment_api").unwrap(), Arc::new(state));
     cached.begin_registration(Policy::new().into()).confirm();
@@ -86,7 +86,7 @@ async fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     assert!(call.as_mut().now_or_never().is_none(), "the call is held");
 
     cached.accept_any_revision();
-    cached.update_not_registered(1);
+    cached.update_not_registered(1, false);
     let result = call.await;
     assert!(!matches!(result, Err(CallError::Cluster(_))), "{result:?}");
 }

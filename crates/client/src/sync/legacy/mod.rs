@@ -1,15 +1,17 @@
-//! Keeps the cache up to date with events, for clusters below feature level 7 and for the fake one.
+//! Keeps the cache up to date with events, for clusters below feature level 7. [`views`] turns them
+//! into views.
 //!
 //! The task has one watch for all circuits in use. If there are new circuits, it opens another
 //! watch for all of them, and drops the old one when the new one has sent its snapshot. If a watch
 //! breaks, the task opens one on the next node. Each watch begins with a snapshot. Messages of two
 //! nodes may overlap; the cache ignores what is older than what it has
-//! ([`CachedCircuit::update_from_status`]). The position in the event log is only needed for
+//! (`CachedCircuit::update`). The position in the event log is only needed for
 //! circuits that are gone ([`removals`]).
 
 mod open_watch;
-pub(crate) mod policy_refresh;
+mod policy_refresh;
 mod removals;
+pub(crate) mod views;
 
 use std::time::Duration;
 
@@ -23,7 +25,6 @@ use futures::future::BoxFuture;
 use self::open_watch::{OpenWatch, OpenedWatch, Position, WatchRequest, open_watch};
 use self::policy_refresh::PolicyRefresh;
 use super::cache_sync::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
-use crate::cache::CachedCircuit;
 use crate::sync::denied_scopes::DeniedScopes;
 use crate::time::sleep_until;
 use crate::transport::attempt_error::Unavailable;
@@ -59,7 +60,7 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
         plan,
         watch: None,
         opening: None,
-        policy_refresh: PolicyRefresh::new(sync.policy_interval),
+        policy_refresh: PolicyRefresh::default(),
         has_quorum: false,
         position: Position {
             cluster_id: sync.state.cluster_id(),
@@ -115,7 +116,7 @@ impl SyncLoop<'_> {
     }
 
     fn on_opened(&mut self, result: Result<OpenedWatch, Unavailable>) {
-        let opened = match result {
+        let mut opened = match result {
             Ok(opened) => opened,
             Err(_) if self.sync.pool.has_fleet_protocol() => return,
             Err(error) => {
@@ -140,25 +141,22 @@ impl SyncLoop<'_> {
             state.set_defaults(defaults);
         }
         state.connectivity.enter_connected(|| {
-            for status in &opened.circuits {
+            for status in &mut opened.circuits {
                 if let Some(circuit) = registry.get(&status.name) {
+                    // Like a view, it includes all events up to the snapshot.
+                    status.revision = opened.revision;
                     circuit.update_from_status(status, &clock);
                 }
             }
             let registered: hashbrown::HashSet<&CircuitName, rustc_hash::FxBuildHasher> =
                 opened.circuits.iter().map(|status| &status.name).collect();
-            for name in &opened.unregistered {
-                if let Some(circuit) = registry.get(name) {
-                    circuit.on_unregistered_before(opened.revision);
-                }
-            }
             for circuit in &opened.requested {
                 if !registered.contains(circuit.name()) {
-                    circuit.update_not_registered(opened.revision);
+                    circuit
+                        .update_not_registered(opened.revision, opened.unregistered.contains(circuit.name()));
                 }
             }
             state.advance_revision(opened.revision);
-            state.advance_policies(opened.revision);
         });
         if registry.len() == opened.requested.len() {
             self.cursor_before_new = None;
@@ -211,22 +209,16 @@ impl SyncLoop<'_> {
         let clock = self.sync.on_contact(self.plan, event.time);
         let Some(name) = &event.name else {
             // The cluster's defaults or a profile changed.
-            return self.refresh_policies(event.revision, true);
+            return self.policy_refresh.request(true);
         };
         let Some(circuit) = self.sync.registry.get(name) else {
             return;
         };
         circuit.update_from_event(&event, &clock);
-        if CachedCircuit::changes_policy(&event) {
-            self.refresh_policies(event.revision, false);
+        if views::changes_policy(&event) {
+            self.policy_refresh.request(false);
         }
         self.sync.state.advance_revision(event.revision);
-    }
-
-    /// The event with this revision changed policies. `for_all`: perhaps those of all circuits.
-    fn refresh_policies(&mut self, revision: u64, for_all: bool) {
-        self.sync.state.expect_policies(revision);
-        self.policy_refresh.request(for_all);
     }
 
     fn on_progress(&mut self, progress: &v1::Progress) {

@@ -10,37 +10,27 @@ use tokio::time::Instant;
 
 use crate::random;
 
-/// The interval, except for clients of a fake cluster.
-pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that follow each other closely are read together.
 const MIN_DELAY: Duration = Duration::from_millis(2);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PolicyRefresh {
-    interval: Duration,
     due_at: Option<Instant>,
     last_at: Option<Instant>,
 }
 
 impl PolicyRefresh {
-    pub(super) fn new(interval: Duration) -> Self {
-        Self {
-            interval,
-            due_at: None,
-            last_at: None,
-        }
-    }
-
     /// An event has changed policies. `for_all`: perhaps those of all circuits. Then all clients of
     /// the cluster have received it.
     pub(super) fn request(&mut self, for_all: bool) {
         let spread = if for_all {
-            self.interval.mul_f64(random::random())
+            INTERVAL.mul_f64(random::random())
         } else {
             Duration::ZERO
         };
         let soon = Instant::now() + spread.max(MIN_DELAY);
-        let at = self.last_at.map_or(soon, |last| soon.max(last + self.interval));
+        let at = self.last_at.map_or(soon, |last| soon.max(last + INTERVAL));
         self.due_at = Some(self.due_at.map_or(at, |due| due.min(at)));
     }
 
@@ -64,7 +54,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_change_is_read_at_once_and_many_changes_together() {
         let began = Instant::now();
-        let mut refresh = PolicyRefresh::new(INTERVAL);
+        let mut refresh = PolicyRefresh::default();
         let mut reads = Vec::new();
         // A bulk command changes a circuit each millisecond.
         for _ in 0..2500 {
@@ -83,7 +73,7 @@ mod tests {
     async fn clients_spread_over_the_interval() {
         let delays: Vec<_> = (0..1000)
             .map(|_| {
-                let mut refresh = PolicyRefresh::new(INTERVAL);
+                let mut refresh = PolicyRefresh::default();
                 refresh.request(true);
                 refresh.due_at().expect("it is due") - Instant::now()
             })
