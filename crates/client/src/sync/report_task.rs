@@ -194,7 +194,7 @@ struct ReportTask {
     /// When the outcomes of all circuits are collected.
     collect_at: Option<Instant>,
     has_collected: bool,
-    /// When those of circuits with a short interval are collected. `None`: there are no such circuits.
+    /// When those of circuits with a short interval are collected. `None`: there are none.
     collect_short_at: Option<Instant>,
     rate_limit: RateLimit,
     denied: DeniedScopes,

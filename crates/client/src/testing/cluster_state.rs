@@ -19,7 +19,7 @@ use crate::sync::legacy::views::remove_holds;
 const TERM: u64 = 1;
 /// The time at the start. It is not 0, so that a missing time cannot go unnoticed.
 const START: ClusterTime = ClusterTime::from_micros(1_700_000_000_000_000);
-/// No report causes more events.
+/// The cluster keeps no more events.
 const MAX_NEW_EVENTS: usize = 100_000;
 
 /// The real state machine, without a log and without other nodes.
@@ -36,6 +36,8 @@ pub(super) struct ClusterState {
 struct State {
     machine: Machine,
     now: ClusterTime,
+    /// The revision of the last event of each circuit. `None`: events that concern all circuits.
+    last_events: HashMap<Option<CircuitName>, u64>,
     /// The last `reporter_suspect` event of each circuit.
     suspicions: HashMap<CircuitName, Event>,
 }
@@ -112,7 +114,7 @@ impl ClusterState {
     pub(super) fn views(&self, circuits: &mut [v1::WantedCircuit], with_status: bool) -> v1::SyncResponse {
         let state = self.state.lock();
         let views = circuits.iter_mut().filter_map(|wanted| {
-            let mut view = state.view(wanted).filter(|view| view.tag != wanted.tag)?;
+            let mut view = state.view(wanted)?;
             wanted.tag.clone_from(&view.tag);
             if view.status.is_some() {
                 wanted.seen = view.revision;
@@ -144,6 +146,7 @@ impl State {
         let mut state = Self {
             machine: Machine::new(),
             now: START,
+            last_events: HashMap::new(),
             suspicions: HashMap::new(),
         };
         let bootstrap = Command::Bootstrap(Box::new(Bootstrap {
@@ -169,6 +172,7 @@ impl State {
             .events_after(before, MAX_NEW_EVENTS)
             .unwrap_or_default()
         {
+            self.last_events.insert(event.name.clone(), event.revision);
             if let (Some(name), Some(EventSubkind::ReporterSuspect)) = (&event.name, event.subkind) {
                 self.suspicions.insert(name.clone(), Event::clone(&event));
             }
@@ -176,9 +180,23 @@ impl State {
         reply.unwrap_or(Ok(Reply::Done))
     }
 
-    /// `None`: the name is invalid.
+    /// `None`: the client has the view, or the name is invalid.
     fn view(&self, wanted: &v1::WantedCircuit) -> Option<v1::CircuitView> {
         let name = convert::circuit_name(wanted.name.as_ref()).ok()?;
+        // The clock jumps, so countdowns are sent again. So is the status after each event: a test
+        // that cuts the cluster off expects the local breaker to begin with the exact counts.
+        let [own, of_all] =
+            [Some(name.clone()), None].map(|name| self.last_events.get(&name).map_or(0, |at| *at));
+        let cluster = self.machine.cluster_id().unwrap_or_default();
+        let tag = format!(
+            "{:x}-{:x}-{:x}",
+            cluster.0 as u32,
+            self.now.as_micros(),
+            own.max(of_all)
+        );
+        if tag == wanted.tag {
+            return None;
+        }
         let mut view = view::of_machine(&self.machine, &name, self.now, None);
         remove_holds(&mut view);
         if let Some(event) = self.suspicions.get(&name) {
@@ -189,15 +207,7 @@ impl State {
             .unregistered_at(&name)
             .filter(|_| view.status.is_none());
         view.unregistered = wanted.seen > 0 && unregistered_at.is_some_and(|at| at > wanted.seen);
-        // The clock jumps, so countdowns are sent again. So is the status after each event: a test
-        // that cuts the cluster off expects the local breaker to begin with the exact counts.
-        let last_event = view.status.as_ref().map(|status| status.revision);
-        let cluster = self.machine.cluster_id().map(|id| id.0);
-        view.tag = view::tag(
-            &view,
-            (cluster, self.now.as_micros(), last_event, unregistered_at),
-        );
-        Some(view)
+        Some(v1::CircuitView { tag, ..view })
     }
 
     fn run_until(&mut self, until: ClusterTime) {

@@ -26,16 +26,9 @@ impl Fleet for Services {
             let Some(v1::CircuitRegistration { policy, metadata }) = wanted.register.clone() else {
                 continue;
             };
-            let views = self
-                .state
-                .views(
-                    &mut [v1::WantedCircuit {
-                        tag: String::new(),
-                        ..wanted.clone()
-                    }],
-                    false,
-                )
-                .views;
+            let mut untagged = [wanted.clone()];
+            untagged[0].tag.clear();
+            let views = self.state.views(&mut untagged, false).views;
             if views
                 .iter()
                 .any(|view| view.admit() == v1::Admit::Missing && !view.unregistered)
@@ -115,7 +108,8 @@ impl Fleet for Services {
                     .as_ref()
                     .filter(|header| header.cluster_id == request.cluster_id)?;
                 message.pace = Some(PACE);
-                if request.with_status {
+                // New defaults change all views.
+                if request.with_status && !message.views.is_empty() {
                     let defaults = state.read(|machine| machine.global_config().1);
                     message.defaults = Some(Box::new((&defaults).into()));
                 }

@@ -73,6 +73,7 @@ use brama_proto::v1::circuits_server::CircuitsServer;
 use brama_proto::v1::control_server::ControlServer;
 use brama_proto::v1::events_server::EventsServer;
 use brama_proto::v1::fleet_server::FleetServer;
+use futures::TryStreamExt;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -134,7 +135,8 @@ impl FakeCluster {
             .add_optional_service(serves_views.then(|| FleetServer::new(services.clone())))
             .add_service(EventsServer::new(services));
         tokio::spawn(async move {
-            let incoming = TcpListenerStream::new(listener);
+            // Views and responses share a connection. One must not wait for the ACK of the other.
+            let incoming = TcpListenerStream::new(listener).inspect_ok(|stream| _ = stream.set_nodelay(true));
             tokio::select! {
                 result = server.serve_with_incoming(incoming) => {
                     if let Err(error) = result {
