@@ -108,6 +108,7 @@ fn report(name: &CircuitName) -> Command {
     Command::Report(ReportBatch {
         session: None,
         items: vec![item],
+        is_deciding: false,
     })
 }
 

@@ -120,6 +120,7 @@ impl Churn {
                     metadata: Default::default(),
                     details: None,
                 }],
+                is_deciding: false,
             }));
         }
         let time = ClusterTime::from_micros(1_000_000_000 + step * 5000);

@@ -20,16 +20,20 @@
 //! transition is recognised as late.
 //!
 //! [`counting`] counts outcomes, and [`rules`] applies the rules beyond `max_attempts`.
+//! [`fleet_rules`] and [`probe_rules`] keep one sick client from deciding for all.
 
 pub(crate) mod controls;
 mod counting;
+pub(crate) mod fleet_rules;
 mod incidents;
 mod policy_changes;
 pub(crate) mod policy_source;
+pub(crate) mod probe_rules;
 mod rule_input;
 mod rules;
 mod shown;
 mod window_rules;
+mod worst_clients;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,6 +43,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::state::StateName;
 
 pub(crate) use self::counting::ReportEffect;
+pub(crate) use self::rule_input::Reporter;
 pub(crate) use self::rules::{Decision, RuleEffect};
 pub(crate) use self::shown::ShownState;
 use crate::circuit::controls::Controls;
@@ -393,6 +398,9 @@ impl Circuit {
             self.enter(State::Closed, now);
         } else {
             self.change_rule_state(|state| state.ramp = None);
+            if let Some(fleet) = self.fleet_mut() {
+                fleet.wait = None;
+            }
         }
         self.transition(EventKind::CircuitClosed, Cause::Manual, previous, None)
     }
@@ -407,6 +415,7 @@ impl Circuit {
         self.is_closed_without_ramp(now)
             && self.longest_run() == 0
             && self.openings_in_a_row == 0
+            && !self.has_stops(now)
             && self.window_figures(policy, now) == WindowFigures::default()
     }
 
@@ -426,6 +435,11 @@ impl Circuit {
     fn enter(&mut self, state: State, now: ClusterTime) {
         if std::mem::discriminant(&state) != std::mem::discriminant(&self.state) {
             self.changed_at = now;
+        }
+        match self.fleet_mut() {
+            Some(fleet) if state == State::Closed => fleet.on_closed(),
+            Some(fleet) => fleet.on_outage(),
+            None => {}
         }
         self.state = state;
         self.generation += 1;

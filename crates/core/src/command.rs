@@ -62,6 +62,9 @@ pub enum Command {
         name: CircuitName,
         /// Chosen by the caller, so that a retry gets the same permit.
         permit: PermitId,
+        /// The session of the deciding client that asks, if the node knows it.
+        #[serde(with = "crate::feature_level::since_8_or_left_out")]
+        session: Option<u128>,
     },
     /// See `Circuits.OpenCircuit`.
     Open {
@@ -379,6 +382,10 @@ pub struct ReportBatch {
     pub session: Option<SessionStamp>,
     /// 1 to [`MAX_REPORT_ITEMS`](crate::limits::MAX_REPORT_ITEMS) items, applied in order.
     pub items: Vec<ReportItem>,
+    /// Whether the session is that of a deciding client, which obeys views. Only such a client can
+    /// be stopped.
+    #[serde(with = "crate::feature_level::since_8_or_left_out")]
+    pub is_deciding: bool,
 }
 
 /// Identifies a batch, so that it is applied exactly once.
@@ -414,7 +421,8 @@ pub struct ReportItem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
     /// The open period of a circuit has ended. From [`FeatureLevel::SEVENTH`] on, also the wait of
-    /// a closed circuit for reporters.
+    /// a closed circuit for reporters, and from [`FeatureLevel::EIGHTH`] on its grace period and its
+    /// wait for the outcomes of other clients.
     Expiry {
         /// The circuit.
         circuit: CircuitId,

@@ -98,9 +98,9 @@ named_enum! {
         /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
         /// `expires_at` (`None`: never). Kind: `Configured`.
         ExpiryChanged = "expiry_changed",
-        /// A rule would open the circuit, but its failures come from fewer reporters than
-        /// `min_reporters`. The clients with these sessions stop calling until `expires_at`, which
-        /// is the length of a first open period later. Kind: `Configured`.
+        /// A rule holds for single clients: other clients succeed, or the failures come from fewer
+        /// reporters than `min_reporters`. The clients with these sessions stop calling until
+        /// `expires_at`. Kind: `Configured`.
         ReporterSuspect = "reporter_suspect",
         /// A report item had neither successes nor failures, but slow, ignored or rejected calls,
         /// results of slow calls, or calls for the rates. `count`: 0. Kind: `Success`.

@@ -80,8 +80,15 @@ impl FeatureLevel {
     /// - Events have the values of changed options. Rejected and ignored calls have an event.
     /// - [`Incident`](crate::incident::Incident)s and [`Webhook`](crate::webhook::Webhook)s.
     pub const SEVENTH: Self = Self(7);
+    /// Differences to the seventh level:
+    ///
+    /// - The [rules for fleets](crate::circuit::fleet_rules), and for their
+    ///   [probes](crate::circuit::probe_rules).
+    /// - With `min_reporters`, a rate must hold without the worst clients.
+    /// - The state machine, not the node, counts unpicked failures in a long run.
+    pub const EIGHTH: Self = Self(8);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::SEVENTH;
+    pub const NEWEST: Self = Self::EIGHTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -103,6 +110,7 @@ impl FeatureLevel {
             Self::FIFTH => "Brama 0.5.0 or later",
             Self::SIXTH => "Brama 0.6.0 or later",
             Self::SEVENTH => "Brama 0.7.0 or later",
+            Self::EIGHTH => "Brama 0.8.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -160,6 +168,10 @@ features! {
     keeps_older_changes: SEVENTH,
     /// Circuits and events have incidents.
     has_incidents: SEVENTH,
+    /// Single clients are stopped, and decisions can wait for the outcomes of other clients.
+    has_fleet_rules: EIGHTH,
+    /// With `min_reporters`, a rate must hold without the worst clients.
+    rates_exclude_worst: EIGHTH,
 }
 
 impl Default for FeatureLevel {
@@ -297,6 +309,7 @@ since!(since_3, since_3_or_left_out, super::FeatureLevel::THIRD);
 since!(since_4, since_4_or_left_out, super::FeatureLevel::FOURTH);
 since!(since_5, since_5_or_left_out, super::FeatureLevel::FIFTH);
 since!(since_7, since_7_or_left_out, super::FeatureLevel::SEVENTH);
+since!(since_8, since_8_or_left_out, super::FeatureLevel::EIGHTH);
 
 #[cfg(test)]
 mod tests {

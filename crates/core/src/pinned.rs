@@ -5,6 +5,7 @@
 //! must read these bytes, and nodes at this level must still write them. New values get new lines.
 //! `PIN=1 cargo test -p brama-core pinned` writes the files again. Review the diff.
 
+mod eighth;
 mod seventh;
 
 use std::collections::BTreeSet;
@@ -51,7 +52,7 @@ use crate::tables::bulk_queue::{BulkQueue, PendingBulk};
 use crate::tables::policy_interner::PolicyInterner;
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 7] = [
+const LEVELS: [(FeatureLevel, &str); 8] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -59,6 +60,7 @@ const LEVELS: [(FeatureLevel, &str); 7] = [
     (FeatureLevel::FIFTH, include_str!("pinned/level_5")),
     (FeatureLevel::SIXTH, include_str!("pinned/level_6")),
     (FeatureLevel::SEVENTH, include_str!("pinned/level_7")),
+    (FeatureLevel::EIGHTH, include_str!("pinned/level_8")),
 ];
 
 #[test]
@@ -152,6 +154,19 @@ fn lines(level: FeatureLevel) -> String {
             let bytes = encode_answer(level, &answer);
             assert_eq!(decode_answer(&bytes).unwrap(), answer);
             add("answer", bytes, &answer);
+        }
+        let mut snapshot = Vec::new();
+        machine.freeze().write_to(&mut snapshot).unwrap();
+        add("snapshot", snapshot, &());
+    }
+    if level >= FeatureLevel::EIGHTH {
+        let mut machine = Machine::new();
+        for batch in eighth::batches(level) {
+            let bytes = encode_batch(level, &batch);
+            assert_eq!(decode_batch(&bytes).unwrap(), batch);
+            add("batch", bytes, &());
+            let answers = machine.apply(7, &batch);
+            assert!(answers.iter().all(Result::is_ok), "{answers:?}");
         }
         let mut snapshot = Vec::new();
         machine.freeze().write_to(&mut snapshot).unwrap();
@@ -442,14 +457,17 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 1 }),
             items: vec![item.clone()],
+            is_deciding: false,
         }),
         Command::Report(ReportBatch {
             session: None,
             items: vec![item, probe],
+            is_deciding: false,
         }),
         Command::Acquire {
             name: payments(),
             permit: PermitId(9),
+            session: None,
         },
         Command::Open {
             name: payments(),
@@ -578,6 +596,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 2 }),
             items: vec![ReportItem { name: mail(), ..item }],
+            is_deciding: false,
         }),
         Command::Open {
             name: mail(),

@@ -10,6 +10,7 @@
 //! Pearls*, column 8).
 
 mod order;
+mod picked;
 
 use serde::{Deserialize, Serialize};
 

@@ -151,6 +151,7 @@ fn snapshots_contain_no_counters() {
         commands: vec![Command::Report(brama_core::command::ReportBatch {
             session: None,
             items: vec![item("a", "S")],
+            is_deciding: false,
         })],
         random: 0,
     };

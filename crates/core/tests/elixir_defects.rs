@@ -257,6 +257,7 @@ fn defect_13_an_invalid_request_affects_no_circuit() {
         Command::Acquire {
             name: unchecked.clone(),
             permit: brama_core::command::PermitId(1),
+            session: None,
         },
         Command::Unregister {
             name: unchecked,

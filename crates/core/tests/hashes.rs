@@ -10,8 +10,8 @@ use brama_core::access::{Credential, Rights};
 use brama_core::bulk::{Bulk, BulkAction};
 use brama_core::circuit::StateName;
 use brama_core::command::{
-    Bootstrap, Caller, CircuitId, Configure, CreateToken, Due, PutProfile, RecordAction, RemoveProfile,
-    ReportItem, RevokeToken, SetMode,
+    Bootstrap, Caller, CircuitId, Configure, CreateToken, Due, PermitId, PutProfile, RecordAction,
+    RemoveProfile, ReportBatch, ReportItem, RevokeToken, SessionStamp, SetMode,
 };
 use brama_core::mode::Mode;
 use brama_core::policy::{AddedOption, ClassRule, Expiry, ExpiryStrategy, Policy, Window};
@@ -65,6 +65,9 @@ fn sample_machine_with(level: FeatureLevel, random: u64, change: impl Fn(Command
     }
     if level >= FeatureLevel::FIFTH {
         commands.extend(changes_of_access_rights());
+    }
+    if level >= FeatureLevel::EIGHTH {
+        commands.extend(commands_of_a_fleet());
     }
     let mut machine = Machine::new();
     if level > FeatureLevel::FIRST {
@@ -219,6 +222,58 @@ fn changes_of_access_rights() -> Vec<Command> {
     ]
 }
 
+/// What the eighth level added: a stop, a wait, a doubtful probe, a grace period, and the shares of
+/// clients in a rate. The commands are 400 ms apart.
+fn commands_of_a_fleet() -> Vec<Command> {
+    let report = |id, sequence, items| {
+        Command::Report(ReportBatch {
+            session: Some(SessionStamp { id, sequence }),
+            items,
+            is_deciding: true,
+        })
+    };
+    let acquire = |client| Command::Acquire {
+        name: name("fleet"),
+        permit: PermitId(client),
+        session: Some(client),
+    };
+    let probe = |client, outcome| ReportItem {
+        permit: Some(PermitId(client)),
+        ..item("fleet", outcome)
+    };
+    let mut rejected = item("fleet", "");
+    rejected.summary.rejected = 1;
+    let rate = Policy::new().min_reporters(2).failure_rate_threshold(0.5);
+    vec![
+        register("fleet", Policy::new().expiry(Expiry::Ms(400))),
+        register("shared", rate),
+        report(22, 1, vec![item("fleet", "SSSS"), item("shared", "SF")]),
+        report(23, 1, vec![item("fleet", "SSSS"), item("shared", "FFF")]),
+        report(21, 1, vec![item("fleet", "FFFFF")]),
+        report(22, 2, vec![item("shared", "S")]),
+        // The wait ends after this command.
+        report(22, 3, vec![item("shared", "S")]),
+        report(22, 4, vec![rejected]),
+        acquire(21),
+        report(21, 2, vec![probe(21, "F")]),
+        acquire(22),
+        report(22, 5, vec![probe(22, "S"), item("fleet", "FFFFF")]),
+    ]
+}
+
+#[test]
+fn the_sample_of_the_eighth_level_uses_its_rules() {
+    let machine = sample_machine(FeatureLevel::EIGHTH);
+    let events = machine.events_after(0, usize::MAX).unwrap();
+    let of_fleet = events.iter().filter(|event| event.name == Some(name("fleet")));
+    let names: Vec<_> = of_fleet.map(|event| event.type_name()).collect();
+    assert_eq!(
+        names.join(" "),
+        "registration success success failure reporter_suspect circuit_opened calls_reported \
+         circuit_half_opened probe_granted failure probe_granted success circuit_closed failure"
+    );
+}
+
 fn apply(machine: &mut Machine, time: ClusterTime, commands: Vec<Command>) {
     machine.apply(
         TERM,
@@ -276,6 +331,12 @@ fn the_hashes_of_a_feature_level_never_change() {
             8,
             7_163_046_619_550_220_072,
             15_881_295_140_176_094_381,
+        ),
+        (
+            FeatureLevel::EIGHTH,
+            9,
+            6_685_285_862_161_146_136,
+            13_910_073_490_258_408_417,
         ),
     ];
     let found = pinned.map(|(level, ..)| {
@@ -373,6 +434,24 @@ fn below_the_third_level_its_fields_change_nothing() {
     let level = FeatureLevel::THIRD;
     let (plain, added) = (sample_machine(level), sample_machine_with(level, 7, add_fields));
     assert_ne!(plain.state_hash(), added.state_hash());
+}
+
+/// As above, for the fields of deciding clients.
+#[test]
+fn below_the_eighth_level_its_fields_change_nothing() {
+    let add_fields = |mut command| {
+        match &mut command {
+            Command::Report(batch) => batch.is_deciding = true,
+            Command::Acquire { session, .. } => *session = Some(7),
+            _ => {}
+        }
+        command
+    };
+    for level in (1..=7).map(FeatureLevel::from_number) {
+        let (plain, added) = (sample_machine(level), sample_machine_with(level, 0, add_fields));
+        assert_eq!(plain.state_hash(), added.state_hash());
+        assert_eq!(plain.freeze().content_hash(), added.freeze().content_hash());
+    }
 }
 
 #[test]

@@ -362,7 +362,11 @@ fn measure_a_change_of_bindings() {
     for round in ["first", "second"] {
         let reports = names.chunks(1000).map(|part| {
             let items = part.iter().map(|name| support::item(name, "S")).collect();
-            Command::Report(ReportBatch { session: None, items })
+            Command::Report(ReportBatch {
+                session: None,
+                items,
+                is_deciding: false,
+            })
         });
         let mut times: Vec<_> = reports.map(|report| timed(&mut driver, report)).collect();
         times.sort();

@@ -346,6 +346,7 @@ fn prepare(
         driver.ok(Command::Acquire {
             name: support::name("a"),
             permit: PermitId(1),
+            session: None,
         });
     }
     driver

@@ -10,6 +10,7 @@ use prost::Message as _;
 
 use brama_core::circuit::StateName;
 use brama_core::event::Event;
+use brama_core::machine::Suspension;
 use brama_core::policy::{ClassRule, EffectivePolicy, Window};
 use brama_core::query::CircuitStatus;
 use brama_core::{CircuitName, ClusterTime, Machine, relevance};
@@ -28,6 +29,12 @@ const TOLERANCE: f64 = 1.3;
 const BURST_CALLS: f64 = 4.0;
 /// Or if each takes at most this long: no report of another client comes between them.
 const MIN_BURST_MS: u32 = 3;
+/// A circuit that has waited this long for a picked success gets more picks, in milliseconds.
+pub const RAISE_SHARE_AFTER_MS: u64 = 100;
+/// The factor of those picks.
+const RAISED_SHARE: f64 = 16.0;
+/// The shortest interval of reports that a suspension asks for, in milliseconds.
+const MIN_SUSPENDED_REPORT_MS: u32 = 500;
 
 /// What the clients of a circuit pick.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,6 +59,16 @@ impl Sampling {
     /// as if all calls counted.
     pub fn failure_factor(self, limit: u32) -> f64 {
         self.share.powf(-1.0 / f64::from(limit))
+    }
+
+    /// The sampling while a circuit waits for the outcomes of other clients. Those can have few of
+    /// the picks: the failing client was the busiest, or many circuits share the node.
+    #[must_use]
+    pub fn raised(self) -> Self {
+        Self {
+            share: (self.share * RAISED_SHARE).min(1.0),
+            ..self
+        }
     }
 
     /// Adapts to the calls and the wanted picks a second. Returns whether it has changed.
@@ -164,8 +181,30 @@ pub fn missing(defaults: &EffectivePolicy) -> v1::CircuitView {
     }
 }
 
-/// The suspension that a `reporter_suspect` event adds to `view`. `None`: it has ended, with its
-/// time, with its generation, or by a mode.
+/// Adds a suspension to a view of the same generation. `is_own`: the view is for the stopped
+/// client. That client then reports each probe before the next one is due.
+pub fn suspend(view: &mut v1::CircuitView, suspension: &Suspension, is_own: bool, now: ClusterTime) {
+    view.suspension = Some(v1::Suspension {
+        revision: suspension.revision,
+        sessions: suspension
+            .sessions
+            .iter()
+            .map(|id| id.to_be_bytes().to_vec())
+            .collect(),
+        remaining_ms: remaining_ms(now, suspension.ends_at),
+        reason: suspension.reason.as_deref().map(str::to_owned),
+    });
+    if let Some(report) = view.report.as_mut().filter(|_| is_own) {
+        let half_pause = u32::try_from(suspension.pause_ms / 2).unwrap_or(u32::MAX);
+        let every_ms = half_pause.max(MIN_SUSPENDED_REPORT_MS);
+        if report.every_ms == 0 || every_ms < report.every_ms {
+            report.every_ms = every_ms;
+        }
+    }
+}
+
+/// The suspension that a `reporter_suspect` event adds to `view` below feature level 8. `None`: it
+/// has ended, with its time, with its generation, or by a mode.
 pub fn suspension(event: &Event, view: &v1::CircuitView, now: ClusterTime) -> Option<v1::Suspension> {
     let is_running = view.admit() != v1::Admit::Missing
         && event.generation == view.generation

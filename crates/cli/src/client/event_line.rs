@@ -203,7 +203,7 @@ pub(super) fn why_opened(event: &v1::Event) -> String {
 }
 
 /// The figures of a rule: "5 failures in a row" or "52% of 120 calls failed".
-fn rule(rule: &v1::DecidingRule) -> String {
+pub(super) fn rule(rule: &v1::DecidingRule) -> String {
     let share = || format!("{} of {}", percent(rule.figure), count(rule.calls, "call"));
     let failures = count(rule.figure as u64, "failure");
     match rule.kind() {

@@ -175,7 +175,32 @@ async fn callers(connection: &Connection, name: v1::CircuitName) -> CommandResul
             "REASON",
         ],
         response.failing.iter().map(row),
-    )
+    )?;
+    let stopped = response
+        .failing
+        .iter()
+        .filter_map(|client| Some((client, client.stop.as_ref()?)));
+    let row = |(client, stop): (&v1::Client, &v1::ClientStop)| {
+        let next_probe = match stop.probe_at.map(|at| format::remaining(&at, now)) {
+            Some(Duration::ZERO) => "with its next call".to_owned(),
+            Some(remaining) => format!("in {}", format::duration(remaining)),
+            None => "after a reset".to_owned(),
+        };
+        [
+            text(&client.host),
+            format::ago(stop.since.as_ref(), now),
+            stop.rule
+                .as_ref()
+                .map_or_else(String::new, super::event_line::rule),
+            next_probe,
+        ]
+    };
+    let rows: Vec<_> = stopped.map(row).collect();
+    if rows.is_empty() {
+        return Ok(());
+    }
+    writeln!(std::io::stdout())?;
+    print_table(["STOPPED HOST", "SINCE", "WHY", "NEXT PROBE"], rows.into_iter())
 }
 
 /// "web-3 (checkout, suspect), web-1 (checkout); 30 replicas call it". `None`: no replica that

@@ -185,6 +185,9 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
         let text = "the trial reached its limit here; --since with this time tries the rest";
         writeln!(out, "{}  cut           {text}", event_time(cut_at))?;
     }
+    for note in &response.notes {
+        writeln!(out, "note: {}", crate::unicode::escape_text(note))?;
+    }
     let extent = match (&response.cut_at, response.gaps.is_empty()) {
         (Some(_), _) => " before the answer is cut",
         (None, false) => " in the time that is known",

@@ -313,7 +313,11 @@ impl LocalBreaker {
         }
         let permit = PermitId(random::random());
         let name = self.name.clone();
-        match self.apply(Command::Acquire { name, permit }) {
+        match self.apply(Command::Acquire {
+            name,
+            permit,
+            session: None,
+        }) {
             Some(Reply::Admission(admission)) => Some(admission),
             _ => None,
         }
@@ -399,7 +403,11 @@ impl LocalBreaker {
 
     fn apply_report(&mut self, outcomes: Outcomes, generation: Option<u64>, permit: Option<PermitId>) {
         let items = vec![PendingItem::new(generation, permit, outcomes).into_item(&self.name)];
-        self.apply(Command::Report(ReportBatch { session: None, items }));
+        self.apply(Command::Report(ReportBatch {
+            session: None,
+            items,
+            is_deciding: false,
+        }));
     }
 
     /// Applies the timers that are due. Returns whether there were any.

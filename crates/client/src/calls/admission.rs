@@ -551,6 +551,7 @@ async fn send_acquire(
     let request = v1::SyncRequest {
         client: cached.map(|cached| cached.client().info.clone()),
         circuits: cached.map(CachedCircuit::wanted).into_iter().collect(),
+        session: cached.and_then(|cached| cached.client().sessions.current()),
         acquire: vec![acquire],
         with_status: true,
         ..Default::default()

@@ -71,6 +71,15 @@ impl SessionIds {
         *ids = [id, ids[0]];
     }
 
+    /// The current session, for a request without items. `None`: none has begun.
+    pub(crate) fn current(&self) -> Option<v1::Session> {
+        let id = self.0.lock()[0];
+        (id != 0).then(|| v1::Session {
+            id: id.to_be_bytes().to_vec(),
+            sequence: 0,
+        })
+    }
+
     /// `ids`: as in messages.
     pub(crate) fn contain_any(&self, ids: &[Vec<u8>]) -> bool {
         let own = *self.0.lock();

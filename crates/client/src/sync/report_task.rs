@@ -12,7 +12,7 @@
 //! a batch in each round trip, so a [`RateLimit`] applies. In a large fleet, the node sets a longer
 //! interval, and only picked calls begin a batch.
 //!
-//! The response has the views of the batch's circuits that have changed.
+//! If the batch can change a decision, the response has the views that have changed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -387,7 +387,10 @@ impl ReportTask {
         let mut pauses = pauses();
         self.reporter
             .set_dropped_outcomes(counters.dropped.load(Ordering::Relaxed));
-        let wanted = batch.circuits().iter().map(|circuit| circuit.wanted()).collect();
+        // Views cost the node time, and successes that can wait change none.
+        let needs_views = !batch.can_wait || batch.items.iter().any(|item| item.0.summary.failures > 0);
+        let circuits = if needs_views { batch.circuits() } else { Vec::new() };
+        let wanted = circuits.iter().map(|circuit| circuit.wanted()).collect();
         let mut result = self
             .reporter
             .send(batch.items.clone(), batch.can_wait, wanted)

@@ -258,7 +258,11 @@ impl FakeCluster {
             }
             let permit = PermitId(random::random());
             let name = circuit.name().clone();
-            let acquired = self.state.apply(Command::Acquire { name, permit });
+            let acquired = self.state.apply(Command::Acquire {
+                name,
+                permit,
+                session: None,
+            });
             match acquired.map_err(Error::from)? {
                 (Reply::Admission(admission), _) if admission.admitted => {}
                 _ => return Err(Error::protocol("other callers hold all permits")),
@@ -366,7 +370,11 @@ impl FakeCluster {
             details: None,
         };
         let items = vec![item];
-        self.apply(Command::Report(ReportBatch { session: None, items }))
+        self.apply(Command::Report(ReportBatch {
+            session: None,
+            items,
+            is_deciding: false,
+        }))
     }
 
     fn apply(&self, command: Command) -> Result<(), Error> {

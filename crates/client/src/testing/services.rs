@@ -294,8 +294,11 @@ impl Circuits for Services {
         let permit = permit.unwrap_or_else(|| PermitId(random::random()));
         let name = convert::circuit_name(message.name.as_ref());
         let circuit = name.clone();
-        let (Reply::Admission(mut admission), _) =
-            self.apply(name.map(|name| Command::Acquire { name, permit }))?
+        let (Reply::Admission(mut admission), _) = self.apply(name.map(|name| Command::Acquire {
+            name,
+            permit,
+            session: None,
+        }))?
         else {
             return Err(Status::internal("not an admission"));
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::rule_input::{RuleInput, longest_expiry};
+use super::rule_input::{Reporter, RuleInput, longest_expiry};
 use super::rules::{RuleEffect, run_limit};
 use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
@@ -80,9 +80,10 @@ impl Run {
 }
 
 impl Circuit {
-    /// Applies the outcomes of a report item. `reporter`: see [`crate::rules::reporters`].
-    pub(crate) fn report(&mut self, item: &ReportItem, reporter: u128, rules: Rules<'_>) -> ReportEffect {
+    /// Applies the outcomes of a report item.
+    pub(crate) fn report(&mut self, item: &ReportItem, reporter: Reporter, rules: Rules<'_>) -> ReportEffect {
         let has_more = !rules.rule_set.is_empty
+            || reporter.decides
             || item.details.is_some()
             || item.summary.slow > 0
             || self.rule_state.as_ref().is_some_and(|state| state.matters());
@@ -92,18 +93,25 @@ impl Circuit {
         let reason = item.reason.as_ref();
         self.active_at = rules.now;
         self.add_to_totals(summary, reason, rules.now);
-        if let Some(more) = &more {
-            self.remember(more, rules.now);
-        }
         let other_generation = item
             .generation
             .is_some_and(|generation| generation != self.generation)
             && !mutants::active(Mutant::NoGenerationCheck);
+        let mut next_pause = None;
+        if let Some(more) = &more {
+            self.remember(more, rules.now);
+            next_pause = self.follow_client(more, other_generation, reason, rules);
+        }
+        let probe = item.permit.filter(|_| reporter.decides);
+        let probe_ms = probe.and_then(|permit| self.probe_ms(permit, rules));
         let mut effect = ReportEffect {
             late: other_generation || !item.permit.is_none_or(|permit| self.release_permit(permit)),
             transitions: [None, None],
             rules: None,
         };
+        if next_pause.is_some() {
+            effect.rules.get_or_insert_default().suspicion = next_pause;
+        }
         if let Some(more) = &more
             && self.extend_opening(more, item.generation, rules)
         {
@@ -117,8 +125,18 @@ impl Circuit {
                 }
                 State::Open { .. } => {}
                 State::HalfOpen { .. } => {
-                    if let Some((transition, rest)) = self.count_half_open(summary, reason, rules, &more) {
+                    // A failure that says when to try again comes from the dependency.
+                    let asks_to_wait = more.as_ref().and_then(|more| more.retry_after(rules.policy));
+                    let has_failed = probe_ms.is_some() && summary.failures + summary.slow > 0;
+                    if has_failed && asks_to_wait.is_none() && self.excuse_probe(reporter, rules) {
+                        self.failure_count = self.failure_count.saturating_add(1);
+                    } else if let Some((transition, rest)) =
+                        self.count_half_open(summary, reason, rules, &more)
+                    {
                         effect.transitions[0] = Some(transition);
+                        if let Some(ms) = probe_ms.filter(|_| self.state == State::Closed) {
+                            self.begin_grace(ms, rules.now);
+                        }
                         // If the item names a generation, the outcomes after the transition are
                         // late.
                         if item.generation.is_none() && rest.sample().calls > 0 {

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use super::Rules;
+use super::rules::run_limit;
 use crate::command::ReportItem;
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
@@ -9,6 +11,15 @@ use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::{EffectivePolicy, Expiry};
 use crate::report::{Order, Sample, Summary};
 use crate::rules::classes::{FailuresCount, without_failures};
+
+/// Who sends a report.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reporter {
+    /// See [`crate::rules::reporters`].
+    pub(crate) id: u128,
+    /// Whether it is a deciding client, and the feature level has the rules for fleets.
+    pub(crate) decides: bool,
+}
 
 /// What the rules need of a report item.
 #[derive(Clone, Debug)]
@@ -20,7 +31,7 @@ pub(super) struct RuleInput<'a> {
     /// See [`ReportDetails::consecutive`](crate::report::ReportDetails).
     consecutive: Option<&'a Summary>,
     retry_after_ms: Option<u64>,
-    pub(super) reporter: u128,
+    pub(super) reporter: Reporter,
     pub(super) has_reason: bool,
 }
 
@@ -99,7 +110,7 @@ impl<'a> Calls<'a> {
 impl<'a> RuleInput<'a> {
     pub(super) fn new(
         item: &'a ReportItem,
-        reporter: u128,
+        reporter: Reporter,
         policy: &EffectivePolicy,
         level: FeatureLevel,
     ) -> Self {
@@ -167,6 +178,20 @@ impl<'a> RuleInput<'a> {
                 *picked
             }
         })
+    }
+
+    /// Whether only picked calls count for runs of failures.
+    pub(super) fn has_picks(&self) -> bool {
+        self.consecutive.is_some()
+    }
+
+    /// The class whose run the failures continue, or `None` for the general run, and the length at
+    /// which that run opens the circuit.
+    pub(super) fn run_and_limit(&self, rules: Rules<'_>) -> (Option<&'a Name>, u64) {
+        match self.ended().failures_count {
+            FailuresCount::ForClass(class, max) => (Some(class), run_limit(max)),
+            _ => (None, rules.max_attempts()),
+        }
     }
 
     /// Whether it reports failures or slow calls.

@@ -2,7 +2,7 @@
 //!
 //! After each report item the rules are checked in the order of [`RuleKind`]. The first that holds
 //! opens the circuit. With `min_reporters`, a rule that counts the failures of too few reporters
-//! only makes them suspect.
+//! only makes them suspect. The [rules for fleets](super::fleet_rules) can delay an opening.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::ids::Name;
 use crate::policy::{ClassRule, EffectivePolicy, Expiry};
 use crate::report::Summary;
 use crate::rules::classes::FailuresCount;
-use crate::rules::reporters::{RunReporters, distinct};
+use crate::rules::fleet::Stop;
+use crate::rules::reporters::{RunReporters, WITHOUT_SESSION, distinct};
 use crate::time::{ClusterTime, OptionalTime};
 
 /// What the rules found, besides the transition.
@@ -26,8 +27,8 @@ pub(crate) struct RuleEffect {
     pub(crate) opened_by: Option<Decision>,
     /// Why the circuit opened, if the item does not say it.
     pub(crate) reason: Option<Arc<str>>,
-    /// A rule that holds, but counts the failures of too few reporters. Only when that is new.
-    pub(crate) suspicion: Option<Decision>,
+    /// Clients that begin a pause.
+    pub(crate) suspicion: Option<Suspicion>,
     /// A `retry_after` has extended the open period.
     pub(crate) is_extended: bool,
 }
@@ -38,6 +39,30 @@ pub(crate) struct Decision {
     pub(crate) rule: DecidingRule,
     /// The reporters of the failures that the rule counts. Empty without `min_reporters`.
     pub(crate) reporters: Vec<u128>,
+    /// A rate that holds only with the worst clients. `reporters` are those of them that must stop.
+    pub(super) needs_worst: bool,
+}
+
+/// A rule holds for single clients, and they stop calling.
+#[derive(Debug)]
+pub(crate) struct Suspicion {
+    /// Its reporters are these clients.
+    pub(crate) decision: Decision,
+    /// When they probe. `None`: a manual command ends the pause.
+    pub(crate) ends_at: Option<ClusterTime>,
+}
+
+impl Suspicion {
+    pub(super) fn of_stop(client: u128, stop: &Stop) -> Self {
+        Self {
+            decision: Decision {
+                rule: stop.rule.clone(),
+                reporters: vec![client],
+                needs_worst: false,
+            },
+            ends_at: stop.probe_at,
+        }
+    }
 }
 
 impl Circuit {
@@ -78,32 +103,48 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
+        let has_grace = self.continue_grace(rules);
         let state = self.rule_state.get_or_insert_default();
         state.end_ramp_at(rules.now);
-        let opening_call = state.count_window(input, rules);
-        let window_holds = state.check_window(rules);
+        let opening_call = state.count_window(input, rules, !has_grace);
+        let window_holds = !has_grace && state.check_window(rules);
+        let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
         let counted = opening_call.as_ref().and_then(|call| call.counted.as_ref());
         let picked = input.picked();
         let summary = picked.as_ref().or(counted).unwrap_or(&input.ended().summary);
-        let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
+        let of_fleet = self.count_for_fleet(input, summary, rules);
+        let summary = of_fleet.as_ref().map_or(summary, |fleet| &fleet.counted);
+        let waiting = of_fleet.as_ref().filter(|fleet| fleet.may_wait);
+        let (class, limit) = input.run_and_limit(rules);
+        let max = if waiting.is_some() { u64::MAX } else { limit };
         let mut opened_by = if has_several_runs {
-            self.count_run(input, summary, rules)
+            self.count_run(input.reporter.id, (class, max), summary, rules)
         } else {
-            let max = rules.max_attempts();
             let length = self.count_general_run(summary, max);
             length.map(|length| Decision::of_run(None, length, max, &RunReporters::default()))
         };
+        if let Some(fleet) = waiting {
+            opened_by = self.open_or_wait(input, fleet, rules);
+        }
         // Most reports skip this.
         if opened_by.is_none() && (has_several_runs || window_holds || rules.policy.honor_retry_after) {
             let found = [
                 self.asked_to_wait(input, rules.policy),
                 opening_call.map(|call| call.decision),
             ];
-            let failing = input.has_failures().then_some(input.reporter);
-            opened_by = self.find_rule(found.into_iter().flatten(), failing, rules, effect);
+            let mut found = found.into_iter().flatten();
+            let failing = input.has_failures().then_some(input.reporter.id);
+            opened_by = if has_grace {
+                found.find(|decision| decision.opens(rules.policy))
+            } else {
+                self.find_rule(found, failing, rules, effect)
+            };
         }
         if let Some(decision) = opened_by {
             return Some(self.open_by(decision, input.retry_after(rules.policy), reason, rules, effect));
+        }
+        if let Some(stop) = of_fleet.and_then(|fleet| fleet.stop) {
+            self.stop_unless_others_are(input.reporter.id, stop, effect);
         }
         if rules.rule_set.window.is_none() {
             self.change_rule_state(|_| {});
@@ -111,19 +152,39 @@ impl Circuit {
         None
     }
 
-    /// When the rates of the closed circuit are checked without a report.
-    pub(crate) fn rates_due_at(&self) -> Option<ClusterTime> {
-        self.rule_state.as_ref()?.check_at.get()
+    /// Stops a client by its own run. An item has one suspicion, so one that names other clients
+    /// goes first: the next failure of this client stops it.
+    fn stop_unless_others_are(&mut self, client: u128, stop: Stop, effect: &mut Option<Box<RuleEffect>>) {
+        let earlier = effect.as_ref().and_then(|effect| effect.suspicion.as_ref());
+        if earlier.is_none_or(|earlier| earlier.decision.reporters == [client])
+            && let Some(suspicion) = self.stop_client(client, stop)
+        {
+            effect.get_or_insert_default().suspicion = Some(suspicion);
+        }
     }
 
-    /// Checks the rates at the end of the wait for reporters, and opens the circuit if one holds.
-    pub(crate) fn check_rates(
+    /// When the rules of the closed circuit are checked without a report.
+    pub(crate) fn rules_due_at(&self) -> Option<ClusterTime> {
+        let state = self.rule_state.as_ref()?;
+        let of_fleet = state.fleet.as_ref().and_then(|fleet| fleet.due_at());
+        of_fleet.into_iter().chain(state.check_at.get()).min()
+    }
+
+    /// Checks the rules at the end of a wait or of the grace period, and opens the circuit if one
+    /// holds.
+    pub(crate) fn check_rules(
         &mut self,
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
+        self.rule_state.as_mut()?.check_at = OptionalTime::NONE;
+        if self.continue_grace(rules) {
+            return None;
+        }
+        if let Some(opened) = self.end_wait(rules, effect) {
+            return Some(opened);
+        }
         let state = self.rule_state.as_mut()?;
-        state.check_at = OptionalTime::NONE;
         state.window_of(rules.policy)?;
         if !state.check_window(rules) {
             return None;
@@ -156,7 +217,7 @@ impl Circuit {
         None
     }
 
-    fn open_by(
+    pub(super) fn open_by(
         &mut self,
         decision: Decision,
         retry_after: Option<Expiry>,
@@ -166,9 +227,12 @@ impl Circuit {
     ) -> Transition {
         let kind = decision.rule.kind;
         let counts_run = matches!(kind, RuleKind::ClassAttempts | RuleKind::MaxAttempts);
-        if !counts_run {
-            self.failure_count = self.longest_run();
-        }
+        self.failure_count = if counts_run {
+            // After a wait, the run of a class is not yet in the count.
+            saturating_u32(decision.rule.figure as u64)
+        } else {
+            self.longest_run()
+        };
         let counts_window = !counts_run && kind != RuleKind::RetryAfter;
         // The item that completes a rate is often one of successes, without a reason.
         let window = self.rule_state.as_ref().and_then(|state| state.window.as_ref());
@@ -183,12 +247,14 @@ impl Circuit {
 
     /// Continues the run to which the failures belong. Returns the rule if the run opens the
     /// circuit.
-    fn count_run(&mut self, input: &RuleInput<'_>, summary: &Summary, rules: Rules<'_>) -> Option<Decision> {
+    fn count_run(
+        &mut self,
+        reporter: u128,
+        (class, max): (Option<&Name>, u64),
+        summary: &Summary,
+        rules: Rules<'_>,
+    ) -> Option<Decision> {
         let state = self.rule_state.get_or_insert_default();
-        let (class, max) = match input.ended().failures_count {
-            FailuresCount::ForClass(class, max) => (Some(class), run_limit(max)),
-            _ => (None, rules.max_attempts()),
-        };
         let count = match class {
             Some(class) => state.class_run(class).failures,
             None => self.failure_count,
@@ -198,7 +264,7 @@ impl Circuit {
         if min_reporters > 1 {
             reporters = state.run_reporters(class);
             if summary.leading_failures > 0 {
-                reporters.add(input.reporter);
+                reporters.add(reporter);
             }
         }
         let enough = EnoughReporters {
@@ -217,7 +283,7 @@ impl Circuit {
             state.end_runs();
             reporters.clear();
             if min_reporters > 1 && summary.trailing_failures > 0 {
-                reporters.add(input.reporter);
+                reporters.add(reporter);
             }
         }
         match class {
@@ -232,28 +298,47 @@ impl Circuit {
         None
     }
 
+    /// The length of the current run of a class, or of the general one.
+    pub(super) fn run_length(&self, class: Option<&Name>) -> u64 {
+        let of_class = |class| self.rule_state.as_ref()?.find_class_run(class);
+        let failures = class.map_or(Some(self.failure_count), |class| Some(of_class(class)?.failures));
+        failures.unwrap_or(0).into()
+    }
+
+    /// The runs that have reached their limits, in the order in which they are checked.
+    fn runs_at_limit(&self, rules: Rules<'_>) -> impl Iterator<Item = Decision> {
+        let of_classes = rules
+            .policy
+            .classes
+            .iter()
+            .filter_map(|(class, rule)| match rule {
+                ClassRule::MaxAttempts(max) => Some((Some(class), run_limit(*max))),
+                _ => None,
+            });
+        let runs = of_classes.chain([(None, rules.max_attempts())]);
+        runs.filter_map(|(class, max)| {
+            let length = Some(self.run_length(class)).filter(|length| *length >= max)?;
+            let reporters = self.rule_state.as_ref()?.run_reporters(class);
+            Some(Decision::of_run(class, length, max, &reporters))
+        })
+    }
+
+    /// The first run that is long enough to open the circuit, and has enough reporters.
+    pub(super) fn run_at_limit(&self, rules: Rules<'_>) -> Option<Decision> {
+        self.runs_at_limit(rules).find(|run| run.opens(rules.policy))
+    }
+
     /// The first run that would open the circuit with more reporters.
     fn suspect_run(&self, rules: Rules<'_>) -> Option<Decision> {
-        let policy = rules.policy;
-        if policy.min_reporters <= 1 {
+        if rules.policy.min_reporters <= 1 {
             return None;
         }
-        let state = self.rule_state.as_ref()?;
-        let of_classes = policy.classes.iter().filter_map(|(class, rule)| {
-            let ClassRule::MaxAttempts(max) = rule else {
-                return None;
-            };
-            let run = state.find_class_run(class)?;
-            Some((Some(class), run.failures, run_limit(*max), &run.reporters))
-        });
-        let general = state
-            .reporters
-            .as_ref()
-            .map(|reporters| (None, self.failure_count, rules.max_attempts(), &reporters.run));
-        let mut runs = of_classes.chain(general);
-        let (class, length, max, reporters) = runs
-            .find(|(_, length, max, reporters)| u64::from(*length) >= *max && !reporters.all().is_empty())?;
-        Some(Decision::of_run(class, length.into(), max, reporters))
+        // A run with enough reporters is waiting for other clients.
+        let is_waiting = |run: &Decision| {
+            run.opens(rules.policy) && self.fleet().is_some_and(|fleet| fleet.wait.is_some())
+        };
+        self.runs_at_limit(rules)
+            .find(|run| !run.reporters.is_empty() && !is_waiting(run))
     }
 
     /// The rule `honor_retry_after`.
@@ -266,7 +351,7 @@ impl Circuit {
         let state = self.rule_state.as_ref()?;
         let mut reporters = state.run_reporters(class);
         if policy.min_reporters > 1 {
-            reporters.add(input.reporter);
+            reporters.add(input.reporter.id);
         }
         Some(Decision {
             rule: DecidingRule {
@@ -277,6 +362,7 @@ impl Circuit {
                 calls: 0,
             },
             reporters: distinct(reporters.all().iter().copied()),
+            needs_worst: false,
         })
     }
 
@@ -287,7 +373,7 @@ impl Circuit {
         found: Option<Decision>,
         failing: Option<u128>,
         rules: Rules<'_>,
-    ) -> Option<Decision> {
+    ) -> Option<Suspicion> {
         let reporters = self.rule_state.as_mut()?.reporters.as_mut()?;
         let Some(decision) = found else {
             reporters.suspects.clear();
@@ -306,17 +392,16 @@ impl Circuit {
         if !is_new && !fails_again {
             return None;
         }
-        reporters.suspected_until = rules.suspicion_ends_at().map_or(OptionalTime::NONE, Into::into);
-        Some(decision)
-    }
-}
-
-impl Rules<'_> {
-    /// Until when the reporters stop calling that are suspect from now on: for as long as the first
-    /// open period of a circuit. `None`: until a manual command.
-    pub(crate) fn suspicion_ends_at(&self) -> Option<ClusterTime> {
-        let ms = self.policy.opening_ms(1)?;
-        Some(self.now.plus_ms(ms))
+        // They stop for as long as the first open period of a circuit.
+        let pause_ms = rules.policy.opening_ms(1);
+        let ends_at = pause_ms.map(|ms| rules.now.plus_ms(ms));
+        reporters.suspected_until = ends_at.map_or(OptionalTime::NONE, Into::into);
+        if rules.level.has_fleet_rules() {
+            for client in named.iter().filter(|client| **client != WITHOUT_SESSION) {
+                self.stop_client(*client, Stop::new(decision.rule.clone(), pause_ms, rules.now));
+            }
+        }
+        Some(Suspicion { decision, ends_at })
     }
 }
 
@@ -331,20 +416,26 @@ pub(super) fn run_limit(max_attempts: u32) -> u64 {
 impl Decision {
     /// Whether the rule counts the failures of enough reporters.
     pub(super) fn opens(&self, policy: &EffectivePolicy) -> bool {
-        policy.min_reporters <= 1 || self.reporters.len() >= policy.min_reporters as usize
+        policy.min_reporters <= 1
+            || (!self.needs_worst && self.reporters.len() >= policy.min_reporters as usize)
+    }
+
+    fn of_run(class: Option<&Name>, length: u64, max: u64, reporters: &RunReporters) -> Self {
+        Self {
+            rule: Self::run_rule(class, length, max),
+            reporters: distinct(reporters.all().iter().copied()),
+            needs_worst: false,
+        }
     }
 
     /// The rule `max_attempts`, of a class or of all failures.
-    fn of_run(class: Option<&Name>, length: u64, max: u64, reporters: &RunReporters) -> Self {
-        Self {
-            rule: DecidingRule {
-                kind: class.map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
-                class: class.cloned(),
-                figure: length as f64,
-                threshold: max as f64,
-                calls: 0,
-            },
-            reporters: distinct(reporters.all().iter().copied()),
+    pub(super) fn run_rule(class: Option<&Name>, length: u64, max: u64) -> DecidingRule {
+        DecidingRule {
+            kind: class.map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
+            class: class.cloned(),
+            figure: length as f64,
+            threshold: max as f64,
+            calls: 0,
         }
     }
 }

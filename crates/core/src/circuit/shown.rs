@@ -7,6 +7,7 @@ use crate::circuit::controls::Controls;
 use crate::limits::MAX_REPLACED_MODES;
 use crate::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
 use crate::policy::OptionSet;
+use crate::rules::fleet::Stops;
 use crate::selector::Selector;
 use crate::state::StateName;
 use crate::time::ClusterTime;
@@ -150,6 +151,10 @@ impl Circuit {
         if setting.is_none() && all_passed {
             // The dependency has the full load already.
             self.change_rule_state(|state| state.ramp = None);
+        }
+        if let Some(fleet) = self.fleet_mut() {
+            // A mode ends the suspensions of clients, and under it no client was stopped.
+            fleet.stops = Stops::default();
         }
         self.change_controls(|controls| controls.mode = setting);
     }

@@ -4,10 +4,12 @@
 //! calls is checked after each call whose place in the order is known.
 
 use super::rule_input::{Calls, RuleInput};
+use super::worst_clients::sick_among_worst;
 use super::{Decision, Rules};
 use crate::event::{DecidingRule, RuleKind};
 use crate::policy::Window;
 use crate::query::WindowFigures;
+use crate::relevance::has_rate_rules;
 use crate::report::{Sample, Summary};
 use crate::rules::reporters::distinct;
 use crate::rules::rule_state::RuleState;
@@ -20,6 +22,10 @@ const WINDOW_RULES: [RuleKind; 3] = [
     RuleKind::FailureRate,
     RuleKind::SlowCallRate,
 ];
+
+/// While a rate must hold without the worst clients, a run of calls that replaces a whole window is
+/// checked this often. The shares of the clients change with each call.
+const SHARE_CHECKS: u64 = 32;
 
 /// What a window counts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,11 +44,13 @@ pub(super) struct OpeningCall {
 }
 
 impl RuleState {
-    /// Adds an item to the window if a rule needs it, and remembers its reporter.
+    /// Adds an item to the window if a rule needs it, and remembers its reporter. `may_open`:
+    /// whether a call within the item can open the circuit.
     pub(super) fn count_window(
         &mut self,
         input: &RuleInput<'_>,
         rules: Rules<'_>,
+        may_open: bool,
     ) -> Option<Box<OpeningCall>> {
         if rules.policy.min_reporters > 1 {
             if input.has_failures()
@@ -68,7 +76,16 @@ impl RuleState {
         }
         if input.results.is_some() && self.results.is_none() {
             self.results.clone_from(&self.window);
+            if let Some(shares) = &mut self.shares {
+                shares.results.clone_from(&shares.calls);
+            }
         }
+        if self.reporters.is_some() && rules.level.rates_exclude_worst() && has_rate_rules(rules.policy) {
+            self.shares.get_or_insert_default();
+        } else {
+            self.shares = None;
+        }
+        let reporter = input.reporter.id;
         for (counted, calls) in [(Counted::Results, input.ended()), (Counted::Calls, &input.calls)] {
             let Some(window) = self.counts_mut(counted) else {
                 continue;
@@ -76,8 +93,11 @@ impl RuleState {
             if !is_exact {
                 let (sample, reported) = (calls.for_rates(), calls.summary.sample());
                 window.add(&sample, failures_in(&reported, rules), rules.now);
-                self.add_reporter(counted, &sample.plus(&reported), input.reporter);
-            } else if let Some((decision, added)) = self.add_in_order(counted, calls, input.reporter, rules) {
+                self.add_reporter(counted, &sample.plus(&reported), reporter);
+                self.add_share(counted, &sample, reporter);
+            } else if let Some((decision, added)) =
+                self.add_in_order(counted, calls, reporter, rules, may_open)
+            {
                 let has_runs = counted == Counted::Results || input.results.is_none();
                 let counted = calls.first(added).filter(|_| has_runs);
                 return Some(Box::new(OpeningCall { decision, counted }));
@@ -97,7 +117,9 @@ impl RuleState {
         calls: &Calls<'_>,
         reporter: u128,
         rules: Rules<'_>,
+        may_open: bool,
     ) -> Option<(Decision, u64)> {
+        let has_shares = self.shares.is_some();
         let has_sample = calls.sample.is_some();
         let reported = |part: &Sample| if has_sample { 0 } else { failures_in(part, rules) };
         let mut before = 0;
@@ -110,13 +132,22 @@ impl RuleState {
                     0 => part.first(1),
                     // The window has only calls of this run, so more of them change nothing.
                     _ if added >= window.span() => part.first(part.calls - added),
-                    _ => until_next_rule(window, &part.first(part.calls - added), reported, rules),
+                    _ => {
+                        let most = if has_shares {
+                            window.span().div_ceil(SHARE_CHECKS)
+                        } else {
+                            u64::MAX
+                        };
+                        until_next_rule(window, &part.first(most.min(part.calls - added)), reported, rules)
+                    }
                 };
                 window.push(&step, reported(&step));
                 self.add_reporter(counted, &step, reporter);
+                self.add_share(counted, &step, reporter);
                 added += step.calls;
                 let mut held = WINDOW_RULES
                     .into_iter()
+                    .filter(|_| may_open)
                     .filter_map(|kind| self.decision(kind, counted, rules));
                 if let Some(decision) = held.find(|decision| decision.opens(rules.policy)) {
                     return Some((decision, before + added));
@@ -144,6 +175,20 @@ impl RuleState {
         }
         if calls.slow > 0 && counted == Counted::Calls {
             reporters.slow.add(reporter, newest);
+        }
+    }
+
+    /// Adds calls to the share of their reporter, after they were added to a window.
+    fn add_share(&mut self, counted: Counted, calls: &Sample, reporter: u128) {
+        let Some(shares) = self.shares.as_mut().filter(|_| calls.calls > 0) else {
+            return;
+        };
+        let (shares, window) = match counted {
+            Counted::Results => (&mut shares.results, &self.results),
+            Counted::Calls => (&mut shares.calls, &self.window),
+        };
+        if let Some(window) = window {
+            shares.add(reporter, calls, window);
         }
     }
 
@@ -185,8 +230,20 @@ impl RuleState {
         let window = self.counts(counted)?;
         let figures = window.figures();
         let (figure, threshold) = window_rule(kind, &figures, rules)?;
-        (self.applies(kind, counted, rules) && !waits(kind, window, rules)).then(|| Decision {
-            reporters: self.window_reporters(kind, rules),
+        if !self.applies(kind, counted, rules) || waits(kind, window, rules) {
+            return None;
+        }
+        let shares = self.shares.as_deref().filter(|_| kind != RuleKind::FailureCount);
+        let sick = shares.and_then(|shares| {
+            let shares = match counted {
+                Counted::Results => &shares.results,
+                Counted::Calls => &shares.calls,
+            };
+            sick_among_worst(kind, threshold, window, shares, rules)
+        });
+        Some(Decision {
+            needs_worst: sick.is_some(),
+            reporters: sick.unwrap_or_else(|| self.window_reporters(kind, rules)),
             rule: DecidingRule {
                 kind,
                 class: None,
@@ -242,13 +299,13 @@ impl RuleState {
     /// The policy has no `min_reporters` any more.
     #[cold]
     fn forget_reporters(&mut self) {
-        self.reporters = None;
+        (self.reporters, self.shares) = (None, None);
         self.forget_class_reporters();
     }
 
     /// Replaces the window by an empty one, or by none.
     #[cold]
-    fn begin_window(&mut self, options: Option<WindowOptions>) {
+    pub(super) fn begin_window(&mut self, options: Option<WindowOptions>) {
         self.window = options.map(|options| Box::new(WindowCounts::new(options)));
         self.results = None;
         self.forget_window_reporters();
@@ -329,7 +386,7 @@ fn window_rule(kind: RuleKind, figures: &WindowFigures, rules: Rules<'_>) -> Opt
 
 /// The calls that rates need. A full window of calls is always enough. With buckets, it can have as
 /// few as nine tenths of its length.
-fn minimum_calls(rules: Rules<'_>) -> u64 {
+pub(super) fn minimum_calls(rules: Rules<'_>) -> u64 {
     let full = match rules.policy.window {
         Window::Calls(calls) if rules.level.has_exact_windows() => calls,
         Window::Calls(calls) => calls - calls / 10,

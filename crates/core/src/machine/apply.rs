@@ -72,7 +72,11 @@ impl Machine {
             Command::Unregister { name, reason, caller } => Ok(self.unregister(name, reason.clone(), caller)),
             Command::Configure(configure) => self.configure(configure),
             Command::Report(batch) => self.report(batch, likely_ids),
-            Command::Acquire { name, permit } => self.acquire(name, *permit),
+            Command::Acquire {
+                name,
+                permit,
+                session,
+            } => self.acquire(name, *permit, *session),
             Command::Open {
                 name,
                 expiry,

@@ -156,17 +156,21 @@ impl Machine {
         }
     }
 
-    pub(super) fn acquire(&mut self, name: &CircuitName, permit: PermitId) -> Answer {
+    pub(super) fn acquire(&mut self, name: &CircuitName, permit: PermitId, session: Option<u128>) -> Answer {
         let id = self.require(name)?;
         let policy = self.policy_of(id)?;
         let now = self.state.time;
         let circuit = self.circuits.get(id);
         // With a mode, no call needs a permit.
         let circuit = circuit.filter(|circuit| circuit.mode() == Mode::Normal);
+        let is_barred = circuit
+            .zip(session)
+            .and_then(|(circuit, session)| circuit.barred_until(session, now));
         let expires_at = match circuit.map(|circuit| &circuit.state) {
             Some(State::HalfOpen { probes, .. }) => match probes.permits.get(&permit) {
                 // The caller asks again.
                 Some(expires_at) => Some(*expires_at),
+                None if is_barred.is_some() => None,
                 None if permits_in_use(&probes.permits, permit) < u64::from(policy.half_open_max_probes) => {
                     let expires_at = now.plus_ms(policy.probe_timeout_ms);
                     self.grant_permit(id, permit, expires_at);
@@ -176,7 +180,9 @@ impl Machine {
             },
             _ => None,
         };
-        let availability = self.available(name, now).ok_or_else(|| not_found(name))?;
+        let availability = self
+            .available_to(name, session, now)
+            .ok_or_else(|| not_found(name))?;
         let admitted = expires_at.is_some() || availability.state == StateName::Closed;
         Ok(Reply::Admission(Admission {
             admitted,

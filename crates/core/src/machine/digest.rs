@@ -254,6 +254,8 @@ impl Digest {
             slow_failures,
             results,
             check_at,
+            fleet,
+            shares,
         } = state;
         let has_others = reporters.is_some() || ramp.is_some() || classes.is_some() || *slow_calls > 0;
         let newest = window.as_ref().map_or(0, |window| window.newest());
@@ -266,6 +268,12 @@ impl Digest {
         if *slow_failures > 0 || results.is_some() || check_at.get().is_some() {
             let [calls, slow] = results.as_ref().map_or([0; 2], |results| results.newest_words());
             self.words([*slow_failures, micros(check_at.get()), calls, slow]);
+        }
+        if let Some(fleet) = fleet {
+            self.words(fleet.digest_words());
+        }
+        if let Some(shares) = shares {
+            self.words([shares.calls.digest_word(), shares.results.digest_word()]);
         }
     }
 

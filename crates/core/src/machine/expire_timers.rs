@@ -95,23 +95,23 @@ impl Machine {
         }
     }
 
-    /// Ends the wait of a closed circuit for reporters, or an open period.
+    /// Ends a wait of a closed circuit, or an open period.
     fn end_wait(&mut self, id: CircuitId, generation: u64) {
         let circuit = self.circuits.get(id);
         let Some(circuit) = circuit.filter(|circuit| circuit.generation == generation) else {
             return;
         };
-        match circuit.rates_due_at() {
-            Some(at) if at <= self.state.time => self.check_rates(id),
+        match circuit.rules_due_at() {
+            Some(at) if at <= self.state.time => self.check_rules(id),
             Some(_) => {}
             None => self.half_open(id),
         }
     }
 
-    fn check_rates(&mut self, id: CircuitId) {
+    fn check_rules(&mut self, id: CircuitId) {
         self.change_by_rules(id, |circuit, rules, events| {
             let mut found = None;
-            let opened = circuit.check_rates(rules, &mut found);
+            let opened = circuit.check_rules(rules, &mut found);
             let metadata = circuit.metadata.clone();
             record_decisions(
                 &[opened],

@@ -84,8 +84,12 @@ impl Machine {
     }
 
     /// The sessions that have stopped calling a circuit at `now`, because they alone report its
-    /// failures. Reads all kept events.
+    /// failures. Below feature level 8, this reads all kept events.
     pub fn suspects(&self, name: &CircuitName, now: ClusterTime) -> Vec<u128> {
+        if self.state.feature_level.has_fleet_rules() {
+            let stopped = self.stopped_clients(name, now).into_iter();
+            return stopped.map(|client| client.session).collect();
+        }
         let circuit = self.circuit(name);
         let Some(circuit) = circuit.filter(|circuit| self.state.policy_values(circuit).min_reporters > 1)
         else {

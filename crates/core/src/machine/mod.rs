@@ -41,6 +41,7 @@ mod register;
 mod report;
 mod report_events;
 mod shared_reports;
+mod stopped_clients;
 mod webhooks;
 
 use std::sync::Arc;
@@ -50,6 +51,7 @@ use self::event_recorder::EventRecorder;
 pub use self::health::CircuitHealth;
 use self::policy_resolver::PolicyResolver;
 use self::shared_reports::SharedReports;
+pub use self::stopped_clients::{StoppedClient, Suspension};
 use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
 use crate::event::Event;

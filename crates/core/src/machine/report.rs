@@ -7,7 +7,7 @@ use super::circuit_view::CircuitView;
 use super::report_events::{record_outcomes, record_report};
 use super::shared_reports::{SharedReport, can_share};
 use super::{EventRecorder, Machine, PolicyResolver, prefetch};
-use crate::circuit::Rules;
+use crate::circuit::{Reporter, Rules};
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
 use crate::idempotency_key::{NEEDED_LEVEL, is_key};
 use crate::ids::CircuitId;
@@ -28,7 +28,11 @@ impl Machine {
         }
         let has_keys = self.state.feature_level >= NEEDED_LEVEL;
         let client = batch.session.filter(|stamp| !has_keys || !is_key(stamp.id));
-        let reporter = client.map_or(WITHOUT_SESSION, |stamp| stamp.id);
+        let id = client.map_or(WITHOUT_SESSION, |stamp| stamp.id);
+        let reporter = Reporter {
+            id,
+            decides: batch.is_deciding && id != WITHOUT_SESSION && self.state.feature_level.has_fleet_rules(),
+        };
         let mut replies = Vec::with_capacity(batch.items.len());
         let mut apply = |machine: &mut Self, items: &[ReportItem], likely_ids: &[Option<CircuitId>]| {
             for (i, item) in items.iter().enumerate() {
@@ -51,6 +55,19 @@ impl Machine {
             self.store_reply(stamp, &reply);
         }
         Ok(Reply::Reported(reply))
+    }
+
+    /// Below feature level 8, a node does this before it proposes the items. From then on, applying
+    /// them does: see [`ReportItem::in_certain_run`].
+    pub fn extend_certain_runs(&self, items: &mut [ReportItem]) {
+        for item in items {
+            let run = self
+                .circuit(&item.name)
+                .map_or(0, |circuit| circuit.longest_run());
+            if let Some(extended) = item.in_certain_run(run) {
+                *item = *extended;
+            }
+        }
     }
 
     /// The stored reply, if the session sent this batch before. `None`: the batch is new.
@@ -97,7 +114,12 @@ impl Machine {
 
     /// Applies one report item. The speed of this function limits the throughput of a node, so it
     /// looks up each map once.
-    fn report_item(&mut self, item: &ReportItem, reporter: u128, likely_id: Option<CircuitId>) -> ItemReply {
+    fn report_item(
+        &mut self,
+        item: &ReportItem,
+        reporter: Reporter,
+        likely_id: Option<CircuitId>,
+    ) -> ItemReply {
         let (level, now, random) = (self.state.feature_level, self.state.time, self.random);
         let resolver = self
             .resolver
@@ -116,6 +138,10 @@ impl Machine {
                 draw: Draw { random, circuit: id },
             };
             let before = CircuitView::of(circuit);
+            let extended = level
+                .has_fleet_rules()
+                .then(|| item.in_certain_run(before.failure_count));
+            let item = extended.as_ref().and_then(Option::as_deref).unwrap_or(item);
             let effect = circuit.report(item, reporter, rules);
             ignores_failures = effect.ignores_failures();
             let after = CircuitView::of(circuit);
@@ -200,6 +226,7 @@ mod tests {
             Command::Report(ReportBatch {
                 session: None,
                 items: names.iter().map(item).collect(),
+                is_deciding: false,
             })
         };
         apply(&mut machine, vec![report(&names)]);

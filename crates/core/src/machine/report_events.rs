@@ -164,7 +164,8 @@ pub(super) fn record_decisions(
         let event = transition.event(circuit, metadata.clone(), reason, details);
         events.record_change(event, circuit, failures);
     }
-    if let Some(suspicion) = found.and_then(|found| found.suspicion.as_ref()) {
+    let suspicion = found.and_then(|found| found.suspicion.as_ref());
+    if let Some(suspicion) = suspicion.filter(|_| circuit.state_name() == StateName::Closed) {
         let state = circuit.state_name();
         let shadow = (circuit.mode() != Mode::Normal).then_some(ShadowStates {
             previous_state: state,
@@ -172,19 +173,20 @@ pub(super) fn record_decisions(
         });
         let details = EventDetails {
             shadow,
-            ..decision_details(suspicion)
+            ..decision_details(&suspicion.decision)
         };
         let event = Event {
             subkind: Some(match shadow {
                 None => EventSubkind::ReporterSuspect,
                 Some(_) => EventSubkind::ShadowReporterSuspect,
             }),
-            expires_at: rules.suspicion_ends_at(),
+            expires_at: suspicion.ends_at,
             reason: reason.clone(),
             details: details.boxed(),
             ..circuit.event(EventKind::Configured, Cause::Threshold)
         };
         events.record(event, Some(circuit));
+        circuit.on_stops_recorded(&suspicion.decision.reporters, reason.as_ref());
     }
 }
 

@@ -51,6 +51,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
         Command::Report(ReportBatch {
             session: None,
             items: vec![item],
+            is_deciding: false,
         })
     };
     let set_mode = |mode, duration_ms| {

@@ -6,8 +6,10 @@ use crate::ids::Name;
 use crate::policy::EffectivePolicy;
 use crate::query::WindowFigures;
 use crate::rules::classes::{ClassCounts, ClassRun};
+use crate::rules::fleet::Fleet;
 use crate::rules::reporters::{Reporters, RunReporters, distinct};
 use crate::rules::rule_set::RuleSet;
+use crate::rules::shares::Shares;
 use crate::rules::window::WindowCounts;
 use crate::time::{ClusterTime, OptionalTime};
 
@@ -31,6 +33,20 @@ pub(crate) struct RuleState {
     /// When the wait for reporters ends, if a rate has reached its threshold before.
     #[serde(with = "crate::feature_level::since_7")]
     pub(crate) check_at: OptionalTime,
+    /// From the first report of a deciding client, or the first suspect, on. Also of circuits that
+    /// are not closed.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(crate) fleet: Option<Box<Fleet>>,
+    /// Only with `min_reporters` and a rate, from the first failure on.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(crate) shares: Option<Box<WindowShares>>,
+}
+
+/// The shares of [`RuleState::window`] and of [`RuleState::results`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct WindowShares {
+    pub(crate) calls: Shares,
+    pub(crate) results: Shares,
 }
 
 /// The time after a circuit closed in which clients admit only a share of the calls.
@@ -47,6 +63,7 @@ impl RuleState {
         self.window.is_some()
             || self.reporters.is_some()
             || self.ramp.is_some()
+            || self.fleet.is_some()
             || self.longest_class_run() > 0
     }
 
@@ -61,6 +78,7 @@ impl RuleState {
         self.results = None;
         self.check_at = OptionalTime::NONE;
         self.reporters = None;
+        self.shares = None;
         self.ramp = None;
         self.end_class_runs();
     }
@@ -72,6 +90,7 @@ impl RuleState {
 
     /// Forgets who reported the calls in the window.
     pub(crate) fn forget_window_reporters(&mut self) {
+        self.shares = None;
         if let Some(reporters) = &mut self.reporters {
             (reporters.failed, reporters.slow) = Default::default();
         }
@@ -206,10 +225,10 @@ impl RuleState {
 mod tests {
     use super::*;
 
-    /// Common sizes of allocations are 64 and 224 bytes.
+    /// Common sizes of allocations are 80 and 224 bytes.
     #[test]
-    fn a_window_adds_at_most_300_bytes_to_a_circuit() {
-        assert!(size_of::<RuleState>() <= 64, "{} bytes", size_of::<RuleState>());
+    fn a_window_adds_at_most_304_bytes_to_a_circuit() {
+        assert!(size_of::<RuleState>() <= 80, "{} bytes", size_of::<RuleState>());
         assert!(
             size_of::<WindowCounts>() <= 224,
             "{} bytes",

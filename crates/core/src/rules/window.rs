@@ -279,6 +279,17 @@ impl WindowCounts {
         self.is_within(number, self.newest)
     }
 
+    /// What is left in the window of calls that were added to this bucket.
+    pub(crate) fn still_has(&self, number: u64, calls: &Sample) -> Sample {
+        let places = number.saturating_add(self.span()).saturating_sub(self.newest);
+        match places {
+            0 => Sample::default(),
+            // Each call is a bucket of its own, and `number` is that of the last one.
+            _ if self.last_calls.is_some() && places < calls.calls => calls.first(places),
+            _ => *calls,
+        }
+    }
+
     /// Whether the bucket with this number is in the window at `now`.
     pub(crate) fn contains_at(&self, number: u64, now: ClusterTime) -> bool {
         self.is_within(number, self.newest_at(now))

@@ -72,7 +72,7 @@ fn each_deadline(id: CircuitId, circuit: &Circuit, mut f: impl FnMut(Deadline)) 
     }
     match &circuit.state {
         State::Closed => {
-            if let Some(at) = circuit.rates_due_at() {
+            if let Some(at) = circuit.rules_due_at() {
                 f((at, id, Ending::WaitForReporters, circuit.generation));
             }
         }

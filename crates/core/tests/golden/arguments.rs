@@ -11,8 +11,10 @@ use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
 use brama_core::report::{ReportDetails, Sample};
-use brama_core::{FeatureLevel, Metadata};
+use brama_core::{FeatureLevel, Metadata, Summary};
 use goldenscript::ArgumentConsumer;
+
+use crate::support::outcomes;
 
 pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -92,7 +94,7 @@ impl<'a> Arguments<'a> {
     }
 
     /// What a report says beyond its outcomes: `classes="timeout:2" retry_after=30s sample=10/2/0`
-    /// (calls, failures, slow calls).
+    /// (calls, failures, slow calls), and `picked=SF` or `picked=""` for its picked calls.
     pub(crate) fn details(&mut self) -> Result<Option<Box<ReportDetails>>> {
         let classes = self.pairs("classes")?.unwrap_or_default();
         let classes = classes
@@ -104,7 +106,7 @@ impl<'a> Arguments<'a> {
             sample: self.text("sample").map(sample).transpose()?,
             order: Default::default(),
             results: None,
-            consecutive: None,
+            consecutive: self.text("picked").map(|text| Summary::of_all(outcomes(text))),
             shares_events: false,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))

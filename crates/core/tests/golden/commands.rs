@@ -59,6 +59,16 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
             Ok(format!("{:#?}", status.ok_or("not found")?.policy.warnings()))
         }
         "many" => many(script, arguments),
+        "stopped" => stopped(script, arguments),
+        "success" | "failure" | "ignored" | "report" | "summary" => {
+            let mut batch = report(command, arguments)?;
+            // `client=7`: the next batch in the session of a deciding client.
+            if let Some(id) = arguments.number("client")? {
+                let sequence = *script.sequences.entry(id).and_modify(|n| *n += 1).or_insert(1);
+                (batch.session, batch.is_deciding) = (Some(SessionStamp { id, sequence }), true);
+            }
+            script.apply(Command::Report(batch))
+        }
         _ => {
             let command = parse(command, arguments)?;
             script.apply(command)
@@ -103,6 +113,26 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
     Ok(format!("{n} registered"))
 }
 
+/// `stopped a`: the stopped clients, and whether the circuit waits for the outcomes of others.
+fn stopped(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
+    let (machine, circuit) = (&script.machine, name(arguments.required("the circuit")?));
+    let mut lines = Vec::new();
+    for client in machine.stopped_clients(&circuit, script.now()) {
+        let told = machine.suspension(&circuit, &[client.session], script.now());
+        lines.push(show::stop(
+            &client,
+            &told.ok_or("the client is not told to stop")?,
+        ));
+    }
+    if lines.is_empty() {
+        lines.push("no client is stopped".to_owned());
+    }
+    if let Some(since) = machine.waits_since(&circuit) {
+        lines.push(format!("waits for other clients since {}", show::time(since)));
+    }
+    Ok(lines.join("\n"))
+}
+
 /// Commands that only read.
 fn query(script: &Script, command: &str, arguments: &mut Arguments<'_>) -> Result<String> {
     let machine = &script.machine;
@@ -128,10 +158,12 @@ fn query(script: &Script, command: &str, arguments: &mut Arguments<'_>) -> Resul
         },
         "available" => {
             let circuit = name(arguments.required("the circuit")?);
-            Ok(match machine.available(&circuit, script.now()) {
-                Some(availability) => show::availability(&availability),
-                None => "not found".to_owned(),
-            })
+            Ok(
+                match machine.available_to(&circuit, arguments.number("client")?, script.now()) {
+                    Some(availability) => show::availability(&availability),
+                    None => "not found".to_owned(),
+                },
+            )
         }
         "list" => {
             let query = ListQuery {
@@ -216,11 +248,11 @@ fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
                 clear_configured_inactive_threshold: false,
             }))
         }
-        "success" | "failure" | "ignored" | "report" | "summary" => report(command, arguments)?,
         "batch" => batch(arguments)?,
         "acquire" => Command::Acquire {
             name: name(arguments.required("the circuit")?),
             permit: arguments.permit()?.ok_or("permit is missing")?,
+            session: arguments.number("client")?,
         },
         "open" => Command::Open {
             name: name(arguments.required("the circuit")?),
@@ -266,7 +298,7 @@ fn bootstrap(arguments: &mut Arguments<'_>) -> Result<Command> {
 
 /// A report of one item: `success a`, `failure a n=2`, `report a outcomes=SFFS`, or the numbers of
 /// a summary: `summary a failures=2 ...`. Each can have slow calls: `slow=1`.
-fn report(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
+fn report(command: &str, arguments: &mut Arguments<'_>) -> Result<ReportBatch> {
     let name = name(arguments.required("the circuit")?);
     let n = arguments.number("n")?.unwrap_or(1);
     let one = |outcome| Summary::of_all(std::iter::repeat_n(outcome, n));
@@ -301,10 +333,11 @@ fn report(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
         metadata: arguments.metadata()?,
         details: arguments.details()?,
     };
-    Ok(Command::Report(ReportBatch {
+    Ok(ReportBatch {
         session: session(arguments)?,
         items: vec![item],
-    }))
+        is_deciding: false,
+    })
 }
 
 /// `batch a=SFF b=S session=1 sequence=2`: items without a generation, in order.
@@ -322,7 +355,11 @@ fn batch(arguments: &mut Arguments<'_>) -> Result<Command> {
             details: None,
         });
     }
-    Ok(Command::Report(ReportBatch { session, items }))
+    Ok(Command::Report(ReportBatch {
+        session,
+        items,
+        is_deciding: false,
+    }))
 }
 
 fn session(arguments: &mut Arguments<'_>) -> Result<Option<SessionStamp>> {

@@ -32,6 +32,12 @@ macro_rules! scripts {
 }
 
 scripts! {
+    a_class_stops_a_client_by_its_own_limit
+    a_closed_circuit_has_a_grace_period
+    a_dead_dependency_gets_three_probes
+    a_doubtful_probe_prolongs_no_outage
+    a_mode_or_a_reset_ends_all_stops
+    a_rate_holds_without_the_worst_clients
     acquire
     added_options
     available
@@ -48,6 +54,7 @@ scripts! {
     compare_and_set
     configure
     configured_circuits_stay
+    counts_rates_and_retry_after_open_for_all
     derived_expiry
     early_reports
     event_names
@@ -59,6 +66,8 @@ scripts! {
     failure_count
     failure_rate
     feature_level
+    five_failures_open_after_a_wait
+    five_failures_open_at_once
     global_options
     half_open
     half_open_failures
@@ -67,6 +76,7 @@ scripts! {
     inheritance
     last_calls
     late_reports
+    level_7_has_no_rules_for_fleets
     limits
     list
     longer_retry_after
@@ -75,6 +85,8 @@ scripts! {
     modes
     names
     never_expires
+    one_sick_client_stops_alone
+    only_picked_calls_continue_a_run
     open
     open_circuit
     operators_options

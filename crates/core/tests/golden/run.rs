@@ -1,5 +1,6 @@
 //! Runs scripts, and checks general rules with each command.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 
 use brama_core::circuit::StateName;
@@ -33,6 +34,8 @@ pub(crate) struct Script {
     pub(crate) random: u64,
     /// The timers that were due at the command `remember`, for a leader that proposes them late.
     pub(crate) remembered: Vec<Due>,
+    /// The last sequence number of each deciding client.
+    pub(crate) sequences: BTreeMap<u128, u64>,
 }
 
 impl Runner for Script {
@@ -58,6 +61,7 @@ impl Script {
             ms: 0,
             random: 0,
             remembered: Vec::new(),
+            sequences: BTreeMap::new(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use brama_core::bulk::BulkStatus;
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventDetails, EventKind};
+use brama_core::machine::{StoppedClient, Suspension};
 use brama_core::mode::ModeStatus;
 use brama_core::name::Name;
 use brama_core::policy::{
@@ -82,6 +83,20 @@ pub(crate) fn profile(profile: &ProfileStatus) -> String {
         profile.revision,
         options.join(", ")
     )
+}
+
+pub(crate) fn stop(client: &StoppedClient, told: &Suspension) -> String {
+    let mut text = format!(
+        "client {} is stopped: rule={} since={} pause={} probe_at={} revision={}",
+        client.session,
+        client.rule.kind.name(),
+        time(client.since),
+        duration(told.pause_ms),
+        client.probe_at.map_or("never".to_owned(), time),
+        told.revision
+    );
+    tail(&mut text, None, told.reason.as_deref(), None);
+    text
 }
 
 fn brief(circuit: &CircuitStatus) -> String {
@@ -461,6 +476,12 @@ fn details(details: &EventDetails) -> Vec<String> {
         );
         let sample = report.sample.as_ref();
         shown.extend(sample.map(|s| format!("sample={}/{}/{}", s.calls, s.failures, s.slow)));
+        if let Some(picked) = &report.consecutive {
+            shown.push(format!(
+                "picked: successes={} failures={}",
+                picked.successes, picked.failures
+            ));
+        }
     }
     if let Some(change) = &details.policy_change {
         let names = |policy: &Policy| {

@@ -3,6 +3,7 @@
 
 mod control;
 mod expected;
+mod fleet;
 
 use std::sync::Arc;
 
@@ -13,7 +14,8 @@ use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, GlobalOptions, Policy};
 use brama_core::query::CircuitStatus;
 use brama_core::reply::{Answer, Refusal, Reply};
-use brama_core::{FeatureLevel, Summary};
+use brama_core::snapshot::Frozen;
+use brama_core::{FeatureLevel, Machine, Summary};
 use proptest::prelude::*;
 
 use self::expected::metadata_of;
@@ -59,7 +61,7 @@ impl Pair {
             },
             feature_level: level,
         })));
-        let model = ReferenceModel::new(defaults, level >= FeatureLevel::SEVENTH);
+        let model = ReferenceModel::new(defaults, level);
         Self {
             machine,
             model,
@@ -72,7 +74,33 @@ impl Pair {
         &self.model.events
     }
 
+    /// The rules that have decided something which no event shows.
+    pub(crate) fn reached(&self) -> &[&'static str] {
+        &self.model.reached
+    }
+
+    /// Whether the tables of the machine have been exact so far.
+    pub(crate) fn is_exact(&self) -> bool {
+        !self.model.is_beyond_bounds
+    }
+
+    /// Replaces the machine by one that is read from its snapshot.
+    pub(crate) fn restore(&mut self) {
+        let mut bytes = Vec::new();
+        self.machine.machine.freeze().write_to(&mut bytes).unwrap();
+        self.machine.machine = Machine::thaw(Frozen::read_from(&mut &bytes[..]).unwrap());
+    }
+
+    /// Compares nothing once the machine only estimates.
     pub(crate) fn step(&mut self, operation: &Operation) -> Result<(), TestCaseError> {
+        if !self.is_exact() {
+            return Ok(());
+        }
+        let result = self.apply(operation);
+        if self.is_exact() { result } else { Ok(()) }
+    }
+
+    fn apply(&mut self, operation: &Operation) -> Result<(), TestCaseError> {
         self.machine.advance(STEP_MS);
         if let (Operation::FireNext, Some(next)) = (operation, self.machine.machine.next_due()) {
             let wait = self.machine.now().ms_until(next);
@@ -93,16 +121,26 @@ impl Pair {
                 self.remembered = self.machine.machine.due(self.machine.now(), usize::MAX)
             }
             Operation::FireRemembered { this_term } => self.fire_remembered(*this_term),
-            Operation::Report { session, items } => self.report(*session, items)?,
+            Operation::Report {
+                session,
+                is_deciding,
+                items,
+            } => self.report(*session, *is_deciding, items)?,
             other => {
                 let (command, expected) = self.plain(other);
                 self.check(command, expected)?;
             }
         }
-        self.compare()
+        self.compare()?;
+        self.compare_clients()
     }
 
-    fn report(&mut self, session: Option<(u128, i64)>, items: &[Item]) -> Result<(), TestCaseError> {
+    fn report(
+        &mut self,
+        session: Option<(u128, i64)>,
+        is_deciding: bool,
+        items: &[Item],
+    ) -> Result<(), TestCaseError> {
         let stamp = session.map(|(id, step)| {
             let newest = self.model.session(id).map_or(0, |session| session.newest);
             SessionStamp {
@@ -144,8 +182,9 @@ impl Pair {
         let command = Command::Report(ReportBatch {
             session: stamp,
             items: items.iter().map(|(report, _)| report.clone()).collect(),
+            is_deciding,
         });
-        let expected = self.reported(stamp, &items);
+        let expected = self.reported(stamp, is_deciding, &items);
         self.check(command, expected)
     }
 

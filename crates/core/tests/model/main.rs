@@ -46,9 +46,35 @@ proptest! {
     }
 }
 
-/// A cluster behaves as at the level of the last release until it is upgraded.
+proptest! {
+    // These cases are long, and the test of their coverage compares more of them.
+    #![proptest_config(ProptestConfig {
+        cases: ProptestConfig::default().cases / 10,
+        max_shrink_iters: 2000,
+        ..ProptestConfig::default()
+    })]
+
+    /// Sick and healthy deciding clients: finds edge cases of stops, waits, probes and grace
+    /// periods, and of rates without the worst clients. The machine restarts from snapshots.
+    #[test]
+    fn fleets_agree_with_the_reference_model(operations in operation::fleet(40)) {
+        let mut pair = Pair::new(FeatureLevel::NEWEST);
+        for part in operations.chunks(16) {
+            part.iter().try_for_each(|operation| pair.step(operation))?;
+            pair.restore();
+        }
+    }
+
+    #[test]
+    fn long_runs_of_picked_calls_agree_with_the_reference_model(operations in operation::long_runs()) {
+        compare_at_both_levels(&operations)?;
+    }
+}
+
+/// A cluster behaves as at its earlier level until it is upgraded. Each case takes one of two.
 fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), TestCaseError> {
-    for level in [FeatureLevel::SIXTH, FeatureLevel::NEWEST] {
+    let earlier = [FeatureLevel::SIXTH, FeatureLevel::SEVENTH][operations.len() % 2];
+    for level in [earlier, FeatureLevel::NEWEST] {
         let mut pair = Pair::new(level);
         operations.iter().try_for_each(|operation| pair.step(operation))?;
     }
@@ -69,13 +95,16 @@ const NOT_IN_MODEL: [&str; 5] = [
 fn the_operations_reach_every_rule_and_every_kind_of_event() {
     let mut found = BTreeMap::<String, u32>::new();
     let mut runner = TestRunner::deterministic();
-    for _ in 0..300 {
-        for operations in [
-            operation::all(120).new_tree(&mut runner).unwrap().current(),
-            operation::rules(80).new_tree(&mut runner).unwrap().current(),
-        ] {
-            let mut pair = Pair::new(FeatureLevel::NEWEST);
-            for operation in &operations {
+    // At level 8, a rate seldom makes a client suspect. The next test counts that.
+    let kinds = [
+        (FeatureLevel::NEWEST, operation::all(120).boxed(), 300),
+        (FeatureLevel::SEVENTH, operation::rules(80).boxed(), 300),
+        (FeatureLevel::SEVENTH, operation::fleet(80).boxed(), 40),
+    ];
+    for (level, operations, cases) in kinds {
+        for _ in 0..cases {
+            let mut pair = Pair::new(level);
+            for operation in &operations.new_tree(&mut runner).unwrap().current() {
                 pair.step(operation).unwrap();
             }
             for event in pair.events() {
@@ -110,6 +139,69 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
     for event in expected {
         let count = found.get(&event).copied().unwrap_or(0);
         assert!(count >= 5, "{event}: {count} times, of {found:#?}");
+    }
+}
+
+/// What the model says when it applies a rule for fleets.
+const FLEET_RULES: [&str; 33] = [
+    "a client stops because others are busy",
+    "a client stops because others succeed",
+    "a client waits after its doubtful probe",
+    "a doubtful probe does not count",
+    "a pause doubles",
+    "a pause reaches the open period",
+    "a rate needs a client that is not sick",
+    "a rate of a time holds without the worst clients",
+    "a rate of a time needs a sick client",
+    "a rate of calls holds without the worst clients",
+    "a rate of calls needs a sick client",
+    "a rate of slow calls needs a sick client",
+    "a run waits for other clients",
+    "a run waits for the grace period",
+    "a stopped client recovers",
+    "a success ends a wait",
+    "a success in a pause ends no stop",
+    "an ordinary success ends a stop",
+    "a failed probe shows that a client is still suspended",
+    "a wait ends because no other client is busy",
+    "a wait ends without a success",
+    "five picked witnesses end a wait",
+    "five witnesses shorten a wait",
+    "only picked calls count",
+    "other clients have a head start",
+    "successes before a failure end no wait",
+    "the failures of a stopped client do not count",
+    "the run of a class stops a client",
+    "the third doubtful probe counts",
+    "the unpicked failures of a stop count",
+    "the window begins again after a grace period",
+    "the window does not decide in a grace period",
+    "unpicked failures count in a long run",
+];
+
+#[test]
+fn the_operations_reach_every_rule_for_fleets() {
+    let mut found = BTreeMap::<&str, u32>::new();
+    let mut runner = TestRunner::deterministic();
+    let (fleet, long_runs) = (operation::fleet(80), operation::long_runs());
+    for case in 0..200 {
+        let operations = match case % 25 {
+            0 => long_runs.new_tree(&mut runner).unwrap().current(),
+            _ => fleet.new_tree(&mut runner).unwrap().current(),
+        };
+        let mut pair = Pair::new(FeatureLevel::NEWEST);
+        for operation in &operations {
+            pair.step(operation).unwrap();
+        }
+        assert!(pair.is_exact(), "case {case} was not compared to its end");
+        for rule in pair.reached() {
+            *found.entry(rule).or_default() += 1;
+        }
+    }
+    println!("{found:#?}");
+    for rule in FLEET_RULES {
+        let count = found.get(rule).copied().unwrap_or(0);
+        assert!(count >= 3, "{rule}: {count} times");
     }
 }
 

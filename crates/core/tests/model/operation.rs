@@ -1,5 +1,8 @@
 //! The operations of the random tests. Generations and sequence numbers are relative to the state.
 
+mod fleet;
+
+use brama_core::Summary;
 use brama_core::bulk::BulkAction;
 use brama_core::circuit::StateName;
 use brama_core::command::{IfExists, PermitId};
@@ -15,6 +18,8 @@ use proptest::collection::vec;
 use proptest::option::{of, weighted};
 use proptest::prelude::*;
 use proptest::sample::select;
+
+pub(crate) use self::fleet::{CLIENTS, fleet, long_runs};
 
 pub(crate) const NAMES: [&str; 4] = ["a", "b", "s/a", "t/a"];
 const CLASSES: [&str; 3] = ["503", "404", "timeout"];
@@ -38,9 +43,11 @@ pub(crate) enum Operation {
     Report {
         /// The id, and the sequence number relative to the last one (0: a retry).
         session: Option<(u128, i64)>,
+        is_deciding: bool,
         items: Vec<Item>,
     },
-    Acquire(&'static str, PermitId),
+    /// With the session that asks.
+    Acquire(&'static str, PermitId, Option<u128>),
     Open(&'static str, Option<Expiry>, Option<&'static str>),
     Close(&'static str, Option<&'static str>),
     Reset(&'static str, Option<&'static str>),
@@ -84,6 +91,8 @@ pub(crate) struct Item {
     pub(crate) generation: Generation,
     pub(crate) permit: Option<PermitId>,
     pub(crate) outcomes: Vec<Outcome>,
+    /// Whether a call is picked. The calls get these values in turn.
+    pub(crate) picks: Option<Vec<bool>>,
     pub(crate) slow: u64,
     /// The failures get these classes in turn.
     pub(crate) classes: Vec<Option<&'static str>>,
@@ -95,6 +104,12 @@ pub(crate) struct Item {
 }
 
 impl Item {
+    pub(crate) fn picked(&self) -> Option<Vec<Outcome>> {
+        let calls = self.outcomes.iter().zip(self.picks.as_ref()?.iter().cycle());
+        let picked = calls.filter(|(outcome, is_picked)| **is_picked && **outcome != Outcome::Ignored);
+        Some(picked.map(|(outcome, _)| *outcome).collect())
+    }
+
     pub(crate) fn class_of_each_failure(&self) -> Vec<Option<Name>> {
         let failures = self
             .outcomes
@@ -123,7 +138,7 @@ impl Item {
             retry_after_ms: self.retry_after_ms,
             order: Default::default(),
             results: None,
-            consecutive: None,
+            consecutive: self.picked().map(Summary::of_all),
             shares_events: false,
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
@@ -176,14 +191,20 @@ pub(crate) fn all(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
             revision,
         });
     let session = weighted(0.3, (1_u128..4, select(vec![1, 1, 1, 1, 0, 0, -1, 3])));
-    let report = (session, vec(item(circuit()), 1..4))
-        .prop_map(|(session, items)| Operation::Report { session, items });
+    let report =
+        (session, any::<bool>(), vec(item(circuit()), 1..4)).prop_map(|(session, is_deciding, items)| {
+            Operation::Report {
+                session,
+                is_deciding,
+                items,
+            }
+        });
     let operation = prop_oneof![
         4 => register(),
         1 => circuit().prop_map(Operation::Unregister),
         3 => configure,
         16 => report,
-        8 => (circuit(), permit()).prop_map(|(circuit, permit)| Operation::Acquire(circuit, permit)),
+        8 => (circuit(), permit(), of(1_u128..4)).prop_map(|(c, p, id)| Operation::Acquire(c, p, id)),
         2 => (circuit(), of(expiry()), text()).prop_map(|(c, expiry, reason)| Operation::Open(c, expiry, reason)),
         2 => (circuit(), text()).prop_map(|(c, reason)| Operation::Close(c, reason)),
         1 => (circuit(), text()).prop_map(|(c, reason)| Operation::Reset(c, reason)),
@@ -293,13 +314,14 @@ pub(crate) fn counting(max_len: usize) -> impl Strategy<Value = Vec<Operation>> 
     });
     let report = item(Just("a")).prop_map(|item| Operation::Report {
         session: None,
+        is_deciding: false,
         items: vec![item],
     });
     let operation = prop_oneof![
         10 => report,
         2 => Just(Operation::Close("a", None)),
         1 => lower,
-        3 => permit().prop_map(|permit| Operation::Acquire("a", permit)),
+        3 => permit().prop_map(|permit| Operation::Acquire("a", permit, None)),
         3 => Just(Operation::Advance(1000)),
         3 => Just(Operation::FireDue),
     ];
@@ -322,6 +344,7 @@ pub(crate) fn rules(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
     let session = of((1_u128..4).prop_map(|id| (id, 1)));
     let report = (session, item(Just("a"))).prop_map(|(session, item)| Operation::Report {
         session,
+        is_deciding: false,
         items: vec![item],
     });
     let operation = prop_oneof![
@@ -330,7 +353,7 @@ pub(crate) fn rules(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
         1 => Just(Operation::Close("a", None)),
         1 => text().prop_map(|reason| Operation::Reset("a", reason)),
         1 => Just(Operation::Open("a", None, None)),
-        2 => permit().prop_map(|permit| Operation::Acquire("a", permit)),
+        2 => permit().prop_map(|permit| Operation::Acquire("a", permit, None)),
         4 => select(vec![30, 100, 400, 900, 1000, 2000, 5000]).prop_map(Operation::Advance),
         2 => Just(Operation::FireDue),
         3 => Just(Operation::FireNext),
@@ -377,6 +400,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
         ],
         weighted(0.2, select(vec![0, 700, 100_000])),
         weighted(0.2, prop_oneof![Just(Sample::default()), sample]),
+        weighted(0.15, picks()),
     );
     (
         circuit,
@@ -392,7 +416,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
                 circuit,
                 generation,
                 (permit, outcomes, slow),
-                (classes, retry_after_ms, sample),
+                (classes, retry_after_ms, sample, picks),
                 rejected,
                 reason,
                 metadata,
@@ -401,6 +425,7 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
                 generation,
                 permit,
                 outcomes,
+                picks,
                 slow,
                 classes,
                 retry_after_ms,
@@ -410,6 +435,10 @@ fn item(circuit: impl Strategy<Value = &'static str>) -> impl Strategy<Value = I
                 metadata,
             },
         )
+}
+
+fn picks() -> impl Strategy<Value = Vec<bool>> {
+    vec(any::<bool>(), 1..4)
 }
 
 fn outcome() -> impl Strategy<Value = Outcome> {

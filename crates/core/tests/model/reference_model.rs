@@ -3,8 +3,11 @@
 
 mod control;
 mod counting;
+mod fleet;
 mod options;
+mod probes;
 mod rules;
+mod worst_clients;
 
 use std::sync::Arc;
 
@@ -18,10 +21,11 @@ use brama_core::profile::ProfileStatus;
 use brama_core::query::{CircuitStatus, Totals};
 use brama_core::reply::{Admission, ItemReply};
 use brama_core::report::{Outcome, ReportDetails, Sample};
-use brama_core::{CircuitName, ClusterTime, Metadata, Summary};
+use brama_core::{CircuitName, ClusterTime, FeatureLevel, Metadata, Summary};
 
 use self::control::{SetMode, through_mode};
 use self::counting::boxed;
+use self::fleet::Fleet;
 use self::options::each_option;
 use self::rules::{CountedItem, RunFailure};
 
@@ -31,6 +35,11 @@ const TEN_MINUTES: u64 = 600_000;
 pub(crate) struct ReferenceModel {
     /// Otherwise the cluster has feature level 6.
     has_level_7: bool,
+    pub(crate) has_level_8: bool,
+    /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
+    pub(crate) is_beyond_bounds: bool,
+    /// The rules that have decided something which no event shows.
+    pub(crate) reached: Vec<&'static str>,
     pub(crate) now: ClusterTime,
     /// The time of the last log entry, which the status shows.
     pub(crate) shown_at: ClusterTime,
@@ -92,13 +101,18 @@ pub(crate) struct Circuit {
     earlier_modes: Vec<Option<SetMode>>,
     /// Each option that `Configure` has set.
     configured: Option<Vec<Policy>>,
+    /// With `min_reporters`, from the first failure or slow call on.
+    knows_clients: bool,
+    pub(crate) fleet: Fleet,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Call<'a> {
     pub(crate) generation: Option<u64>,
     pub(crate) permit: Option<PermitId>,
     pub(crate) outcomes: &'a [Outcome],
+    /// The calls that count for consecutive failures. `None`: all.
+    pub(crate) picked: Option<Vec<Outcome>>,
     pub(crate) slow: u64,
     pub(crate) rejected: u64,
     /// The class of each failure.
@@ -107,6 +121,7 @@ pub(crate) struct Call<'a> {
     pub(crate) sample: Option<Sample>,
     /// The session, or 0.
     pub(crate) reporter: u128,
+    pub(crate) decides: bool,
     pub(crate) reason: Option<Arc<str>>,
     pub(crate) metadata: Metadata,
     /// The item as it was sent, for its events.
@@ -115,9 +130,10 @@ pub(crate) struct Call<'a> {
 }
 
 impl ReferenceModel {
-    pub(crate) fn new(defaults: Policy, has_level_7: bool) -> Self {
+    pub(crate) fn new(defaults: Policy, level: FeatureLevel) -> Self {
         Self {
-            has_level_7,
+            has_level_7: level >= FeatureLevel::SEVENTH,
+            has_level_8: level >= FeatureLevel::EIGHTH,
             defaults,
             ..Self::default()
         }
@@ -279,6 +295,8 @@ impl ReferenceModel {
             opened_by_retry_after: false,
             earlier_modes: Vec::new(),
             configured: None,
+            knows_clients: false,
+            fleet: Fleet::default(),
         });
         let last = self.circuits.len() - 1;
         self.record(last, EventKind::Registration, Cause::Request, |event| {
@@ -362,7 +380,7 @@ impl ReferenceModel {
         self.highest_removed_generation = self.highest_removed_generation.max(removed.status.generation);
     }
 
-    pub(crate) fn acquire(&mut self, at: usize, permit: PermitId) -> Admission {
+    pub(crate) fn acquire(&mut self, at: usize, permit: PermitId, session: Option<u128>) -> Admission {
         let now = self.now;
         if let Some(mode) = &self.circuits[at].mode {
             return mode.admission(&self.circuits[at], now);
@@ -376,7 +394,17 @@ impl ReferenceModel {
             StateName::Open => wait = circuit.status.expires_at.map(|until| now.ms_until(until).max(1)),
             StateName::HalfOpen => {
                 granted = circuit.permits.iter().find(|(id, _)| *id == permit).copied();
-                if granted.is_none() && circuit.permits.len() < policy.half_open_max_probes as usize {
+                let barred = session.and_then(|client| circuit.barred_until(client, now));
+                let barred = barred.filter(|_| granted.is_none());
+                if let Some(until) = barred {
+                    wait = until.map(|until| now.ms_until(until));
+                    let is_excused = session.is_some_and(|id| circuit.fleet.excused.contains_key(&id));
+                    self.reached.push(if is_excused {
+                        "a client waits after its doubtful probe"
+                    } else {
+                        "other clients have a head start"
+                    });
+                } else if granted.is_none() && circuit.permits.len() < policy.half_open_max_probes as usize {
                     let until = now.plus_ms(policy.probe_timeout_ms);
                     circuit.permits.push((permit, until));
                     granted = Some((permit, until));
@@ -385,7 +413,7 @@ impl ReferenceModel {
                         event.expires_at = Some(until);
                     });
                 }
-                if granted.is_none() {
+                if granted.is_none() && barred.is_none() {
                     let first = self.circuits[at].permits.iter().map(|(_, until)| *until).min();
                     wait = first.map(|until| now.ms_until(until).max(1));
                 }
@@ -408,7 +436,8 @@ impl ReferenceModel {
         let mut all = Vec::new();
         for circuit in &self.circuits {
             let (id, generation) = (CircuitId(circuit.id), circuit.status.generation);
-            if let Some(until) = circuit.status.expires_at.or(circuit.check_at) {
+            let checks = circuit.check_at.into_iter().chain(circuit.fleet.deadline());
+            if let Some(until) = circuit.status.expires_at.or(checks.min()) {
                 let due = Due::Expiry {
                     circuit: id,
                     generation,
@@ -450,9 +479,11 @@ impl ReferenceModel {
         match due {
             Due::Expiry { circuit, .. } => {
                 let at = self.circuits.iter().position(|c| c.id == circuit.0).unwrap();
-                if self.circuits[at].check_at.take().is_some() {
-                    return self.end_wait(at);
+                if self.circuits[at].status.state == StateName::Closed {
+                    self.end_wait(at);
+                    return self.record_pause(at, &None);
                 }
+                self.circuits[at].fleet.enter(StateName::HalfOpen);
                 let timeout = self.policy_at(at).half_open_timeout_ms;
                 let status = &mut self.circuits[at].status;
                 status.half_open_until = (timeout > 0).then(|| now.plus_ms(timeout));

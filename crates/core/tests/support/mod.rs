@@ -104,6 +104,7 @@ impl Driver {
         match self.ok(Command::Report(ReportBatch {
             session: None,
             items: vec![item],
+            is_deciding: false,
         })) {
             Reply::Reported(BatchReply { items, .. }) => items[0],
             other => panic!("a report was answered with {other:?}"),
@@ -199,6 +200,7 @@ pub(crate) fn acquire(circuit: &str, permit: u128) -> Command {
     Command::Acquire {
         name: name(circuit),
         permit: PermitId(permit),
+        session: None,
     }
 }
 
@@ -239,5 +241,6 @@ pub(crate) fn session_report(id: u128, sequence: u64, items: Vec<ReportItem>) ->
     Command::Report(ReportBatch {
         session: Some(SessionStamp { id, sequence }),
         items,
+        is_deciding: false,
     })
 }

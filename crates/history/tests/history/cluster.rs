@@ -107,6 +107,7 @@ impl Cluster {
                 self.apply(Command::Acquire {
                     name: name.clone(),
                     permit,
+                    session: None,
                 });
                 (&outcomes[..1.min(outcomes.len())], Some(permit))
             }
@@ -125,6 +126,7 @@ impl Cluster {
                 metadata: Metadata::new(),
                 details: None,
             }],
+            is_deciding: false,
         }));
     }
 

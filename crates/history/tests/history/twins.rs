@@ -38,15 +38,16 @@ struct Tally {
 fn a_trial_says_what_a_twin_with_that_policy_did() {
     let seeds = std::env::var("BRAMA_TWINS").unwrap_or("0..50".to_owned());
     let (first, end) = seeds.split_once("..").expect("a range");
-    let mut tallies = BTreeMap::new();
+    let (mut tallies, mut long_runs) = (BTreeMap::new(), 0);
     // A slow call limit below feature level 7, and a circuit that closes just before a sample.
     let rare = [111, 154];
     for seed in rare
         .into_iter()
         .chain(first.parse().unwrap()..end.parse().unwrap())
     {
-        compare(seed, &mut tallies);
+        long_runs += compare(seed, &mut tallies);
     }
+    assert!(long_runs > 0, "no unpicked failure has counted");
     for (kind, tally) in &tallies {
         println!("{kind}: {tally:?}");
         assert!((tally.twins / 3 + 1..tally.twins * 9 / 10).contains(&tally.opened));
@@ -67,6 +68,7 @@ fn a_restart_changes_no_slice_and_version_0_6_can_read_the_minutes() {
         run(
             &mut cluster,
             &[("observed".to_owned(), any_policy(random))],
+            seed % 4 == 2,
             random,
         );
         let (mut steady, mut restarted) = (Recorder::after(0), Recorder::after(0));
@@ -87,7 +89,8 @@ fn a_restart_changes_no_slice_and_version_0_6_can_read_the_minutes() {
     }
 }
 
-fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) {
+/// Returns the result of [`run`].
+fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) -> u32 {
     let random = &mut SmallRng::seed_from_u64(seed);
     let level = if seed % 8 == 7 {
         FeatureLevel::SIXTH
@@ -95,6 +98,8 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) {
         FeatureLevel::NEWEST
     };
     let mut cluster = Cluster::at_level(1_000_000, level);
+    // With these seeds, clients pick a third of the calls for consecutive failures.
+    let has_picks = seed % 4 == 2;
     let has_slow_limit = level == FeatureLevel::NEWEST && random.random_bool(0.3);
     let closed = Policy {
         slow_call_duration_ms: has_slow_limit.then_some(1000),
@@ -119,7 +124,7 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) {
             )
         })
         .collect();
-    run(&mut cluster, &[&recorded[..], &twins].concat(), random);
+    let long_runs = run(&mut cluster, &[&recorded[..], &twins].concat(), has_picks, random);
     let opened: Vec<_> = twins.iter().map(|(twin, _)| openings(&cluster, twin)).collect();
 
     for (circuit, _) in &recorded {
@@ -130,13 +135,14 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) {
             .iter_mut()
             .flat_map(|(_, minute)| &mut minute.outcomes);
         outcomes.for_each(|outcomes| outcomes.slices = Slices::default());
-        // Version 0.6 got no results of slow calls.
+        // Version 0.6 got neither results of slow calls nor picked calls.
         let has_slow = old
             .minutes
             .iter()
             .flat_map(|(_, minute)| &minute.outcomes)
             .any(|outcomes| outcomes.summary.slow > 0);
-        let old = (!has_slow || level < FeatureLevel::NEWEST).then_some((", of version 0.6", old));
+        let old =
+            (!has_picks && (!has_slow || level < FeatureLevel::NEWEST)).then_some((", of version 0.6", old));
         for (version, timeline) in [("", timeline)].into_iter().chain(old) {
             for (i, ((_, policy), opened)) in twins.iter().zip(&opened).enumerate() {
                 let answer = cluster.try_policy(circuit, policy, &timeline);
@@ -156,6 +162,7 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) {
             }
         }
     }
+    long_runs
 }
 
 fn check(answer: &[Opening], opened: &[ClusterTime]) -> Result<(), String> {
@@ -188,7 +195,8 @@ fn openings(cluster: &Cluster, circuit: &str) -> Vec<ClusterTime> {
     opened.map(|event| event.time).collect()
 }
 
-fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], random: &mut SmallRng) {
+/// Returns the number of items whose unpicked failures have continued a long run.
+fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], has_picks: bool, random: &mut SmallRng) -> u32 {
     cluster.pass(random.random_range(0..MINUTE_MS));
     cluster.timer_delay_ms = pick(random, &[0, 3, 200]);
     for (circuit, policy) in circuits {
@@ -203,7 +211,9 @@ fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], random: &mut SmallR
     })));
     let (has_operator, has_order) = (random.random_bool(0.15), random.random());
     let (reports_early, has_late) = (random.random_bool(0.25), random.random_bool(0.3));
+    let (mut earlier_calls, mut long_runs) = (0, 0);
     for report in traffic(random) {
+        earlier_calls += report.calls.len();
         cluster.pass(report.after_ms);
         if has_operator && random.random_bool(0.01) {
             operate(cluster, circuits, random);
@@ -230,17 +240,32 @@ fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], random: &mut SmallR
                     admitted,
                     has_order && !reports_early,
                 )];
+                if has_picks && status.state == StateName::Closed {
+                    // All circuits get the same picks.
+                    let numbered = (earlier_calls - admitted.len()..).zip(admitted);
+                    let picked = numbered.filter(|(number, _)| number % 3 == 0);
+                    let picked = Summary::of_all(picked.map(|(_, (outcome, _))| *outcome));
+                    items[0].details.get_or_insert_default().consecutive = Some(picked);
+                    let mut extended = items.clone();
+                    cluster.machine.extend_certain_runs(&mut extended);
+                    long_runs += u32::from(extended != items);
+                }
                 if circuit == "opening" && has_late && random.random_bool(0.05) {
                     items[0].generation = Some(status.generation - 1);
                 } else if reports_early && status.state == StateName::Closed {
                     let sample = take_sample(&mut items[0]);
                     items.push(sample);
                 }
-                cluster.apply(Command::Report(ReportBatch { session: None, items }));
+                cluster.apply(Command::Report(ReportBatch {
+                    session: None,
+                    items,
+                    is_deciding: false,
+                }));
             }
         }
     }
     cluster.pass(5000);
+    long_runs
 }
 
 /// Opens all circuits by hand, and may end that early.

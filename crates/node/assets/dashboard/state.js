@@ -104,7 +104,7 @@ export function classFigures(classes = {}) {
  * The rule that decided, with its figures.
  * @param {DecidingRule} rule
  */
-function ruleFigures({ kind, class: name, figure, calls }) {
+export function ruleFigures({ kind, class: name, figure, calls }) {
   const share = `${Math.round(100 * figure)} % of ${counted(calls, "call")}`;
   switch (kind) {
     case "max_attempts":
@@ -185,7 +185,7 @@ export function happened(event) {
     case "probe_expired":
       return "A probe ended without a result";
     case "reporter_suspect":
-      return `${rule ? ruleFigures(rule) : "Failures"}, but from too few clients: they stop calling`;
+      return `${rule ? ruleFigures(rule) : "Failures"}, but from single clients: they stop calling`;
     case "expiry_changed":
       return expires_at ? `Half-opens at ${clock(expires_at)} instead` : "Stays open until it is closed by hand";
     default:

@@ -4,7 +4,7 @@ import { circuitPath } from "./api.js";
 import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
-import { incidentCause } from "./state.js";
+import { incidentCause, ruleFigures } from "./state.js";
 import { table } from "./table.js";
 import { callsIn, failingSince } from "./traffic.js";
 import { html } from "./ui.js";
@@ -98,14 +98,14 @@ export function Callers({ callers, problem }) {
       <section>
         <h2>Replicas with failures</h2>
         ${table("Replicas with failures", [
-          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspect</span>`}`],
+          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspect</span>`}${client.stop && html`<div class="note">Stopped ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}</div>`}`],
           ["Service", serviceLink],
           ...CALL_COLUMNS,
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
           ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`],
         ], callers.failing)}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
-        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspect stops calling for a while, because too few other replicas report failures.</p>`}
+        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspect has stopped calling, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
       </section>
     `}
     <section>

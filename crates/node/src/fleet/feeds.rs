@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use brama_core::command::ReportItem;
+use brama_core::CircuitName;
+use brama_core::command::ReportBatch;
 use brama_core::event::{Event, EventKind, EventSubkind};
-use brama_core::{CircuitName, Machine};
 use brama_proto::v1;
-use brama_proto::view::{Sampling, wanted_picks};
+use brama_proto::view::{RAISE_SHARE_AFTER_MS, Sampling, wanted_picks};
 use brama_raft::Replica;
 
 use super::SMALL_FLEET;
@@ -26,6 +26,8 @@ const EVENT_PAGE: usize = 256;
 const VIEW_PAGE: usize = 16;
 /// Streams share a view for this long. Its countdowns are off by as much.
 const VIEW_LIFETIME: Duration = Duration::from_millis(10);
+/// A report concerns at most this number of streams with its `instance`. Each has 1,000 circuits.
+const MAX_STREAMS_OF_CLIENT: usize = 32;
 
 pub(super) type StreamId = u64;
 
@@ -34,8 +36,10 @@ pub(super) type StreamId = u64;
 pub(super) struct Feeds {
     circuits: HashMap<CircuitName, Feed>,
     streams: HashMap<StreamId, Watcher>,
-    /// The newest stream of each client.
-    instances: HashMap<String, StreamId>,
+    /// The streams of each client, the newest at the end.
+    instances: HashMap<String, Vec<StreamId>>,
+    /// The circuits of large fleets that wait for a picked success before they open.
+    waiting: HashSet<CircuitName>,
     next_id: StreamId,
     /// The marks include the events up to this revision.
     position: u64,
@@ -54,6 +58,18 @@ struct Feed {
     calls: Rate,
     /// The consecutive failures after the last event. `None`: there was no event yet.
     run: Option<u32>,
+    /// The streams whose views have a suspension. It ends without an event.
+    suspended: HashSet<StreamId>,
+}
+
+/// What new events mean for the streams of a circuit.
+#[derive(Default)]
+struct News {
+    changes_view: bool,
+    /// The sessions that have begun a pause.
+    stopped: HashSet<u128>,
+    /// Whether the circuit of a large fleet has a run of failures.
+    has_run: bool,
 }
 
 /// The part of a stream that events change.
@@ -61,6 +77,8 @@ struct Feed {
 struct Watcher {
     /// A client has two streams while it replaces one.
     instance: String,
+    /// The last sessions of the client, as far as this node knows them. The newest is at the end.
+    sessions: Vec<u128>,
     circuits: Vec<Wanted>,
     /// Indexes of the circuits whose views may have changed.
     marked: BTreeSet<usize>,
@@ -87,6 +105,23 @@ enum Deliver {
     WithHeartbeat,
 }
 
+impl Watcher {
+    fn mark(&mut self, index: usize, when: Deliver) {
+        self.marked.insert(index);
+        if when == Deliver::Now {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Keeps the current and the previous session: a client obeys the suspensions of both.
+    fn on_session(&mut self, session: u128) {
+        if !self.sessions.contains(&session) {
+            self.sessions.drain(..self.sessions.len().saturating_sub(1));
+            self.sessions.push(session);
+        }
+    }
+}
+
 impl Feed {
     fn new() -> Self {
         Self {
@@ -98,20 +133,44 @@ impl Feed {
             view: None,
             calls: Rate::new(Duration::from_millis(1500), Instant::now()),
             run: None,
+            suspended: HashSet::new(),
         }
     }
 
     fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
+        self.mark_each(streams, |_| Some(when));
+    }
+
+    /// Marks the streams for which `when` returns a time.
+    fn mark_each(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        when: impl Fn(&Watcher) -> Option<Deliver>,
+    ) {
         self.view = None;
         for (id, index) in &self.streams {
-            let Some(watcher) = streams.get_mut(id) else {
-                continue;
-            };
-            watcher.marked.insert(*index);
-            if when == Deliver::Now {
-                watcher.wake.notify_one();
+            if let Some(watcher) = streams.get_mut(id)
+                && let Some(when) = when(watcher)
+            {
+                watcher.mark(*index, when);
             }
         }
+    }
+
+    /// Marks the streams of stopped clients, and those that can belong to one. In a large fleet,
+    /// the latter can be thousands, and a stopped client has its view from its report.
+    fn mark_stopped(&mut self, streams: &mut HashMap<StreamId, Watcher>, stopped: &HashSet<u128>) {
+        let unknown = self
+            .context
+            .sampling
+            .map_or(Deliver::Now, |_| Deliver::WithHeartbeat);
+        self.mark_each(streams, |watcher| match watcher.sessions.as_slice() {
+            [] => Some(unknown),
+            sessions => sessions
+                .iter()
+                .any(|id| stopped.contains(id))
+                .then_some(Deliver::Now),
+        });
     }
 
     /// Begins or ends sampling after a stream has come or gone.
@@ -128,27 +187,35 @@ impl Feed {
         }
     }
 
-    /// Returns whether the event can change the view.
-    fn on_event(&mut self, event: &Event) -> bool {
+    /// `has_fleet_rules`: whether the replicated state has the stopped clients.
+    fn on_event(&mut self, event: &Event, has_fleet_rules: bool, news: &mut News) {
         let had_run = self.run.replace(event.failure_count) != Some(0);
         if event.is_report() {
-            return self.context.sampling.is_none() && (had_run || event.failure_count > 0);
+            let is_large = self.context.sampling.is_some();
+            news.changes_view |= !is_large && (had_run || event.failure_count > 0);
+            news.has_run = is_large && event.failure_count > 0;
+            return;
         }
-        if matches!(event.kind, EventKind::ProbeGranted | EventKind::ProbeExpired) {
-            return false;
-        }
-        match event.subkind {
-            Some(EventSubkind::ReporterSuspect) => self.context.suspicion = Some(Arc::new(event.clone())),
-            Some(EventSubkind::ModeChanged) => self.context.suspicion = None,
+        match (event.kind, event.subkind) {
+            (EventKind::ProbeGranted | EventKind::ProbeExpired, _) => return,
+            (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
+            (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
+                let details = event.details.iter();
+                return news.stopped.extend(details.flat_map(|details| &details.suspects));
+            }
+            (_, Some(EventSubkind::ReporterSuspect)) => {
+                self.context.suspicion = Some(Arc::new(event.clone()))
+            }
+            (_, Some(EventSubkind::ModeChanged)) => self.context.suspicion = None,
             _ => {}
         }
         self.context.changed_at = Some(event.revision);
-        true
+        news.changes_view = true;
     }
 
     fn view(&mut self, replica: &Replica, wanted: &Wanted, now: Instant) -> Arc<View> {
         if let Some((view, built_at)) = &self.view
-            && (wanted.has(view) || now < *built_at + VIEW_LIFETIME)
+            && ((wanted.has(view) && !view.has_stopped_clients) || now < *built_at + VIEW_LIFETIME)
         {
             return view.clone();
         }
@@ -164,6 +231,7 @@ impl Feeds {
         &mut self,
         replica: &Replica,
         instance: &str,
+        sessions: Vec<u128>,
         mut circuits: Vec<Wanted>,
         wake: Arc<Notify>,
     ) -> StreamId {
@@ -179,11 +247,12 @@ impl Feeds {
         } else {
             instance.to_owned()
         };
-        self.instances.insert(instance.clone(), id);
+        self.instances.entry(instance.clone()).or_default().push(id);
         self.streams.insert(
             id,
             Watcher {
                 instance,
+                sessions,
                 marked: (0..circuits.len()).collect(),
                 has_defaults: circuits.iter().any(Wanted::has_any_view),
                 circuits,
@@ -203,14 +272,18 @@ impl Feeds {
         let Some(watcher) = self.streams.remove(&id) else {
             return;
         };
-        if self.instances.get(&watcher.instance) == Some(&id) {
-            self.instances.remove(&watcher.instance);
+        if let Some(ids) = self.instances.get_mut(&watcher.instance) {
+            ids.retain(|other| *other != id);
+            if ids.is_empty() {
+                self.instances.remove(&watcher.instance);
+            }
         }
         for wanted in watcher.circuits {
             let Some(feed) = self.circuits.get_mut(&wanted.name) else {
                 continue;
             };
             feed.streams.remove(&id);
+            feed.suspended.remove(&id);
             feed.update_size(&mut self.streams);
             if feed.streams.is_empty() {
                 self.circuits.remove(&wanted.name);
@@ -220,8 +293,8 @@ impl Feeds {
 
     /// Marks the circuits of new events.
     pub(super) fn read_events(&mut self, replica: &Replica) {
-        let newest = replica.read(Machine::revision);
-        let (mut changed, mut all) = (HashSet::new(), false);
+        let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));
+        let (mut changed, mut all) = (HashMap::<_, News>::new(), false);
         while self.position < newest && !self.streams.is_empty() {
             let page = replica.read(|machine| machine.events_after(self.position, EVENT_PAGE));
             // A snapshot or a large entry has replaced the events.
@@ -233,12 +306,13 @@ impl Feeds {
                 self.position = event.revision;
                 all |= event.changes_all_policies();
                 if let Some(name) = &event.name
-                    && self
-                        .circuits
-                        .get_mut(name)
-                        .is_some_and(|feed| feed.on_event(event))
+                    && let Some(feed) = self.circuits.get_mut(name)
                 {
-                    changed.insert(name.clone());
+                    feed.on_event(
+                        event,
+                        level.has_fleet_rules(),
+                        changed.entry(name.clone()).or_default(),
+                    );
                 }
             }
         }
@@ -252,11 +326,41 @@ impl Feeds {
                 watcher.wake.notify_one();
             }
         }
-        for name in changed {
-            if let Some(feed) = self.circuits.get_mut(&name) {
+        for (name, news) in changed {
+            let Some(feed) = self.circuits.get_mut(&name) else {
+                continue;
+            };
+            if news.changes_view {
                 feed.mark(&mut self.streams, Deliver::Now);
+            } else if !news.stopped.is_empty() {
+                feed.mark_stopped(&mut self.streams, &news.stopped);
+            }
+            if news.has_run && replica.read(|machine| machine.waits_since(&name)).is_some() {
+                self.waiting.insert(name);
             }
         }
+    }
+
+    /// Whether [`Feeds::check_waiting`] has work.
+    pub(super) fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Raises the shares of the circuits that have waited for a picked success for too long, and
+    /// lowers them afterwards.
+    pub(super) fn check_waiting(&mut self, replica: &Replica) {
+        let now = replica.now();
+        self.waiting.retain(|name| {
+            let Some(feed) = self.circuits.get_mut(name) else {
+                return false;
+            };
+            let since = replica.read(|machine| machine.waits_since(name));
+            let raises = since.is_some_and(|since| since.ms_until(now) >= RAISE_SHARE_AFTER_MS);
+            if std::mem::replace(&mut feed.context.is_share_raised, raises) != raises {
+                feed.mark(&mut self.streams, Deliver::Now);
+            }
+            since.is_some()
+        });
     }
 
     pub(super) fn set_quorum(&mut self, has_quorum: bool) {
@@ -282,7 +386,13 @@ impl Feeds {
         for index in std::iter::from_fn(|| watcher.marked.pop_first()).take(VIEW_PAGE) {
             let wanted = &mut watcher.circuits[index];
             if let Some(feed) = self.circuits.get_mut(&wanted.name) {
-                views.extend(wanted.take(&feed.view(replica, wanted, now), with_status));
+                let view = feed.view(replica, wanted, now);
+                views.extend(wanted.take(&view, replica, &watcher.sessions, with_status));
+                if wanted.has_suspension {
+                    feed.suspended.insert(id);
+                } else {
+                    feed.suspended.remove(&id);
+                }
             }
         }
         Changes {
@@ -304,17 +414,18 @@ impl Feeds {
     pub(super) fn count_calls(
         &mut self,
         instance: &str,
-        items: &mut [ReportItem],
+        batch: &ReportBatch,
         max_share: f64,
         now: Instant,
     ) -> f64 {
-        let id = self.instances.get(instance).copied();
-        let watcher = id.and_then(|id| self.streams.get(&id));
+        let ids = self.instances.get(instance).map_or(&[][..], Vec::as_slice);
+        let ids = &ids[ids.len().saturating_sub(MAX_STREAMS_OF_CLIENT)..];
         let mut all = 0.0;
-        for item in items {
+        for item in &batch.items {
             let mut calls = item.summary.sample().calls as f64;
             if let Some(feed) = self.circuits.get_mut(&item.name) {
-                if let Some((watcher, index)) = watcher.zip(id.and_then(|id| feed.streams.get(&id)))
+                let watched = |id| self.streams.get(id).zip(feed.streams.get(id));
+                if let Some((watcher, index)) = ids.iter().rev().find_map(watched)
                     && let Some((share, factor)) = watcher.circuits[*index].picks
                 {
                     calls = sampling::estimated_calls(item, share.min(watcher.max_share), factor);
@@ -328,17 +439,20 @@ impl Feeds {
                     }
                 }
                 feed.calls.add(calls, now);
-                sampling::extend_certain_run(item, feed.run.unwrap_or(0));
             }
             all += calls;
         }
-        if let Some(id) = id {
-            self.on_max_share(id, max_share);
+        for id in ids {
+            if let Some(watcher) = self.streams.get_mut(id) {
+                watcher.max_share = max_share;
+                batch.session.inspect(|session| watcher.on_session(session.id));
+            }
         }
         all
     }
 
-    /// Adapts the shares to the rates of calls, and frees the views.
+    /// Adapts the shares to the rates of calls, looks for suspensions that have ended, and frees
+    /// the views.
     ///
     /// `is_stalled`: clients wait for answers, and report fewer calls than they make. Higher shares
     /// would flood this node when it recovers.
@@ -351,6 +465,11 @@ impl Feeds {
         let limit = sampling::fair_limit(wanted.collect());
         for feed in self.circuits.values_mut() {
             feed.view = None;
+            for id in &feed.suspended {
+                if let Some((watcher, index)) = self.streams.get_mut(id).zip(feed.streams.get(id)) {
+                    watcher.mark(*index, Deliver::WithHeartbeat);
+                }
+            }
             let picks = wanted_picks(feed.streams.len()).min(limit);
             if let Some(sampling) = feed
                 .context

@@ -22,8 +22,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use brama_core::CircuitName;
 use brama_core::command::ReportBatch;
+use brama_core::{CircuitName, Machine};
 use brama_proto::v1;
 use brama_raft::{Replica, TokenId};
 
@@ -38,6 +38,8 @@ pub(crate) use self::view::Wanted;
 const SMALL_FLEET: usize = 8;
 /// The time between two updates of the shares.
 const TICK: Duration = Duration::from_millis(250);
+/// The time between two checks of the circuits that wait for a picked success.
+const WAIT_TICK: Duration = Duration::from_millis(20);
 
 /// The deciding clients of this node.
 pub(crate) struct Fleet {
@@ -85,10 +87,17 @@ impl Fleet {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut had_quorum_at = None;
+        let mut wait_ticks = tokio::time::interval(WAIT_TICK);
+        wait_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            let has_waiting = self.feeds.lock().has_waiting();
             tokio::select! {
                 Ok(()) = applied.changed() => {
                     self.feeds.lock().read_events(&self.replica);
+                    continue;
+                }
+                _ = wait_ticks.tick(), if has_waiting => {
+                    self.feeds.lock().check_waiting(&self.replica);
                     continue;
                 }
                 Ok(()) = quorum.changed() => {}
@@ -117,10 +126,11 @@ impl Fleet {
     ) -> Answer {
         let began = Instant::now();
         let max_share = self.pace().max_share;
-        let calls = self
-            .feeds
-            .lock()
-            .count_calls(instance, &mut batch.items, max_share, began);
+        let calls = self.feeds.lock().count_calls(instance, &batch, max_share, began);
+        if !self.replica.read(Machine::feature_level).has_fleet_rules() {
+            self.replica
+                .read(|machine| machine.extend_certain_runs(&mut batch.items));
+        }
         let priority = Priority::of(&batch, options.can_wait);
         let hold = if options.can_wait {
             self.pace.lock().count_report(&batch, calls, began)
@@ -148,9 +158,16 @@ impl Fleet {
     }
 
     /// The view of a circuit for a client without a stream. `None`: the client has it.
-    pub(crate) fn view(&self, wanted: &mut Wanted, with_status: bool) -> Option<v1::CircuitView> {
+    /// `sessions`: those of the client, as far as this node knows them.
+    pub(crate) fn view(
+        &self,
+        wanted: &mut Wanted,
+        sessions: &[u128],
+        with_status: bool,
+    ) -> Option<v1::CircuitView> {
         let context = self.feeds.lock().context_without_stream(&wanted.name);
-        wanted.take(&view::build(&self.replica, &wanted.name, &context), with_status)
+        let view = view::build(&self.replica, &wanted.name, &context);
+        wanted.take(&view, &self.replica, sessions, with_status)
     }
 
     /// The pace in the response to a `Sync`.

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use brama_core::command::ReportBatch;
+use brama_core::command::{ReportBatch, ReportItem};
 use brama_proto::v1;
 
 use super::SMALL_FLEET;
-use super::sampling::{NODE_PICKS, Rate, consecutive};
+use super::sampling::{NODE_PICKS, Rate};
 
 /// What a node wants to handle in a second, and the longest interval that it asks for to stay
 /// within that. With more clients, the cost grows in proportion to them.
@@ -78,12 +78,8 @@ impl Pace {
     pub(super) fn count_report(&mut self, batch: &ReportBatch, calls: f64, now: Instant) -> Duration {
         self.reports.add(1.0, now);
         self.calls.add(calls, now);
-        let mut sampled = batch.items.iter().filter(|item| {
-            item.details
-                .as_ref()
-                .is_some_and(|details| details.consecutive.is_some())
-        });
-        if sampled.any(|item| consecutive(item).calls() > 0) {
+        let mut picked = batch.items.iter().filter_map(ReportItem::picked);
+        if picked.any(|calls| calls.calls() > 0) {
             self.picks.add(1.0, now);
             if self.picks.at(now) > 3.0 * NODE_PICKS {
                 self.flood_until = now + FLOOD_TIME;

@@ -17,7 +17,6 @@ use brama_core::reply::Reply;
 use brama_raft::{Applied, ProposeError, Replica};
 
 use super::BatchOptions;
-use super::sampling::consecutive;
 
 /// Unanswered reports. A large one counts once more for each [`UNIT_BYTES`].
 const CAPACITY: usize = 16 * 1024;
@@ -44,12 +43,7 @@ pub(super) enum Priority {
 
 impl Priority {
     pub(super) fn of(batch: &ReportBatch, can_wait: bool) -> Self {
-        let is_sampled = |item: &&ReportItem| {
-            item.details
-                .as_ref()
-                .is_some_and(|details| details.consecutive.is_some())
-        };
-        let mut picked = batch.items.iter().filter(is_sampled).map(consecutive);
+        let mut picked = batch.items.iter().filter_map(ReportItem::picked);
         if !can_wait
             || picked.clone().any(|calls| calls.failures > 0)
             || batch.items.iter().any(|item| item.permit.is_some())
@@ -191,6 +185,7 @@ mod tests {
                 batch: ReportBatch {
                     session: None,
                     items: Vec::new(),
+                    is_deciding: false,
                 },
                 options: BatchOptions {
                     can_wait: true,

@@ -9,15 +9,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use brama_core::command::ReportItem;
-use brama_core::report::Summary;
 
 /// Picked calls a second that a node wants for all circuits together.
 pub(super) const NODE_PICKS: f64 = 160.0;
 /// Picked calls a second that each circuit gets, however many circuits there are.
 const MIN_PICKS: f64 = 1.0;
-/// From this length on, a run is no accident, and failures that were not picked count too.
-/// Otherwise a high `max_attempts` would be multiplied.
-const CERTAIN_RUN: u32 = 20;
 
 /// A moving average of a count a second.
 #[derive(Clone, Copy, Debug)]
@@ -61,37 +57,13 @@ pub(super) fn fair_limit(mut wanted: Vec<f64>) -> f64 {
     NODE_PICKS
 }
 
-/// The outcomes of an item that count for consecutive failures.
-pub(super) fn consecutive(item: &ReportItem) -> &Summary {
-    let Some(details) = &item.details else {
-        return &item.summary;
-    };
-    let results = details.results.as_ref().map(|results| &results.summary);
-    details.consecutive.as_ref().or(results).unwrap_or(&item.summary)
-}
-
 /// The number of calls for which the picked ones of an item stand. The others are reported much
 /// later, so they do not show a change of the rate.
 pub(super) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64) -> f64 {
-    match item
-        .details
-        .as_ref()
-        .and_then(|details| details.consecutive.as_ref())
-    {
+    match item.picked() {
         // A burst has failures that were not picked by chance.
         Some(picked) => (picked.successes as f64 + picked.failures.min(1) as f64 / failure_factor) / share,
         None => item.summary.sample().calls as f64,
-    }
-}
-
-/// See [`CERTAIN_RUN`]. `run`: the consecutive failures of the circuit.
-pub(super) fn extend_certain_run(item: &mut ReportItem, run: u32) {
-    let picked = item
-        .details
-        .as_mut()
-        .and_then(|details| details.consecutive.as_mut());
-    if let Some(picked) = picked.filter(|picked| run >= CERTAIN_RUN && picked.successes == 0) {
-        *picked = Summary::of_failures(picked.failures.max(item.summary.trailing_failures));
     }
 }
 

@@ -34,6 +34,7 @@ impl Fleet {
     pub(crate) fn watch(
         self: &Arc<Self>,
         instance: &str,
+        sessions: Vec<u128>,
         circuits: Vec<Wanted>,
         options: StreamOptions,
     ) -> ViewStream {
@@ -41,7 +42,7 @@ impl Fleet {
         let id = self
             .feeds
             .lock()
-            .add(&self.replica, instance, circuits, wake.clone());
+            .add(&self.replica, instance, sessions, circuits, wake.clone());
         self.pace.lock().clients += 1;
         ViewStream {
             fleet: self.clone(),

@@ -152,6 +152,17 @@ impl Clients {
         shard.use_circuits(id, items.map(|item| (&item.name, item)), now, Use::count);
     }
 
+    /// The last sessions with which a client has reported to this node, the newest at the end.
+    pub(crate) fn sessions(&self, origin: &Origin, info: &v1::ClientInfo) -> Vec<u128> {
+        if info.instance.is_empty() {
+            return Vec::new();
+        }
+        let id = id_of(origin, Some(info), None);
+        let shard = self.shard(id).lock();
+        let sessions = shard.clients.get(&id).map_or(&[][..], |client| &client.sessions);
+        sessions.iter().map(|session| session.id).collect()
+    }
+
     /// Records a stream of these circuits.
     pub(crate) fn watch<'a>(
         &self,
@@ -490,6 +501,7 @@ mod tests {
                 metadata: Metadata::new(),
                 details: None,
             }],
+            is_deciding: false,
         }
     }
 

@@ -19,5 +19,6 @@ mod quorum_loss;
 mod reports;
 mod rules;
 mod security;
+mod sick_clients;
 mod states;
 mod subscriptions;

@@ -28,6 +28,7 @@ pub fn report(message: v1::ReportRequest) -> Result<Command, Refusal> {
     Ok(Command::Report(ReportBatch {
         session: session(message.session)?,
         items,
+        is_deciding: false,
     }))
 }
 
@@ -210,6 +211,7 @@ pub fn success(message: v1::SuccessRequest) -> Result<Command, Refusal> {
     Ok(Command::Report(ReportBatch {
         session: session(message.session)?,
         items: vec![if message.slow { as_slow(item) } else { item }],
+        is_deciding: false,
     }))
 }
 
@@ -236,6 +238,7 @@ pub fn failure(message: v1::FailureRequest) -> Result<Command, Refusal> {
     Ok(Command::Report(ReportBatch {
         session: session(message.session)?,
         items: vec![if message.slow { as_slow(item) } else { item }],
+        is_deciding: false,
     }))
 }
 

@@ -2894,8 +2894,8 @@ pub struct Event {
     /// because no outcome counts then.
     #[prost(bool, tag = "21")]
     pub late: bool,
-    /// With `rule`: the number of sessions that reported the failures. 0 unless min_reporters is more
-    /// than 1.
+    /// With `rule`: the number of sessions that reported the failures. In circuit_opened, 0 unless
+    /// min_reporters is more than 1.
     #[prost(uint32, tag = "22")]
     pub reporters: u32,
     /// reporter_suspect: the ids of the sessions. 16 bytes each.
@@ -3123,8 +3123,9 @@ pub enum EventType {
     /// half-opens at `expires_at` (absent: never).
     ExpiryChanged = 14,
     /// These types are part of vocabulary 3.
-    /// reporter_suspect: `rule` holds, but the failures come from fewer sessions than min_reporters.
-    /// The clients with the sessions in `suspects` stop calling until `expires_at`.
+    /// reporter_suspect: `rule` holds for single clients. Other clients succeed, or the failures come
+    /// from fewer sessions than min_reporters. The clients with the sessions in `suspects` stop
+    /// calling until `expires_at`. Each further pause has an event, too.
     ReporterSuspect = 15,
     /// calls_reported: a report item without successes and failures, but with slow, ignored or
     /// rejected calls, results of slow calls, or a sample.
@@ -6865,6 +6866,9 @@ pub struct TryPolicyResponse {
     /// the time from here to `to`.
     #[prost(message, optional, tag = "9")]
     pub cut_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// What the trial does not model, for people.
+    #[prost(string, repeated, tag = "10")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TriedOpening {
@@ -7528,7 +7532,7 @@ pub struct TrafficSeries {
 }
 /// A process that uses circuits. Programs that do not say who they are, such as curl and clients
 /// before 0.7, have no service and no version, and their address is their host.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Client {
     /// Identifies the client in all responses.
     #[prost(string, tag = "1")]
@@ -7576,13 +7580,28 @@ pub struct Client {
     /// Only in ListCallersResponse: the reason of that failure.
     #[prost(string, optional, tag = "16")]
     pub last_reason: ::core::option::Option<::prost::alloc::string::String>,
-    /// Only in ListCallersResponse: the client has stopped calling, because too few others report
-    /// failures. See min_reporters in Policy.
+    /// Only in ListCallersResponse: the client has stopped calling, because the failures are its own.
+    /// Other clients succeed, or too few report failures for min_reporters of the policy.
     #[prost(bool, tag = "17")]
     pub suspect: bool,
     /// Only in ListCallersResponse: its failed calls since the nodes know it.
     #[prost(uint64, tag = "18")]
     pub total_failures: u64,
+    /// With `suspect`, from feature level 8 on: why and since when.
+    #[prost(message, optional, tag = "19")]
+    pub stop: ::core::option::Option<ClientStop>,
+}
+/// A client has stopped calling a closed circuit. It probes after each pause.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientStop {
+    /// The rule that its failures have met.
+    #[prost(message, optional, tag = "1")]
+    pub rule: ::core::option::Option<DecidingRule>,
+    #[prost(message, optional, tag = "2")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// When its current pause ends, which can be in the past. Absent: with a manual command.
+    #[prost(message, optional, tag = "3")]
+    pub probe_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// The calls that were reported in the current minute and in the one before.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9403,7 +9422,8 @@ pub struct SyncRequest {
     /// The circuits whose views the client wants. At most 1,000.
     #[prost(message, repeated, tag = "4")]
     pub circuits: ::prost::alloc::vec::Vec<WantedCircuit>,
-    /// Makes `items` count exactly once. Without items, it is ignored.
+    /// Makes `items` count exactly once. Without items, its `id` says who asks for views and permits.
+    /// A node that gets none uses the last session of `client.instance` that it has seen.
     #[prost(message, optional, tag = "5")]
     pub session: ::core::option::Option<Session>,
     /// At most 1,000. They are applied in order.
@@ -9588,10 +9608,11 @@ pub struct ViewRamp {
     #[prost(double, tag = "3")]
     pub min: f64,
 }
-/// Only these clients report failures: see min_reporters in Policy.
+/// The failures of these clients are their own: other clients succeed, or too few report failures for
+/// min_reporters of the policy. A node that knows the session of a client names no other session.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Suspension {
-    /// Identifies the suspension. A client obeys each one once.
+    /// Identifies the pause. A client obeys each one once, also if it is suspended already.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
     /// The ids of their sessions.

@@ -27,6 +27,7 @@ fn failure(identifier: &str, session: u128, sequence: u64) -> Command {
             metadata: Default::default(),
             details: None,
         }],
+        is_deciding: false,
     })
 }
 
@@ -543,6 +544,7 @@ async fn a_large_log_triggers_a_snapshot_even_with_few_entries() {
     let large = Command::Report(ReportBatch {
         session: None,
         items: vec![item; 1000],
+        is_deciding: false,
     });
     // This takes some seconds, and longer on a busy machine.
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);

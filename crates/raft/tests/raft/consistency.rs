@@ -39,6 +39,7 @@ fn failure(identifier: &str) -> Command {
             metadata: Default::default(),
             details: None,
         }],
+        is_deciding: false,
     })
 }
 

@@ -1,6 +1,6 @@
 //! The feature level of the cluster during a run.
 
-use brama_proto::v1::EventType;
+use brama_proto::v1::{Event, EventType};
 
 use super::Evidence;
 
@@ -12,7 +12,8 @@ pub(super) enum FeatureLevel {
     Third,
     /// Also the fifth and the sixth.
     Fourth,
-    /// The newest one, which new clusters have.
+    /// Also the eighth, which new clusters have. The workload does not use its rules: its clients
+    /// do not decide by views, and no circuit has both `min_reporters` and a rate.
     #[default]
     Seventh,
 }
@@ -26,19 +27,15 @@ pub(super) struct Levels {
 impl Levels {
     pub(super) fn of(evidence: &Evidence) -> Self {
         let events = evidence.events.values().map(|seen| &*seen.event);
-        let raised: Vec<_> = events
-            .filter(|event| event.r#type() == EventType::ClusterUpgraded)
-            .map(|event| (event.revision, FeatureLevel::of(event.count)))
-            .collect();
+        let upgrades = events.filter(|event| event.r#type() == EventType::ClusterUpgraded);
         // A cluster is upgraded from one level to the next.
-        let first = match raised.first() {
-            Some((_, FeatureLevel::Seventh)) => FeatureLevel::Fourth,
-            Some((_, FeatureLevel::Fourth)) => FeatureLevel::Third,
-            Some((_, FeatureLevel::Third)) => FeatureLevel::Second,
-            Some(_) => FeatureLevel::First,
-            None => FeatureLevel::default(),
-        };
-        Self { first, raised }
+        let before = |event: &Event| FeatureLevel::of(event.count.saturating_sub(1));
+        Self {
+            first: upgrades.clone().next().map(before).unwrap_or_default(),
+            raised: upgrades
+                .map(|event| (event.revision, FeatureLevel::of(event.count)))
+                .collect(),
+        }
     }
 
     /// The level at the beginning.
@@ -72,8 +69,6 @@ impl FeatureLevel {
 
 #[cfg(test)]
 mod tests {
-    use brama_proto::v1::Event;
-
     use super::*;
     use crate::check::samples::{Sample, at};
 
@@ -93,6 +88,7 @@ mod tests {
             (levels.at(1), levels.at(2))
         };
         assert_eq!(levels(None), (FeatureLevel::Seventh, FeatureLevel::Seventh));
+        assert_eq!(levels(Some(8)), (FeatureLevel::Seventh, FeatureLevel::Seventh));
         assert_eq!(levels(Some(7)), (FeatureLevel::Fourth, FeatureLevel::Seventh));
         assert_eq!(levels(Some(2)), (FeatureLevel::First, FeatureLevel::Second));
         assert_eq!(levels(Some(3)), (FeatureLevel::Second, FeatureLevel::Third));

@@ -663,6 +663,7 @@ impl Product {
         let command = Command::Acquire {
             name: name.clone(),
             permit: PermitId(u128::from_str_radix(permit, 16).unwrap()),
+            session: None,
         };
         let Reply::Admission(admission) = self.apply(command)? else {
             unreachable!("a request for a permit is answered with an admission");

@@ -32,7 +32,6 @@ fn ruled(index: CircuitIndex, rng: &mut impl Rng) -> Spec {
         max: rng.random_range(500..1500),
     };
     let max_probes = rng.random_range(1..=3);
-    let needs_reporters = index % 8 == 6;
     let rule = match index % 8 {
         0 => retry_after(),
         1 | 5 => classes(rng),
@@ -43,7 +42,7 @@ fn ruled(index: CircuitIndex, rng: &mut impl Rng) -> Spec {
     };
     let options = Options {
         // Otherwise runs of failures would open the circuit before any other rule does.
-        max_attempts: Some(if needs_reporters { 3 } else { OFF }),
+        max_attempts: Some(if has_reporters(index) { 3 } else { OFF }),
         probes: Some(max_probes),
         successes: Some(rng.random_range(1..=2)),
         probe_timeout_ms: Some(rng.random_range(150..600)),
@@ -58,14 +57,20 @@ fn ruled(index: CircuitIndex, rng: &mut impl Rng) -> Spec {
     }
 }
 
+/// Whether the circuit gets `min_reporters`. The others get rates. Only the tests of the core have a
+/// model of both together.
+fn has_reporters(index: CircuitIndex) -> bool {
+    index % 8 == 6
+}
+
 /// Random rules for a circuit that has some.
 pub fn random_added(index: CircuitIndex, rng: &mut impl Rng) -> AddedOptions {
     let rule = match rng.random_range(0..6) {
         0 => retry_after(),
         1 => classes(rng),
-        2 => failure_rate(rng),
+        2..=4 if has_reporters(index) => reporters(rng),
+        2 | 4 => failure_rate(rng),
         3 => slow_calls(rng),
-        4 => reporters(rng),
         _ => failure_count(rng),
     };
     if rng.random_bool(0.5) {

@@ -154,6 +154,7 @@ impl Clients {
         let batch = ReportBatch {
             session: Some(session),
             items,
+            is_deciding: false,
         };
         let what = format!("report {reason}");
         loop {
@@ -353,6 +354,7 @@ impl Clients {
                 let acquire = Command::Acquire {
                     name: name(circuit),
                     permit,
+                    session: None,
                 };
                 match self.propose(self.some_node(), acquire).await {
                     Some(Ok((Reply::Admission(admission), applied))) => {

@@ -642,6 +642,7 @@ fn own_report() -> Command {
             metadata: Metadata::new(),
             details: None,
         }],
+        is_deciding: false,
     })
 }
 

@@ -40,13 +40,14 @@ impl Pair {
                 global,
                 revision,
             } => self.configure(*circuit, set, clear, global, *revision),
-            Operation::Acquire(circuit, permit) => {
+            Operation::Acquire(circuit, permit, session) => {
                 let command = Command::Acquire {
                     name: name(circuit),
                     permit: *permit,
+                    session: *session,
                 };
                 let expected = match self.model.find(&name(circuit)) {
-                    Some(at) => Ok(Reply::Admission(self.model.acquire(at, *permit))),
+                    Some(at) => Ok(Reply::Admission(self.model.acquire(at, *permit, *session))),
                     None => Err(unknown(circuit)),
                 };
                 (command, expected)
@@ -275,7 +276,12 @@ impl Pair {
         Ok(Reply::Configured { changed, policy })
     }
 
-    pub(super) fn reported(&mut self, stamp: Option<SessionStamp>, items: &[(ReportItem, &Item)]) -> Answer {
+    pub(super) fn reported(
+        &mut self,
+        stamp: Option<SessionStamp>,
+        is_deciding: bool,
+        items: &[(ReportItem, &Item)],
+    ) -> Answer {
         if let Some(SessionStamp { id, sequence }) = stamp {
             let now = self.model.now;
             match self.model.session(id) {
@@ -311,12 +317,14 @@ impl Pair {
                         generation: report.generation,
                         permit: report.permit,
                         outcomes: &item.outcomes,
+                        picked: item.picked(),
                         slow: item.slow,
                         rejected: item.rejected,
                         classes: item.class_of_each_failure(),
                         retry_after_ms: item.retry_after_ms,
                         sample: item.sample,
                         reporter: stamp.map_or(0, |stamp| stamp.id),
+                        decides: is_deciding && stamp.is_some() && self.model.has_level_8,
                         reason: report.reason.clone(),
                         metadata: report.metadata.clone(),
                         summary: report.summary,

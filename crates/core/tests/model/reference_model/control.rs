@@ -193,6 +193,8 @@ impl ReferenceModel {
             circuit.ramp = None;
         }
         circuit.mode.clone_from(&new);
+        circuit.fleet.stops.clear();
+        circuit.fleet.lifted.clear();
         let after = self.status(&name).unwrap();
         let why_not_closed = match &new {
             Some(mode) => mode.reason.clone().filter(|_| after.state == StateName::Open),

@@ -7,10 +7,11 @@ use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy};
 use brama_core::reply::ItemReply;
 use brama_core::report::{Outcome, ReportDetails};
-use brama_core::{Metadata, SharedMetadata};
+use brama_core::{Metadata, SharedMetadata, Summary};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::control::kind_without_mode;
+use super::fleet::last_failures;
 use super::rules::{Failures, failures_of, longest_expiry, retry_after};
 use super::{Call, Circuit, ReferenceModel};
 
@@ -26,6 +27,7 @@ impl ReferenceModel {
         let previous = circuit.status.state;
         circuit.status.openings_in_a_row = 0;
         circuit.ramp = None;
+        circuit.fleet.wait = None;
         if previous != StateName::Closed {
             circuit.status.generation += 1;
             self.enter_closed(at);
@@ -62,6 +64,7 @@ impl ReferenceModel {
             && circuit.longest_run() == 0
             && circuit.status.openings_in_a_row == 0
             && !has_calls
+            && (circuit.fleet.stops.is_empty() || !circuit.fleet.applies(now))
     }
 
     /// Whether closing the circuit changes nothing.
@@ -130,6 +133,7 @@ impl ReferenceModel {
         circuit.status.expires_at = None;
         circuit.end_probes();
         circuit.forget_reports();
+        circuit.fleet.enter(StateName::Closed);
         circuit.opening_reason = None;
     }
 
@@ -169,6 +173,7 @@ impl ReferenceModel {
         circuit.status.expires_at = length.map(|ms| now.plus_ms(ms));
         circuit.end_probes();
         circuit.forget_reports();
+        circuit.fleet.enter(StateName::Open);
         circuit.opening_reason.clone_from(&reason);
         circuit.opened_by_policy = expiry.is_none();
         circuit.opened_by_retry_after = self.has_level_7 && expiry.is_some() && cause != Cause::Manual;
@@ -214,13 +219,42 @@ impl ReferenceModel {
         }
     }
 
+    /// The item with the picks that count. After 20 failures in a row, all last failures do, unless
+    /// a success was picked.
+    fn with_picks<'a>(&mut self, at: usize, call: &Call<'a>) -> Call<'a> {
+        let mut call = call.clone();
+        call.picked.take_if(|_| !self.has_level_7);
+        let last = vec![Outcome::Failure; last_failures(call.outcomes)];
+        if let Some(picked) = &mut call.picked
+            && self.has_level_8
+            && self.circuits[at].longest_run() >= 20
+            && !picked.contains(&Outcome::Success)
+            && picked.len() < last.len()
+        {
+            *picked = last;
+            self.reached.push("unpicked failures count in a long run");
+        }
+        if let Some(details) = &mut call.details {
+            details.consecutive = call.picked.clone().map(Summary::of_all);
+        }
+        call
+    }
+
     /// Applies a report item, outcome by outcome.
     pub(crate) fn report(&mut self, at: usize, call: &Call) -> ItemReply {
+        let call = &self.with_picks(at, call);
         let now = self.now;
         let policy = self.policy_at(at);
         let before = self.circuits[at].status.clone();
         let count_before = self.circuits[at].longest_run();
         let ignores_failures = failures_of(call, &policy) == Failures::Ignored;
+        self.follow_client(
+            at,
+            call,
+            call.outcomes.contains(&Outcome::Failure) && !ignores_failures,
+        );
+        let probe = call.permit.filter(|_| call.decides);
+        let probe_ms = probe.and_then(|permit| self.probe_ms(at, permit));
         let circuit = &mut self.circuits[at];
         circuit.active_at = now;
         circuit.note_reason(&call.reason);
@@ -244,7 +278,7 @@ impl ReferenceModel {
             self.extend_opening(at, call, &policy, &metadata);
         }
         if !late {
-            self.count(at, call, &policy, ignores_failures, &metadata);
+            self.count(at, call, &policy, ignores_failures, probe_ms, &metadata);
         }
         let later = self.events.split_off(first_later);
         let failure_count = match later.first().map(kind_without_mode) {
@@ -282,6 +316,7 @@ impl ReferenceModel {
             self.circuits[at].status.revision = event.revision;
             self.events.push(event);
         }
+        self.record_pause(at, &call.reason);
         let circuit = &self.circuits[at];
         let shown = self.status(&circuit.status.name).unwrap().state;
         // Otherwise the client would report each success at once.
@@ -324,12 +359,14 @@ impl ReferenceModel {
         }
     }
 
+    /// `probe_ms`: how long the probe of a deciding client took.
     fn count(
         &mut self,
         at: usize,
         call: &Call,
         policy: &EffectivePolicy,
         ignores_failures: bool,
+        probe_ms: Option<u64>,
         metadata: &SharedMetadata,
     ) {
         match self.circuits[at].status.state {
@@ -343,7 +380,16 @@ impl ReferenceModel {
                     .filter(|outcome| *outcome != Outcome::Ignored)
                     .filter(|outcome| *outcome != Outcome::Failure || !ignores_failures)
                     .collect();
+                let has_failed = counted.contains(&Outcome::Failure) || call.slow > 0;
+                let asks_to_wait = retry_after(call, &counted, policy).is_some();
+                if probe_ms.is_some() && has_failed && !asks_to_wait && self.excuses(at, call.reporter) {
+                    self.circuits[at].kept_failures += 1;
+                    return;
+                }
                 let rest = self.count_probes(at, &counted, call, policy, metadata);
+                if let (Some(ms), Some(_)) = (probe_ms, &rest) {
+                    self.circuits[at].fleet.begin_grace(ms, self.now);
+                }
                 // Outcomes that name the generation before the transition are late.
                 if let Some((outcomes, slow)) = rest
                     && call.generation.is_none()

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use brama_core::event::{Cause, DecidingRule, EventDetails, EventKind, EventSubkind, RuleKind};
+use brama_core::circuit::StateName;
+use brama_core::event::{Cause, DecidingRule, EventDetails, RuleKind};
 use brama_core::ids::Name;
 use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, Window};
 use brama_core::query::WindowFigures;
@@ -28,10 +29,12 @@ pub(crate) struct CountedItem {
     /// Earlier calls of unknown order. Their reporter counts from this item on.
     unordered: Sample,
     time: ClusterTime,
-    sample: Sample,
+    pub(super) sample: Sample,
     failures: u64,
     slow: u64,
     reporter: Option<u128>,
+    /// The reporter, if rates can leave out its calls.
+    pub(super) client: Option<u128>,
     /// Whether the circuit's last reason is that of this item.
     pub(crate) has_last_reason: bool,
 }
@@ -44,8 +47,44 @@ pub(crate) enum Failures {
     Ignored,
 }
 
-/// A rule that holds, and the reporters of what it counts.
-type Found = (DecidingRule, Vec<u128>);
+/// A rule that holds.
+#[derive(Clone)]
+pub(super) struct Found {
+    pub(super) rule: DecidingRule,
+    /// The reporters of what it counts.
+    pub(super) reporters: Vec<u128>,
+    /// A rate that holds only with the worst clients. `reporters` are the sick ones.
+    needs_worst: bool,
+}
+
+impl Found {
+    pub(super) fn new(rule: DecidingRule, reporters: Vec<u128>) -> Self {
+        Self {
+            rule,
+            reporters,
+            needs_worst: false,
+        }
+    }
+
+    /// What the worst clients mean for a rate.
+    fn worst_clients_rule(&self, policy: &EffectivePolicy) -> Option<&'static str> {
+        let is_slow = self.rule.kind == RuleKind::SlowCallRate;
+        let is_rate = is_slow || self.rule.kind == RuleKind::FailureRate;
+        (is_rate && policy.min_reporters > 1).then_some(match (self.needs_worst, policy.window) {
+            (false, Window::Ms(_)) => "a rate of a time holds without the worst clients",
+            (false, Window::Calls(_)) => "a rate of calls holds without the worst clients",
+            _ if self.reporters.is_empty() => "a rate needs a client that is not sick",
+            _ if is_slow => "a rate of slow calls needs a sick client",
+            (true, Window::Ms(_)) => "a rate of a time needs a sick client",
+            (true, Window::Calls(_)) => "a rate of calls needs a sick client",
+        })
+    }
+
+    fn opens(&self, policy: &EffectivePolicy) -> bool {
+        let min = policy.min_reporters as usize;
+        min == 1 || (self.reporters.len() >= min && !self.needs_worst)
+    }
+}
 
 pub(crate) fn failures_of(call: &Call, policy: &EffectivePolicy) -> Failures {
     let rules: Vec<_> = call
@@ -90,7 +129,7 @@ impl Circuit {
         self.run.iter().filter(move |failure| failure.class == class)
     }
 
-    fn run_length(&self, class: Option<&Name>) -> u32 {
+    pub(super) fn run_length(&self, class: Option<&Name>) -> u32 {
         let kept = if class.is_none() { self.kept_failures } else { 0 };
         kept + self.run(class).count() as u32
     }
@@ -102,7 +141,7 @@ impl Circuit {
     }
 
     /// The items in the window at `now`, or at the last item.
-    fn in_window(&self, now: Option<ClusterTime>) -> Vec<&CountedItem> {
+    pub(super) fn in_window(&self, now: Option<ClusterTime>) -> Vec<&CountedItem> {
         let Some((window, _)) = self.window else {
             return Vec::new();
         };
@@ -171,6 +210,28 @@ impl Circuit {
         self.kept_failures = kept_failures;
     }
 
+    pub(super) fn begin_window(&mut self, policy: &EffectivePolicy) {
+        self.items.clear();
+        self.window = uses_window(policy).then_some((policy.window, policy.slow_as_failure));
+    }
+
+    /// The runs that have reached their limits, in the order of their precedence.
+    fn full_runs(&self, policy: &EffectivePolicy) -> Vec<Found> {
+        let mut limits: Vec<(Option<&Name>, u32)> = Vec::new();
+        for (class, rule) in &policy.classes {
+            if let ClassRule::MaxAttempts(max) = rule {
+                limits.push((Some(class), *max));
+            }
+        }
+        limits.push((None, policy.max_attempts));
+        limits.retain(|(class, max)| self.run_length(*class) >= *max);
+        let found = |(class, max)| {
+            let reporters = distinct(self.run(class).map(|failure| failure.reporter));
+            Found::new(run_rule(class, self.run_length(class), max), reporters)
+        };
+        limits.into_iter().map(found).collect()
+    }
+
     /// Removes what ends with a transition.
     pub(crate) fn forget_reports(&mut self) {
         self.end_runs(self.run_length(None));
@@ -178,6 +239,7 @@ impl Circuit {
         self.check_at = None;
         self.window = None;
         self.suspects.clear();
+        self.knows_clients = false;
         self.ramp = None;
     }
 }
@@ -207,6 +269,7 @@ impl ReferenceModel {
             .copied()
             .filter(|outcome| *outcome != Outcome::Ignored && !(ignored && *outcome == Outcome::Failure))
             .collect();
+        let in_grace = self.is_in_grace(at);
         let mut used = outcomes.len();
         if let Some(item) = self.new_item(at, &outcomes, slow, call, &policy) {
             if self.has_level_7 && matches!(policy.window, Window::Calls(_)) {
@@ -223,14 +286,26 @@ impl ReferenceModel {
                 self.circuits[at].items.push(item);
             }
         }
-        self.set_timer(at, &policy);
+        if !in_grace {
+            self.set_timer(at, &policy);
+        }
 
         let reporter = Some(call.reporter).filter(|_| policy.min_reporters > 1);
         let (class, max) = match &failures_count {
             Failures::OfClass(class, max) => (Some(class), *max),
             _ => (None, policy.max_attempts),
         };
-        for outcome in &outcomes[..used] {
+        let mut picked = call.picked.clone().filter(|_| !follows_probes);
+        if let Some(picked) = &mut picked {
+            picked.retain(|outcome| !ignored || *outcome == Outcome::Success);
+            if *picked != outcomes {
+                self.reached.push("only picked calls count");
+            }
+        }
+        let counted = picked.as_deref().unwrap_or(&outcomes[..used]);
+        let verdict = self.judge_client(at, (&outcomes, counted), (class, max), call, picked.is_some());
+        let expiry = retry_after(call, &outcomes, &policy);
+        for outcome in &verdict.counted {
             let circuit = &mut self.circuits[at];
             if *outcome == Outcome::Success {
                 circuit.end_runs(0);
@@ -240,19 +315,39 @@ impl ReferenceModel {
                 class: class.cloned(),
                 reporter,
             });
-            let length = circuit.run_length(class);
-            let reporters = distinct(circuit.run(class).map(|failure| failure.reporter));
-            let enough = policy.min_reporters == 1 || reporters.len() >= policy.min_reporters as usize;
-            if max != u32::MAX && length >= max && enough {
-                let rule = run_rule(class, length, max);
-                circuit.end_runs(length);
-                let expiry = retry_after(call, &outcomes, &policy);
-                self.open_by((rule, reporters), at, expiry, call.reason.clone(), metadata);
-                return;
+            let mut runs = circuit.full_runs(&policy).into_iter();
+            let run = runs.find(|run| run.rule.class.as_ref() == class && run.opens(&policy));
+            if let Some(run) = run.filter(|_| !verdict.may_wait) {
+                return self.open_by_run(run, at, expiry, call.reason.clone(), metadata);
             }
+        }
+        let mut runs = self.circuits[at].full_runs(&policy).into_iter();
+        if verdict.may_wait
+            && verdict.counted.last() == Some(&Outcome::Failure)
+            && let Some(run) = runs.find(|run| run.opens(&policy))
+            && !self.waits(at, verdict.others_are_busy, picked.is_some())
+        {
+            return self.open_by_run(run, at, expiry, call.reason.clone(), metadata);
         }
 
         self.judge(at, (&outcomes, slow), class, call, metadata);
+        if let Some((rule, others_succeeded)) = verdict.stop
+            && self.circuits[at].status.state == StateName::Closed
+        {
+            self.stop_client(at, call.reporter, rule, others_succeeded);
+        }
+    }
+
+    fn open_by_run(
+        &mut self,
+        run: Found,
+        at: usize,
+        expiry: Option<Expiry>,
+        reason: Option<Arc<str>>,
+        metadata: &SharedMetadata,
+    ) {
+        self.circuits[at].end_runs(run.rule.figure as u32);
+        self.open_by(run, at, expiry, reason, metadata);
     }
 
     /// Sets the timer if more rules hold after the wait for reporters than now.
@@ -265,12 +360,28 @@ impl ReferenceModel {
         self.now = now;
     }
 
-    /// The wait for reporters has ended without a report.
+    /// A wait or the grace period has ended without a report.
     pub(super) fn end_wait(&mut self, at: usize) {
-        let (policy, circuit) = (self.policy_at(at), &self.circuits[at]);
-        if circuit.shown_figures(&policy, self.now).is_some() && !self.window_rules(at, &policy).is_empty() {
-            let metadata = circuit.status.metadata.clone();
-            self.judge(at, (&[], 0), None, &Call::default(), &metadata);
+        let (now, policy) = (self.now, self.policy_at(at));
+        self.circuits[at].check_at = None;
+        if self.is_in_grace(at) {
+            return;
+        }
+        let circuit = &mut self.circuits[at];
+        let metadata = circuit.status.metadata.clone();
+        let mut runs = circuit.full_runs(&policy).into_iter();
+        if circuit.fleet.wait.take_if(|(_, end)| *end <= now).is_some()
+            && let Some(run) = runs.find(|run| run.opens(&policy))
+        {
+            self.reached.push("a wait ends without a success");
+            let reason = circuit.status.last_reason.clone();
+            return self.open_by_run(run, at, None, reason, &metadata);
+        }
+        if circuit.shown_figures(&policy, now).is_some() {
+            self.set_timer(at, &policy);
+            if !self.window_rules(at, &policy).is_empty() {
+                self.judge(at, (&[], 0), None, &Call::default(), &metadata);
+            }
         }
     }
 
@@ -290,6 +401,7 @@ impl ReferenceModel {
     ) -> Option<usize> {
         let empty = CountedItem {
             reporter: item.reporter,
+            client: item.client,
             ..CountedItem::default()
         };
         let reported = u64::from(call.sample.is_none());
@@ -298,29 +410,33 @@ impl ReferenceModel {
             let calls = spread(part);
             let is_ordered = calls.iter().all(|one| *one == calls[0]);
             for (n, &sample) in calls.iter().enumerate() {
-                let items = &mut self.circuits[at].items;
-                items.push(CountedItem {
+                self.circuits[at].items.push(CountedItem {
                     sample,
                     failures: sample.failures * reported,
                     slow: sample.slow * reported,
                     ..empty
                 });
+                let in_window = self.circuits[at].in_window(None).into_iter();
+                let own: u64 = in_window
+                    .filter(|other| other.client == item.client)
+                    .map(|own| own.sample.calls)
+                    .sum();
+                self.is_beyond_bounds |= item.client.is_some() && (!is_ordered || own > 16);
                 used = used.filter(|_| is_ordered).map(|used| used + 1);
                 if !is_ordered {
                     if n + 1 < calls.len() {
                         continue;
                     }
-                    items.push(CountedItem {
+                    self.circuits[at].items.push(CountedItem {
                         unordered: *part,
                         ..empty
                     });
                 }
-                let min = policy.min_reporters as usize;
-                if self
+                let opens = self
                     .window_rules(at, policy)
                     .iter()
-                    .any(|(_, reporters)| min == 1 || reporters.len() >= min)
-                {
+                    .any(|found| found.opens(policy));
+                if opens && self.circuits[at].fleet.grace.is_none() {
                     return used;
                 }
             }
@@ -346,8 +462,15 @@ impl ReferenceModel {
     ) {
         let policy = self.policy_at(at);
         let mut suspicion = self.suspect_run(at, &policy);
-        for (rule, reporters) in self.other_rules(at, outcomes, class, call, &policy) {
-            if policy.min_reporters == 1 || reporters.len() >= policy.min_reporters as usize {
+        let in_grace = self.circuits[at].fleet.grace.is_some();
+        for found in self.other_rules(at, outcomes, class, call, &policy) {
+            let rule = &found.rule;
+            if in_grace && rule.kind != RuleKind::RetryAfter {
+                self.reached.push("the window does not decide in a grace period");
+                continue;
+            }
+            self.reached.extend(found.worst_clients_rule(&policy));
+            if found.opens(&policy) {
                 let circuit = &mut self.circuits[at];
                 circuit.end_runs(circuit.longest_run());
                 let mut reason = call.reason.clone();
@@ -357,12 +480,15 @@ impl ReferenceModel {
                 } else if circuit.in_window(None).iter().any(|item| item.has_last_reason) {
                     reason = circuit.status.last_reason.clone();
                 }
-                self.open_by((rule, reporters), at, expiry, reason, metadata);
+                self.open_by(found, at, expiry, reason, metadata);
                 return;
             }
-            if suspicion.is_none() && !reporters.is_empty() {
-                suspicion = Some((rule, reporters));
+            if suspicion.is_none() && !found.reporters.is_empty() {
+                suspicion = Some(found);
             }
+        }
+        if in_grace {
+            return;
         }
         let fails = slow > 0 || outcomes.contains(&Outcome::Failure);
         self.suspect(at, suspicion, fails, call, &policy);
@@ -390,8 +516,18 @@ impl ReferenceModel {
         }
         let window = uses_window(policy).then_some((policy.window, policy.slow_as_failure));
         if circuit.window != window {
-            circuit.items.clear();
-            circuit.window = window;
+            circuit.begin_window(policy);
+        }
+        let has_failures = outcomes.contains(&Outcome::Failure)
+            || slow > 0
+            || call
+                .sample
+                .is_some_and(|sample| sample.failures + sample.slow > 0);
+        circuit.knows_clients = policy.min_reporters > 1 && (circuit.knows_clients || has_failures);
+        let has_rates = policy.failure_rate_threshold > 0.0 || policy.slow_call_duration_ms > 0;
+        let client = Some(call.reporter).filter(|_| self.has_level_8 && circuit.knows_clients && has_rates);
+        if client.is_none() {
+            circuit.items.iter_mut().for_each(|item| item.client = None);
         }
         window?;
         let failures = outcomes
@@ -410,6 +546,7 @@ impl ReferenceModel {
             failures,
             slow,
             reporter: Some(call.reporter).filter(|_| policy.min_reporters > 1),
+            client,
             has_last_reason: call.reason.is_some() && failures + slow > 0,
         })
     }
@@ -436,7 +573,7 @@ impl ReferenceModel {
                 threshold: longest_expiry(policy) as f64,
                 calls: 0,
             };
-            found.push((rule, reporters));
+            found.push(Found::new(rule, reporters));
         }
         let figures = circuit.figures(None);
         let items = circuit.in_window(None);
@@ -463,7 +600,16 @@ impl ReferenceModel {
                 threshold,
                 calls,
             };
-            found.push((rule, reporters_of(kind)));
+            let has_clients = circuit.items.iter().any(|item| item.client.is_some());
+            let is_rate = kind != RuleKind::FailureCount;
+            let sick = (has_clients && is_rate)
+                .then(|| circuit.sick_clients(&rule, policy))
+                .flatten();
+            found.push(Found {
+                rule,
+                needs_worst: sick.is_some(),
+                reporters: sick.unwrap_or_else(|| reporters_of(kind)),
+            });
         };
         let WindowFigures {
             calls,
@@ -541,7 +687,7 @@ impl ReferenceModel {
 
     fn open_by(
         &mut self,
-        (rule, reporters): Found,
+        Found { rule, reporters, .. }: Found,
         at: usize,
         expiry: Option<Expiry>,
         reason: Option<Arc<str>>,
@@ -561,25 +707,12 @@ impl ReferenceModel {
             return None;
         }
         let circuit = &self.circuits[at];
-        let mut limits: Vec<(Option<&Name>, u32)> = Vec::new();
-        for (class, rule) in &policy.classes {
-            if let ClassRule::MaxAttempts(max) = rule {
-                limits.push((Some(class), *max));
-            }
-        }
-        limits.push((None, policy.max_attempts));
-        for (class, max) in limits {
-            let length = circuit.run_length(class);
-            let reporters = distinct(circuit.run(class).map(|failure| failure.reporter));
-            if max != u32::MAX && length >= max && !reporters.is_empty() {
-                return Some((run_rule(class, length, max), reporters));
-            }
-        }
-        None
+        let is_waiting = |run: &Found| run.opens(policy) && circuit.fleet.wait.is_some();
+        let mut runs = circuit.full_runs(policy).into_iter();
+        runs.find(|run| !run.reporters.is_empty() && !is_waiting(run))
     }
 
-    /// Records an event if a reporter becomes suspect, or failed again after it had stopped
-    /// calling.
+    /// Begins a pause if a reporter becomes suspect, or failed again after it had stopped calling.
     fn suspect(
         &mut self,
         at: usize,
@@ -590,32 +723,28 @@ impl ReferenceModel {
     ) {
         let now = self.now;
         let circuit = &mut self.circuits[at];
-        let Some((rule, reporters)) = found else {
+        let Some(found) = found else {
             circuit.suspects.clear();
             return;
         };
+        let reporters = &found.reporters;
         let is_new = reporters
             .iter()
             .any(|reporter| !circuit.suspects.contains(reporter));
         let had_stopped = circuit.suspected_until.is_some_and(|until| until <= now);
-        circuit.suspects.clone_from(&reporters);
+        circuit.suspects.clone_from(reporters);
         let fails_again = had_stopped && fails && reporters.contains(&call.reporter);
         if !is_new && !fails_again {
             return;
         }
         let until = open_period(policy, 1).map(|ms| now.plus_ms(ms));
         circuit.suspected_until = until;
-        self.record(at, EventKind::Configured, Cause::Threshold, |event| {
-            event.subkind = Some(EventSubkind::ReporterSuspect);
-            event.reason.clone_from(&call.reason);
-            event.expires_at = until;
-            event.details = Some(Box::new(EventDetails {
-                rule: Some(Box::new(rule)),
-                reporters: reporters.len() as u32,
-                suspects: reporters.into_iter().filter(|id| *id != 0).collect(),
-                ..EventDetails::default()
-            }));
-        });
+        for client in reporters.iter().filter(|id| self.has_level_8 && **id != 0) {
+            circuit
+                .fleet
+                .stop(*client, found.rule.clone(), open_period(policy, 1), now);
+        }
+        circuit.fleet.new_pause = Some((found, until));
     }
 }
 
@@ -653,7 +782,7 @@ fn spread(part: &Sample) -> Vec<Sample> {
     (1..=part.calls).map(next).collect()
 }
 
-fn run_rule(class: Option<&Name>, length: u32, max: u32) -> DecidingRule {
+pub(super) fn run_rule(class: Option<&Name>, length: u32, max: u32) -> DecidingRule {
     DecidingRule {
         kind: if class.is_some() {
             RuleKind::ClassAttempts

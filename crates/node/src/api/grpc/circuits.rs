@@ -195,7 +195,7 @@ impl Circuits for Api {
         access::check_circuit(&name)?;
         self.ensure_consistency(message.consistency, Level::Local(true), deadline)
             .await?;
-        let (availability, revision) = self.availability(&name)?;
+        let (availability, revision) = self.availability(&name, None)?;
         Ok(Response::new(v1::AvailableResponse {
             header: self.header(revision),
             ..availability.into()
@@ -207,7 +207,9 @@ impl Circuits for Api {
         request: Request<v1::AcquireRequest>,
     ) -> Result<Response<v1::AcquireResponse>, Status> {
         let (message, deadline) = open(request)?;
-        self.acquire_until(message, deadline).await.map(Response::new)
+        self.acquire_until(message, None, deadline)
+            .await
+            .map(Response::new)
     }
 
     async fn report(
@@ -282,9 +284,11 @@ impl Circuits for Api {
 }
 
 impl Api {
+    /// `session`: that of the deciding client that asks.
     pub(super) async fn acquire_until(
         &self,
         message: v1::AcquireRequest,
+        session: Option<u128>,
         deadline: Instant,
     ) -> Result<v1::AcquireResponse, Status> {
         let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
@@ -292,7 +296,7 @@ impl Api {
         let permit = convert::permit_id(&message.permit_id).map_err(errors::refusal)?;
         self.ensure_consistency(None, Level::Linearizable(true), deadline)
             .await?;
-        let (availability, revision) = self.availability(&name)?;
+        let (availability, revision) = self.availability(&name, None)?;
         if availability.state != StateName::HalfOpen {
             // Only half-open circuits give out permits. In other states the decision needs no log
             // entry.
@@ -302,7 +306,14 @@ impl Api {
         }
         let permit = permit.unwrap_or_else(|| PermitId(rand::random()));
         match self
-            .apply(Ok(Command::Acquire { name, permit }), deadline)
+            .apply(
+                Ok(Command::Acquire {
+                    name,
+                    permit,
+                    session,
+                }),
+                deadline,
+            )
             .await?
         {
             (Reply::Admission(admission), revision) => Ok(self.acquire_response(admission, revision)),
@@ -311,12 +322,16 @@ impl Api {
     }
 
     /// Whether a call is allowed now, by the local state and this node's clock.
-    pub(super) fn availability(&self, name: &CircuitName) -> Result<(Availability, u64), Status> {
+    pub(super) fn availability(
+        &self,
+        name: &CircuitName,
+        session: Option<u128>,
+    ) -> Result<(Availability, u64), Status> {
         let now = self.replica.now();
         self.replica
             .read(|machine| {
                 machine
-                    .available(name, now)
+                    .available_to(name, session, now)
                     .map(|availability| (availability, machine.revision()))
             })
             .ok_or_else(|| not_found(Some(name)))

@@ -48,6 +48,7 @@ impl Fleet for Api {
         if circuits.wanted.iter().any(|(_, register)| register.is_some()) {
             Box::pin(self.register_missing(&mut circuits, request.client.as_ref(), deadline)).await?;
         }
+        let sessions = self.sessions_of(&request);
         let (results, revision) = self
             .report_items(&mut request, !circuits.wanted.is_empty(), deadline)
             .await?;
@@ -55,7 +56,7 @@ impl Fleet for Api {
             request
                 .acquire
                 .into_iter()
-                .map(|wanted| self.permit(wanted, deadline)),
+                .map(|wanted| self.permit(wanted, sessions.last().copied(), deadline)),
         )
         .await;
         let mut views = circuits.refused;
@@ -63,7 +64,7 @@ impl Fleet for Api {
             circuits
                 .wanted
                 .iter_mut()
-                .filter_map(|(wanted, _)| self.fleet.view(wanted, request.with_status)),
+                .filter_map(|(wanted, _)| self.fleet.view(wanted, &sessions, request.with_status)),
         );
         Ok(Response::new(v1::SyncResponse {
             header: self.header(revision.unwrap_or_else(|| self.replica.read(Machine::revision))),
@@ -88,6 +89,7 @@ impl Fleet for Api {
             ));
         }
         let Circuits { wanted, mut refused } = self.wanted_circuits(&mut request);
+        let sessions = self.sessions_of(&request);
         let client = request.client.unwrap_or_default();
         let [instance, service, host, version] =
             [&client.instance, &client.service, &client.host, &client.version]
@@ -114,6 +116,7 @@ impl Fleet for Api {
             .watch(&Origin::current(), &client, names, self.replica.now());
         let views = self.fleet.watch(
             instance,
+            sessions,
             wanted.into_iter().map(|(wanted, _)| wanted).collect(),
             options,
         );
@@ -189,6 +192,22 @@ impl Api {
                 .for_each(|item| item.generation = Some(0));
         }
         Ok((request, deadline))
+    }
+
+    /// The sessions of the client of a request, the newest at the end. A request without items need
+    /// not state its session.
+    fn sessions_of(&self, request: &v1::SyncRequest) -> Vec<u128> {
+        let of_client = |client| self.monitor.clients.sessions(&Origin::current(), client);
+        let mut sessions = request.client.as_ref().map_or_else(Vec::new, of_client);
+        let stated = request
+            .session
+            .as_ref()
+            .and_then(|session| session.id[..].try_into().ok());
+        if let Some(stated) = stated.map(u128::from_be_bytes) {
+            sessions.retain(|session| *session != stated);
+            sessions.push(stated);
+        }
+        sessions
     }
 
     fn wanted_circuits(&self, request: &mut v1::SyncRequest) -> Circuits {
@@ -294,7 +313,11 @@ impl Api {
         let count = items.len();
         let instance = request.client.as_ref().map_or("", |client| &client.instance);
         let session = convert::session(request.session.take()).map_err(errors::refusal)?;
-        let batch = ReportBatch { session, items };
+        let batch = ReportBatch {
+            session,
+            items,
+            is_deciding: info.is_some() || reads_views,
+        };
         self.monitor.clients.record(&origin, info, Some(&batch), now);
         let (reply, applied) = self
             .fleet
@@ -325,20 +348,25 @@ impl Api {
         Ok((results, Some(applied.revision)))
     }
 
-    async fn permit(&self, request: v1::AcquireRequest, deadline: Instant) -> v1::SyncPermit {
+    async fn permit(
+        &self,
+        request: v1::AcquireRequest,
+        session: Option<u128>,
+        deadline: Instant,
+    ) -> v1::SyncPermit {
         let answer = async {
             let name = allowed_name(request.name.as_ref())?;
             // A whole fleet waits for one probe. Refusing it needs neither the leader nor the log.
             if self.fleet.is_large(&name) {
                 let permit = convert::permit_id(&request.permit_id).map_err(errors::refusal)?;
-                let (availability, revision) = self.availability(&name)?;
+                let (availability, revision) = self.availability(&name, session)?;
                 let is_retry = permit
                     .is_some_and(|permit| self.replica.read(|machine| machine.has_permit(&name, permit)));
                 if !availability.available && !is_retry {
                     return Ok(self.acquire_response(from_availability(availability), revision));
                 }
             }
-            self.acquire_until(request, deadline).await
+            self.acquire_until(request, session, deadline).await
         };
         let answer = answer.await;
         v1::SyncPermit {

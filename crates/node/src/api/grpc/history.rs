@@ -42,6 +42,10 @@ pub(super) struct Period {
     pub(super) to: ClusterTime,
 }
 
+/// The history does not say which client has made a call.
+const STOPPED_CLIENTS: &str = "the trial does not model stopped clients: where it opens the circuit, the cluster \
+                               may only stop the clients that fail";
+
 #[tonic::async_trait]
 impl History for Api {
     async fn read(
@@ -154,7 +158,19 @@ impl History for Api {
             .trial(deadline, prepare)
             .await?
             .map_err(errors::refusal)?;
-        Ok(Response::new(v1::TryPolicyResponse { header, ..answer }))
+        let stops_clients = self
+            .replica
+            .read(brama_core::Machine::feature_level)
+            .has_fleet_rules();
+        let notes = stops_clients
+            .then(|| STOPPED_CLIENTS.to_owned())
+            .into_iter()
+            .collect();
+        Ok(Response::new(v1::TryPolicyResponse {
+            header,
+            notes,
+            ..answer
+        }))
     }
 }
 
@@ -274,6 +290,7 @@ fn answer(trial: &Trial<'_>, mut timeline: Timeline) -> Result<v1::TryPolicyResp
         gap.from < gap.to
     });
     Ok(v1::TryPolicyResponse {
+        notes: Vec::new(),
         header: None,
         from: Some(convert::timestamp(trial.from)),
         to: Some(convert::timestamp(trial.to)),

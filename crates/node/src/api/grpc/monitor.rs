@@ -1,6 +1,7 @@
 //! The service `brama.v1.Monitor`.
 
 use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -156,22 +157,30 @@ impl Monitor for Api {
             let of_incident = incident.map_or(0, |incident| {
                 incident.started_at.ms_until(now) + BEFORE_INCIDENT_MS
             });
-            let suspects = machine.suspects(&name, now);
+            let suspects: HashSet<_> = machine.suspects(&name, now).into_iter().collect();
+            let stops = machine.stopped_clients(&name, now).into_iter();
+            let stops: HashMap<_, _> = stops.map(|stop| (stop.session, stop)).collect();
             let mut clients = merge::clients(known.clients);
             let connected = || clients.iter().filter(|client| merge::is_connected(client, now));
             let (total, services) = (
                 connected().count(),
                 merge::services(connected()).take(MAX_GROUPS).collect(),
             );
-            clients.retain(|client| {
-                client.last_failure_at.is_some()
-                    && merge::time_of(client.last_failure_at).ms_until(now) <= FAILING_MS.max(of_incident)
-            });
             for client in &mut clients {
-                let is_its_session =
-                    |id: &u128| client.sessions.iter().any(|session| *session == id.to_be_bytes());
-                client.suspect = suspects.iter().any(is_its_session);
+                let ids = client.sessions.iter().filter_map(|id| id[..].try_into().ok());
+                let session = ids.map(u128::from_be_bytes).find(|id| suspects.contains(id));
+                client.suspect = session.is_some();
+                client.stop = session.and_then(|id| stops.get(&id)).map(|stop| v1::ClientStop {
+                    rule: Some((&stop.rule).into()),
+                    since: Some(convert::timestamp(stop.since)),
+                    probe_at: stop.probe_at.map(convert::timestamp),
+                });
             }
+            clients.retain(|client| {
+                let is_recent =
+                    || merge::time_of(client.last_failure_at).ms_until(now) <= FAILING_MS.max(of_incident);
+                client.suspect || (client.last_failure_at.is_some() && is_recent())
+            });
             clients.sort_unstable_by(|a, b| {
                 let weight = |client: &v1::Client| {
                     (

@@ -1,0 +1,285 @@
+//! Keeps the trouble of one client from opening a closed circuit for all.
+//!
+//! Five failures in a row mean that the dependency is down, or that the clients which reported them
+//! are sick. The outcomes of the other clients tell which:
+//!
+//! - A client whose own failures reach the limit is **stopped** if other clients have succeeded
+//!   meanwhile, or make many calls. It probes by itself: see [`crate::rules::fleet::Stop`].
+//! - While other clients make many calls, a run that reaches its limit **waits** for their outcomes.
+//!   A success ends the run. The circuit opens when [`WITNESSES`] clients have failed, when the
+//!   other clients fail too, or after [`MAX_WAIT_MS`].
+//! - After a probe has closed the circuit, quick failures arrive before slow successes. So no rule
+//!   but `retry_after` decides during a **grace period**, which follows from the time of the probe.
+//!
+//! These rules apply while deciding clients report to the circuit, because only those can be
+//! stopped. [`super::probe_rules`] has the rules for a half-open circuit.
+
+use std::sync::Arc;
+
+use super::counting::{EnoughReporters, Run};
+use super::rule_input::{Reporter, RuleInput};
+use super::rules::{Decision, RuleEffect, Suspicion};
+use super::{Circuit, Rules, State, Transition};
+use crate::report::Summary;
+use crate::rules::classes::without_failures;
+use crate::rules::fleet::{Fleet, Grace, Stop, Wait};
+use crate::rules::reporters::WITHOUT_SESSION;
+use crate::time::ClusterTime;
+
+/// The longest wait for the outcomes of other clients, in milliseconds. The timer and the views
+/// need the rest of half a second.
+const MAX_WAIT_MS: u64 = 450;
+/// Failures of this number of clients in a row open the circuit without a longer wait.
+const WITNESSES: usize = 5;
+/// A small fleet reports failures at once, and successes when the node asks for them. That takes up
+/// to this long, in milliseconds, and until then witnesses prove nothing.
+const ASK_MS: u64 = 50;
+/// After a probe of this length, in milliseconds, the window begins again with the end of the grace
+/// period.
+const LONG_PROBE_MS: u64 = 100;
+
+/// How an item of a closed circuit counts for the runs of all clients.
+#[derive(Debug)]
+pub(super) struct FleetInput {
+    /// The outcomes that count.
+    pub(super) counted: Summary,
+    /// Whether a run that reaches its limit is left to [`Circuit::open_or_wait`].
+    pub(super) may_wait: bool,
+    others_are_busy: bool,
+    /// Set if the client must stop, unless the circuit opens.
+    pub(super) stop: Option<Stop>,
+}
+
+impl Circuit {
+    pub(crate) fn fleet(&self) -> Option<&Fleet> {
+        self.rule_state.as_ref()?.fleet.as_deref()
+    }
+
+    pub(crate) fn fleet_mut(&mut self) -> Option<&mut Fleet> {
+        self.rule_state.as_mut()?.fleet.as_deref_mut()
+    }
+
+    fn fleet_or_default(&mut self) -> &mut Fleet {
+        self.rule_state
+            .get_or_insert_default()
+            .fleet
+            .get_or_insert_default()
+    }
+
+    /// Whether deciding clients are stopped.
+    pub(crate) fn has_stops(&self, now: ClusterTime) -> bool {
+        self.fleet()
+            .is_some_and(|fleet| fleet.is_active(now) && fleet.stops.len() > 0)
+    }
+
+    /// Follows what any item says about its client, also a late one: that it makes calls, and how
+    /// the probes of a stopped client end. Returns the next pause after a failed probe.
+    ///
+    /// `is_late`: the item has another generation. Most clients report their own probes with
+    /// generation 0. Any other outcome of a stopped client can be that of an earlier call.
+    pub(super) fn follow_client(
+        &mut self,
+        input: &RuleInput<'_>,
+        is_late: bool,
+        reason: Option<&Arc<str>>,
+        rules: Rules<'_>,
+    ) -> Option<Suspicion> {
+        let (Reporter { id, decides }, now) = (input.reporter, rules.now);
+        let is_closed = self.state == State::Closed;
+        if decides {
+            self.fleet_or_default().reported_at = now.into();
+        }
+        let fleet = self.fleet_mut()?;
+        fleet.sweep(now);
+        let ended = &input.ended().summary;
+        // The successes that an open circuit gets are from before it opened.
+        let successes = if is_closed { ended.successes } else { 0 };
+        let calls = successes.saturating_add(input.calls.summary.rejected);
+        fleet.callers.add(id, calls, now);
+        if is_late && ended.successes > 0 {
+            if fleet.stops.get(id).is_none_or(|stop| stop.has_probed(now)) {
+                fleet.stops.remove(id);
+            }
+            return None;
+        }
+        if is_late && ended.failures > 0 {
+            fleet.stops.resume(id);
+        }
+        let stop = fleet.stops.get_mut(id)?;
+        if ended.successes > 0 {
+            if !stop.is_paused(now) {
+                fleet.stops.lift(id);
+            }
+            return None;
+        }
+        if !decides || ended.failures == 0 || !stop.pause_again(rules.policy, now) {
+            return None;
+        }
+        stop.reason = reason.cloned().or(stop.reason.take());
+        Some(Suspicion::of_stop(id, stop))
+    }
+
+    /// Counts an item for the run of its client, and finds how it counts for the runs of all.
+    /// `picked`: the outcomes that would count without these rules. `None`: the rules do not apply.
+    pub(super) fn count_for_fleet(
+        &mut self,
+        input: &RuleInput<'_>,
+        picked: &Summary,
+        rules: Rules<'_>,
+    ) -> Option<FleetInput> {
+        let (Reporter { id, decides }, now) = (input.reporter, rules.now);
+        let (class, limit) = input.run_and_limit(rules);
+        let shared_run = self.run_length(class);
+        let fleet = self.fleet_mut().filter(|fleet| fleet.is_active(now))?;
+        let ended = &input.ended().summary;
+        let own = fleet.own_runs.count(id, class, ended, fleet.successes, now);
+        if let Some(grace) = &mut fleet.grace {
+            grace.has_success |= ended.successes > 0;
+        }
+        let others_are_busy = picked.failures + own.failures > 0 && fleet.others_are_busy(id, now);
+        let is_stopped = fleet.stops.contains(id);
+        let stops = decides
+            && !is_stopped
+            && own.failures >= limit
+            && fleet.grace.is_none()
+            && (own.others_succeeded || others_are_busy);
+
+        let has_probed = fleet.stops.get(id).is_some_and(|stop| stop.has_probed(now));
+        let mut counted = if has_probed || (is_stopped && others_are_busy) {
+            without_failures(picked)
+        } else if fleet.wait.is_some() && !input.has_picks() && picked.trailing_failures > 0 {
+            // The first failure of a client brings its earlier successes along.
+            Summary::of_failures(picked.trailing_failures)
+        } else {
+            *picked
+        };
+        if counted.successes > 0 {
+            fleet.witnesses.clear();
+            fleet.wait = None;
+            if counted.trailing_failures == 0 && own.failures == 0 && id != WITHOUT_SESSION {
+                fleet.successes = fleet.successes.wrapping_add(1);
+            }
+        }
+        // A client reports the end of its own run at once, so it is no random sample of the fleet.
+        if counted.trailing_failures > 0 && !stops && !is_stopped {
+            fleet.add_witness(id, now);
+        }
+        if stops && !own.others_succeeded {
+            // All its failures count. Otherwise a total outage could stop each client of a large
+            // fleet, and never open the circuit.
+            let (Run::Continues(length) | Run::Opens(length)) =
+                Run::after(shared_run, &counted, u64::MAX, EnoughReporters::ALWAYS);
+            counted = counted.then(&Summary::of_failures(own.failures.saturating_sub(length)));
+        }
+        Some(FleetInput {
+            counted,
+            may_wait: others_are_busy || fleet.grace.is_some() || fleet.wait.is_some(),
+            others_are_busy,
+            stop: stops.then(|| Stop {
+                successes: (!own.others_succeeded).then_some(fleet.successes),
+                ..Stop::brief(Decision::run_rule(class, own.failures, limit), rules.policy, now)
+            }),
+        })
+    }
+
+    /// Follows an item that was counted without a limit. Returns the rule if the circuit opens now.
+    pub(super) fn open_or_wait(
+        &mut self,
+        input: &RuleInput<'_>,
+        counted: &FleetInput,
+        rules: Rules<'_>,
+    ) -> Option<Decision> {
+        if counted.counted.trailing_failures == 0 {
+            return None;
+        }
+        let decision = self.run_at_limit(rules)?;
+        let (fleet, now) = (self.fleet_mut()?, rules.now);
+        let began_at = fleet.wait.map_or(now, |wait| wait.began_at);
+        let latest = began_at.plus_ms(MAX_WAIT_MS);
+        let ends_at = if !counted.others_are_busy {
+            now
+        } else if fleet.witnesses.len() < WITNESSES {
+            latest
+        } else if input.has_picks() {
+            now
+        } else {
+            fleet.run_began_at.plus_ms(ASK_MS).min(latest)
+        };
+        let ends_at = fleet.grace.map_or(ends_at, |grace| grace.ends_at.max(ends_at));
+        fleet.wait = Some(Wait { began_at, ends_at });
+        (ends_at <= now).then_some(decision)
+    }
+
+    /// Opens the circuit if its wait has ended without a success.
+    pub(super) fn end_wait(
+        &mut self,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        self.fleet_mut()?.wait.take_if(|wait| wait.ends_at <= rules.now)?;
+        let decision = self.run_at_limit(rules)?;
+        let reason = self.last_reason.clone();
+        Some(self.open_by(decision, None, reason.as_ref(), rules, effect))
+    }
+
+    /// Stops the client of an item. `None`: too many are stopped.
+    pub(super) fn stop_client(&mut self, client: u128, stop: Stop) -> Option<Suspicion> {
+        let suspicion = Suspicion::of_stop(client, &stop);
+        let fleet = self.fleet_or_default();
+        fleet.own_runs.remove(client);
+        fleet.stops.insert(client, stop).then_some(suspicion)
+    }
+
+    /// Completes the stops of these clients after their event was recorded.
+    pub(crate) fn on_stops_recorded(&mut self, clients: &[u128], reason: Option<&Arc<str>>) {
+        let revision = self.revision;
+        for client in clients {
+            if let Some(stop) = self.fleet_mut().and_then(|fleet| fleet.stops.get_mut(*client)) {
+                stop.revision = revision;
+                stop.reason = reason.cloned().or(stop.reason.take());
+            }
+        }
+    }
+
+    /// Begins the grace period after a probe of this length has closed the circuit. It is half as
+    /// long again, because that probe can have been a quick one.
+    pub(super) fn begin_grace(&mut self, probe_ms: u64, now: ClusterTime) {
+        self.fleet_or_default().grace = (probe_ms > 0).then_some(Grace {
+            ends_at: now.plus_ms(probe_ms + probe_ms / 2),
+            is_long: probe_ms >= LONG_PROBE_MS,
+            has_success: false,
+        });
+    }
+
+    /// Ends the grace period if its time is over. Returns whether it still lasts.
+    ///
+    /// The window has the failures of the whole period, but only the successes of its end. So it
+    /// begins again, unless nothing has succeeded.
+    pub(super) fn continue_grace(&mut self, rules: Rules<'_>) -> bool {
+        let Some(fleet) = self.fleet_mut() else {
+            return false;
+        };
+        let Some(grace) = fleet.grace.take_if(|grace| grace.ends_at <= rules.now) else {
+            return fleet.grace.is_some();
+        };
+        if let Some(state) = self
+            .rule_state
+            .as_mut()
+            .filter(|_| grace.is_long && grace.has_success)
+        {
+            state.begin_window(rules.rule_set.window);
+        }
+        false
+    }
+}
+
+impl Fleet {
+    fn add_witness(&mut self, client: u128, now: ClusterTime) {
+        if self.witnesses.is_empty() {
+            self.run_began_at = now;
+        }
+        if self.witnesses.len() < WITNESSES && !self.witnesses.contains(&client) {
+            self.witnesses.push(client);
+        }
+    }
+}

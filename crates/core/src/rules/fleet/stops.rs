@@ -1,0 +1,177 @@
+//! The clients that are stopped while the circuit stays closed, and their pauses.
+//!
+//! A stopped client probes after each pause. The pauses double, and the short ones add up to the
+//! open period of the policy: with 60 s they are 0.47 s, 0.94 s, .. 30.2 s, and then 60 s. So the
+//! client probes whenever a breaker of its own would, and several times before that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::MAX_CLIENTS;
+use crate::event::DecidingRule;
+use crate::limits::MAX_EXPIRY_MS;
+use crate::policy::EffectivePolicy;
+use crate::time::ClusterTime;
+
+/// The longest first pause, in milliseconds.
+const MAX_FIRST_PAUSE_MS: u64 = 750;
+/// A client has left if the report of its probe is one pause and this long overdue, in
+/// milliseconds.
+const OVERDUE_MS: u64 = 30_000;
+
+/// The stopped clients.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stops {
+    stopped: BTreeMap<u128, Stop>,
+    /// Stops that an ordinary success has ended. It can have been that of a slow call from before
+    /// the stop. Then the client is still suspended, and its next failed probe shows that.
+    lifted: BTreeMap<u128, Stop>,
+}
+
+/// A stopped client.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Stop {
+    /// The rule that its failures have met.
+    pub(crate) rule: DecidingRule,
+    /// The reason of its last failure.
+    pub(crate) reason: Option<Arc<str>>,
+    pub(crate) since: ClusterTime,
+    /// The length of the current pause, in milliseconds.
+    pub(crate) pause_ms: u64,
+    /// The end of the current pause. `None`: only a manual command ends it.
+    pub(crate) probe_at: Option<ClusterTime>,
+    /// The revision of the event that began the current pause.
+    pub(crate) revision: u64,
+    /// [`Fleet::successes`](super::Fleet::successes) at the stop. `None`: another client had
+    /// succeeded during its failures.
+    pub(crate) successes: Option<u64>,
+}
+
+impl Stop {
+    /// A stop with a short first pause.
+    pub(crate) fn brief(rule: DecidingRule, policy: &EffectivePolicy, now: ClusterTime) -> Self {
+        let longest = longest_pause_ms(policy);
+        let mut parts = 1;
+        while longest.div_ceil(parts) > MAX_FIRST_PAUSE_MS {
+            parts = 2 * parts + 1;
+        }
+        Self::new(rule, Some(longest.div_ceil(parts)), now)
+    }
+
+    /// A stop with a first pause of this length. `None`: until a manual command.
+    pub(crate) fn new(rule: DecidingRule, pause_ms: Option<u64>, now: ClusterTime) -> Self {
+        Self {
+            rule,
+            reason: None,
+            since: now,
+            pause_ms: pause_ms.unwrap_or(MAX_EXPIRY_MS),
+            probe_at: pause_ms.map(|ms| now.plus_ms(ms)),
+            revision: 0,
+            successes: None,
+        }
+    }
+
+    /// Whether the first pause is over. Earlier outcomes are those of calls that were in flight.
+    pub(crate) fn has_probed(&self, now: ClusterTime) -> bool {
+        self.probe_at
+            .is_some_and(|at| at <= now || at > self.since.plus_ms(self.pause_ms))
+    }
+
+    /// Whether the current pause lasts.
+    pub(crate) fn is_paused(&self, now: ClusterTime) -> bool {
+        self.probe_at.is_none_or(|at| now < at)
+    }
+
+    /// Begins the next pause after a failed probe. Returns false if the current one still lasts.
+    ///
+    /// A pause begins at the end of the previous one, so a late report delays no probe.
+    pub(crate) fn pause_again(&mut self, policy: &EffectivePolicy, now: ClusterTime) -> bool {
+        let Some(mut probe_at) = self.probe_at.filter(|at| *at <= now) else {
+            return false;
+        };
+        let longest = longest_pause_ms(policy);
+        while probe_at <= now {
+            self.pause_ms = self.pause_ms.saturating_mul(2).min(longest);
+            let missed = if self.pause_ms == longest {
+                (now.as_micros() - probe_at.as_micros()) / 1000 / longest
+            } else {
+                0
+            };
+            probe_at = probe_at.plus_ms((missed + 1).saturating_mul(self.pause_ms));
+        }
+        self.probe_at = Some(probe_at);
+        true
+    }
+
+    /// Whether the client is still there, as far as its reports show.
+    pub(crate) fn lasts(&self, now: ClusterTime) -> bool {
+        self.probe_at
+            .is_none_or(|at| now < at.plus_ms(self.pause_ms.saturating_add(OVERDUE_MS)))
+    }
+}
+
+fn longest_pause_ms(policy: &EffectivePolicy) -> u64 {
+    policy.opening_ms(1).unwrap_or(MAX_EXPIRY_MS).max(1)
+}
+
+impl Stops {
+    /// Stops a client, or replaces its stop. Returns false if too many are stopped.
+    pub(crate) fn insert(&mut self, client: u128, stop: Stop) -> bool {
+        self.lifted.remove(&client);
+        let has_room = self.stopped.len() < MAX_CLIENTS || self.contains(client);
+        if has_room {
+            self.stopped.insert(client, stop);
+        }
+        has_room
+    }
+
+    pub(crate) fn remove(&mut self, client: u128) {
+        self.stopped.remove(&client);
+        self.lifted.remove(&client);
+    }
+
+    /// Ends a stop, but remembers it for [`Stops::resume`].
+    pub(crate) fn lift(&mut self, client: u128) {
+        let stop = self
+            .stopped
+            .remove(&client)
+            .filter(|_| self.lifted.len() < MAX_CLIENTS);
+        self.lifted.extend(stop.map(|stop| (client, stop)));
+    }
+
+    /// Undoes [`Stops::lift`].
+    pub(crate) fn resume(&mut self, client: u128) {
+        if let Some(stop) = self.lifted.remove(&client) {
+            self.insert(client, stop);
+        }
+    }
+
+    pub(crate) fn contains(&self, client: u128) -> bool {
+        self.stopped.contains_key(&client)
+    }
+
+    pub(crate) fn get(&self, client: u128) -> Option<&Stop> {
+        self.stopped.get(&client)
+    }
+
+    pub(crate) fn get_mut(&mut self, client: u128) -> Option<&mut Stop> {
+        self.stopped.get_mut(&client)
+    }
+
+    /// Ordered by client.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u128, &Stop)> {
+        self.stopped.iter().map(|(client, stop)| (*client, stop))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.stopped.len()
+    }
+
+    /// Forgets the clients that have left.
+    pub(super) fn sweep(&mut self, now: ClusterTime) {
+        self.stopped.retain(|_, stop| stop.lasts(now));
+        self.lifted.retain(|_, stop| stop.lasts(now));
+    }
+}

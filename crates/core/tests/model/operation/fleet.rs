@@ -1,0 +1,285 @@
+//! The operations of a fleet of deciding clients on one circuit.
+//!
+//! They stay within the bounds in which the tables of the machine are exact: there are seven
+//! reporters, a window of calls has at most 16, and the order of the calls in an item is known.
+
+use brama_core::command::PermitId;
+use brama_core::mode::Mode;
+use brama_core::policy::{ClassRule, Expiry, GlobalOptions, Policy, Window};
+use brama_core::report::Outcome::{self, Failure, Success};
+use proptest::collection::vec;
+use proptest::option::weighted;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::{Cleared, Control, Generation, Item, Operation, other_options, picks, register_a, text};
+
+pub(crate) const CLIENTS: std::ops::RangeInclusive<u128> = 1..=6;
+
+/// Sick and healthy clients, outages and probes.
+pub(crate) fn fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
+    let one = |operation| Just(vec![operation]);
+    let configure = policy().prop_map(|set| Operation::Configure {
+        circuit: Some("a"),
+        set,
+        clear: Cleared::default(),
+        global: GlobalOptions::default(),
+        revision: None,
+    });
+    let set_mode = select(&Mode::ALL[..]).prop_map(|mode| {
+        let duration = (mode != Mode::Normal).then_some(100);
+        Operation::Control(Control::SetMode("a", mode, duration, None))
+    });
+    let rare = prop_oneof![
+        configure,
+        set_mode,
+        Just(Operation::Close("a", None)),
+        Just(Operation::Reset("a", None)),
+        Just(Operation::Open("a", None, None)),
+        select(vec![35_000, 600_000]).prop_map(Operation::Advance),
+    ];
+    let sick = (1_u128..4, calls(0..1, 1..4));
+    let healthy = (3_u128..7, calls(1..6, 0..1));
+    let mixed = (0_u128..7, any::<bool>(), calls(0..3, 0..3));
+    let step = prop_oneof![
+        12 => sick.prop_map(|(client, item)| vec![report(client, true, item)]),
+        10 => healthy.prop_map(|(client, item)| vec![report(client, true, item)]),
+        6 => mixed.prop_map(|(client, decides, item)| vec![report(client, decides, item)]),
+        2 => (CLIENTS, calls(0..1, 0..1)).prop_map(|(client, slow)| vec![report(client, true, slow)]),
+        3 => outage(),
+        3 => sick_client(),
+        3 => probes(),
+        1 => dead_dependency(),
+        2 => recovery(),
+        6 => select(vec![30, 200, 440, 700, 1490]).prop_map(|ms| vec![Operation::Advance(ms)]),
+        2 => one(Operation::FireDue),
+        3 => one(Operation::FireNext),
+        3 => rare.prop_map(|operation| vec![operation]),
+    ];
+    (policy(), vec(step, 1..max_len))
+        .prop_map(|(policy, steps)| [vec![register_a(policy)], steps.concat()].concat())
+}
+
+/// Runs that become so long that failures count although they were not picked.
+pub(crate) fn long_runs() -> impl Strategy<Value = Vec<Operation>> {
+    let calls = prop_oneof![12 => calls(0..1, 1..9), 1 => calls(1..3, 0..4)];
+    let report = (CLIENTS, calls, weighted(0.9, picks()))
+        .prop_map(|(client, item, picks)| (client, Item { picks, ..item }));
+    (20_u32..40, any::<bool>(), vec(report, 10..30)).prop_map(|(max_attempts, decides, reports)| {
+        let reports = reports.into_iter();
+        let reports = reports.map(|(client, item)| self::report(client, decides, item));
+        let register = register_a(Policy::new().max_attempts(max_attempts));
+        [register].into_iter().chain(reports).collect()
+    })
+}
+
+/// Client 0 has no session.
+fn report(client: u128, is_deciding: bool, item: Item) -> Operation {
+    Operation::Report {
+        session: (client != 0).then_some((client, 1)),
+        is_deciding,
+        items: vec![item],
+    }
+}
+
+fn plain(outcomes: Vec<Outcome>) -> Item {
+    Item {
+        circuit: "a",
+        generation: Generation::Relative(0),
+        permit: None,
+        outcomes,
+        picks: None,
+        slow: 0,
+        classes: Vec::new(),
+        retry_after_ms: None,
+        sample: None,
+        rejected: 0,
+        reason: None,
+        metadata: None,
+    }
+}
+
+/// Successes, then failures. An item without either can have slow calls.
+fn calls(successes: std::ops::Range<usize>, failures: std::ops::Range<usize>) -> impl Strategy<Value = Item> {
+    let details = (
+        weighted(0.4, select(vec!["timeout", "timeout", "timeout", "404"])),
+        weighted(0.05, Just(700)),
+        weighted(0.2, picks()),
+        weighted(0.05, Just(Generation::Relative(-1))),
+        text(),
+    );
+    (successes, failures, 0_u64..4, details).prop_map(
+        |(successes, failures, slow, (class, retry_after_ms, picks, late, reason))| Item {
+            generation: late.unwrap_or(Generation::Relative(0)),
+            picks,
+            slow: if successes + failures == 0 { slow } else { 0 },
+            classes: vec![class],
+            retry_after_ms,
+            reason,
+            ..plain([vec![Success; successes], vec![Failure; failures]].concat())
+        },
+    )
+}
+
+/// After a reset, busy clients fail one after the other.
+fn outage() -> impl Strategy<Value = Vec<Operation>> {
+    (
+        select(vec![3_u128, 5, 5, 6]),
+        select(vec![0, 0, 1]),
+        any::<bool>(),
+    )
+        .prop_map(|(clients, successes, has_picks)| {
+            let busy = [5, 6].map(|client| report(client, true, plain(vec![Success; 4])));
+            let failing = (1..=clients).map(|client| {
+                let successes = if client == clients { successes } else { 0 };
+                let item = Item {
+                    picks: has_picks.then(|| vec![true]),
+                    ..plain([vec![Success; successes], vec![Failure]].concat())
+                };
+                report(client, true, item)
+            });
+            let reset = Operation::Reset("a", None);
+            [reset].into_iter().chain(busy).chain(failing).collect()
+        })
+}
+
+/// A client fails, and calls again after some pauses. Between its first failures, another client
+/// succeeds, or a success of its own is picked.
+fn sick_client() -> impl Strategy<Value = Vec<Operation>> {
+    // A client reports its own probes with a past generation.
+    let call = (
+        select(vec![290, 600, 1500]),
+        select(vec![Failure, Failure, Success]),
+        select(vec![0, -1]),
+    );
+    let slow_success = Just(vec![(1500, Success, 0), (290, Failure, -1)]);
+    let later = prop_oneof![3 => vec(call, 0..4), 1 => slow_success];
+    let (failures, calls) = (calls(0..1, 2..5), later);
+    (1_u128..5, failures, 0..3, calls).prop_map(|(client, failures, between, calls)| {
+        let own = Item {
+            picks: Some(vec![true, false]),
+            ..plain(vec![Success, Failure])
+        };
+        let between = match between {
+            0 => report(client, true, own),
+            _ => report(6, true, plain(vec![Success])),
+        };
+        let failing = report(client, true, failures);
+        let mut all = vec![failing.clone(), between, failing];
+        for (ms, outcome, generation) in calls {
+            let call = Item {
+                generation: Generation::Relative(generation),
+                ..plain(vec![outcome])
+            };
+            all.extend([Operation::Advance(ms), report(client, true, call)]);
+        }
+        all
+    })
+}
+
+/// Clients have rejected calls, and the next deadline comes.
+fn half_open(waiting: &[u128]) -> Vec<Operation> {
+    let rejected = Item {
+        rejected: 4,
+        ..plain(Vec::new())
+    };
+    let reports = waiting
+        .iter()
+        .map(|client| report(*client, true, rejected.clone()));
+    reports.chain([Operation::FireNext]).collect()
+}
+
+/// A probe that takes 10 ms more than `ms`.
+fn probe((client, ms, outcome): (u128, u64, Outcome)) -> Vec<Operation> {
+    let item = Item {
+        permit: Some(PermitId(client)),
+        ..plain(vec![outcome])
+    };
+    let mut all = vec![Operation::Acquire("a", PermitId(client), Some(client))];
+    all.extend((ms > 0).then(|| Operation::Advance(ms - 10)));
+    all.push(report(client, true, item));
+    all
+}
+
+/// Clients probe one after the other.
+fn probes() -> impl Strategy<Value = Vec<Operation>> {
+    let client = prop_oneof![3 => 1_u128..4, 1 => CLIENTS];
+    let one = (
+        client,
+        select(vec![0, 400]),
+        select(vec![Failure, Failure, Success]),
+    );
+    (vec(3_u128..7, 0..3), vec(one.prop_map(probe), 1..4))
+        .prop_map(|(waiting, probes)| [half_open(&waiting), probes.concat()].concat())
+}
+
+/// Three clients become doubtful by their probes, and then all probe.
+fn dead_dependency() -> impl Strategy<Value = Vec<Operation>> {
+    CLIENTS.prop_map(|waiting| {
+        let mut all = vec![Operation::Open("a", None, None)];
+        for clients in [1..2, 2..3, 3..4, 1..4] {
+            all.extend(half_open(&[waiting]));
+            all.extend(clients.flat_map(|client| probe((client, 0, Failure))));
+        }
+        all
+    })
+}
+
+/// A probe closes the circuit, and failures follow.
+fn recovery() -> impl Strategy<Value = Vec<Operation>> {
+    (select(vec![0, 80, 90, 400]), calls(0..2, 2..7)).prop_map(|(ms, item)| {
+        let outage = vec![Operation::Open("a", None, None), Operation::FireNext];
+        [outage, probe((4, ms, Success)), vec![report(1, true, item)]].concat()
+    })
+}
+
+fn policy() -> impl Strategy<Value = Policy> {
+    let windows = vec![
+        Window::Ms(1000),
+        Window::Ms(3000),
+        Window::Calls(10),
+        Window::Calls(16),
+    ];
+    let rates = (
+        select(windows),
+        select(vec![2, 3, 8]),
+        weighted(0.5, select(vec![0.25, 0.3, 0.5, 0.7])),
+        weighted(0.1, Just(9)),
+        weighted(0.4, Just(100)),
+        any::<bool>(),
+    );
+    let attempts = select(vec![2, 3, 3, 5, 5, u32::MAX]);
+    let expiry =
+        prop_oneof![9 => select(vec![600, 2000, 8000]).prop_map(Expiry::Ms), 1 => Just(Expiry::Never)];
+    (
+        attempts,
+        expiry,
+        select(vec![1, 1, 1, 2, 3]),
+        rates,
+        select(vec![2, 2, 4]).prop_map(ClassRule::MaxAttempts),
+        other_options(),
+    )
+        .prop_map(
+            |(
+                attempts,
+                expiry,
+                min_reporters,
+                (window, calls, rate, count, slow, slow_as_failure),
+                timeouts,
+                other,
+            )| Policy {
+                max_attempts: Some(attempts),
+                expiry: Some(expiry),
+                min_reporters: Some(min_reporters),
+                window: Some(window),
+                minimum_calls: Some(calls),
+                failure_rate_threshold: rate,
+                failure_count_threshold: count,
+                slow_call_duration_ms: slow,
+                slow_call_rate_threshold: Some(0.3),
+                slow_as_failure: Some(slow_as_failure),
+                classes: Some([("timeout".into(), timeouts), ("404".into(), ClassRule::Ignored)].into()),
+                ..other
+            },
+        )
+}

@@ -1,0 +1,61 @@
+//! How the reference model treats the probes of doubtful clients.
+
+use brama_core::ClusterTime;
+use brama_core::circuit::StateName;
+use brama_core::ids::PermitId;
+
+use super::counting::open_period;
+use super::{Circuit, ReferenceModel};
+
+impl Circuit {
+    /// Until when a client gets no permit. `Some(None)`: while the circuit is half-open.
+    pub(crate) fn barred_until(&self, client: u128, now: ClusterTime) -> Option<Option<ClusterTime>> {
+        let (fleet, status) = (&self.fleet, &self.status);
+        if status.state != StateName::HalfOpen || !fleet.doubtful.contains(&client) {
+            return None;
+        }
+        let others_want_to_call = fleet.make_many_calls(|other, last_report| {
+            !fleet.doubtful.contains(&other) && Some(last_report) > status.opened_at
+        });
+        let until = match fleet.excused.get(&client) {
+            Some(until) => *until,
+            None if others_want_to_call => Some(status.changed_at.plus_ms(500)),
+            None => return None,
+        };
+        until.is_none_or(|until| now < until).then_some(until)
+    }
+}
+
+impl ReferenceModel {
+    /// Follows the failed probe of a deciding client. Returns whether it does not count.
+    pub(super) fn excuses(&mut self, at: usize, client: u128) -> bool {
+        let policy = self.policy_at(at);
+        let Circuit { fleet, status, .. } = &mut self.circuits[at];
+        let was_doubtful = !fleet.doubtful.insert(client);
+        let another_can_probe = fleet.reports.iter().any(|(other, time, _)| {
+            *other != client && Some(*time) > status.opened_at && !fleet.excused.contains_key(other)
+        });
+        if !was_doubtful || !another_can_probe || fleet.excused.contains_key(&client) {
+            return false;
+        }
+        if fleet.excused.len() == 2 {
+            self.reached.push("the third doubtful probe counts");
+            return false;
+        }
+        let period = open_period(&policy, status.openings_in_a_row);
+        fleet
+            .excused
+            .insert(client, period.map(|ms| self.now.plus_ms(ms)));
+        self.reached.push("a doubtful probe does not count");
+        true
+    }
+
+    /// How long a permit has been in use, by its deadline and the current `probe_timeout`.
+    pub(super) fn probe_ms(&self, at: usize, permit: PermitId) -> Option<u64> {
+        let circuit = &self.circuits[at];
+        let (_, until) = circuit.permits.iter().find(|(id, _)| *id == permit)?;
+        let timeout = self.policy_at(at).probe_timeout_ms;
+        let used = timeout.saturating_sub(self.now.ms_until(*until));
+        Some(used.min(circuit.status.changed_at.ms_until(self.now)))
+    }
+}
