@@ -56,7 +56,8 @@ class Fleet:
         os.nice(10)
         self.made: Counter[str] = Counter()
         self._owner = owner
-        policy = {"max_attempts": 1, "expiry": {"never": True}}
+        # A count opens the circuit for all. A run would stop only the member that fails.
+        policy = {"failure_count_threshold": 1, "max_attempts": 1000, "expiry": {"never": True}}
         self.cluster.request("POST", "/v1/circuits", {"name": NAME, "policy": policy})
         variables = {key.removeprefix("BRAMA_"): value for key, value in self.cluster.environment.items()}
         client = brama.Client(
@@ -181,7 +182,7 @@ def check_totals(fleet: Fleet) -> None:
         known = fleet.request("GET")["circuit"]["totals"]["failures"]
         until(lambda: fleet.request("GET")["circuit"]["totals"], {"failures": {"$min": known + 100}})
 
-    fleet.request("PATCH", "/policy", {"policy": {"max_attempts": 1000}})
+    fleet.request("PATCH", "/policy", {"policy": {"failure_count_threshold": 100_000}})
     fleet.request("POST", "/reset", {})
     with fleet.calling(fail_every=5):
         await_failures()
