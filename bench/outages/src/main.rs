@@ -1,0 +1,147 @@
+//! The program of `scripts/bench outages`.
+
+mod output;
+mod real;
+
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use brama_core::FeatureLevel;
+use brama_outages::fleet;
+use brama_outages::local::Local;
+use brama_outages::scenario::{Parameters, Scenario};
+use brama_outages::score::{Baseline, Score};
+use brama_outages::world::World;
+use clap::{Parser, ValueEnum};
+
+use crate::output::Results;
+
+/// Sends the same load through Brama and through guards in each process to a dependency that fails
+/// in many ways. Brama runs in real time, with three nodes and one client for each replica. All
+/// times are seconds.
+#[derive(Parser)]
+struct Arguments {
+    /// The scenarios to run [default: all]
+    #[arg(long, value_delimiter = ',')]
+    scenarios: Vec<String>,
+    /// The guards in each process
+    #[arg(long, value_delimiter = ',', default_value = "none,consecutive,rate,throttle")]
+    guards: Vec<Local>,
+    /// Runs of each scenario. The table has their means
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    seeds: u64,
+    /// Scenarios that run side by side. From 10 on, they reduce each other's picked calls
+    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
+    parallel: u16,
+    /// Run the state machine of Brama in simulated time, without nodes and clients
+    #[arg(long, conflicts_with = "policy")]
+    simulated: bool,
+    /// Also print the seconds until a guard has stopped the calls, and until it has recovered
+    #[arg(long)]
+    times: bool,
+    /// Write a chart (SVG)
+    #[arg(long, value_name = "FILE")]
+    chart: Option<PathBuf>,
+    #[command(flatten)]
+    parameters: Parameters,
+    /// Flags for `brama configure`
+    #[arg(last = true)]
+    policy: Vec<String>,
+}
+
+fn main() -> anyhow::Result<()> {
+    let arguments = Arguments::parse();
+    let parameters = &arguments.parameters;
+    ensure!(
+        parameters.from + parameters.lasts < parameters.length,
+        "the fault must end before --length"
+    );
+    let scenarios = chosen(&arguments.scenarios, parameters)?;
+    let of_brama = run_brama(&arguments, &scenarios)?;
+    let name = |guard: &Local| Some(guard.to_possible_value()?.get_name().to_owned());
+    let mut results = Results {
+        guards: arguments
+            .guards
+            .iter()
+            .filter_map(name)
+            .chain(["Brama".to_owned()])
+            .collect(),
+        rows: Vec::new(),
+    };
+    for (scenario, runs) in scenarios.iter().zip(of_brama) {
+        let mut scores = vec![Vec::new(); results.guards.len()];
+        for (run, seed) in runs.into_iter().zip(1..) {
+            let scenario = run.scenario.clone();
+            let baseline = Baseline::new(&scenario, seed);
+            let runs = arguments
+                .guards
+                .iter()
+                .map(|guard| guard.run(&scenario, seed))
+                .chain([run]);
+            scores
+                .iter_mut()
+                .zip(runs)
+                .for_each(|(scores, run)| scores.push(baseline.score(&run)));
+        }
+        results.rows.push((
+            scenario.name,
+            scores.iter().map(|scores| Score::mean(scores)).collect(),
+        ));
+    }
+    let times = if arguments.times {
+        " / seconds to stop / seconds to recover"
+    } else {
+        ""
+    };
+    println!("good requests in % of an all-knowing guard / wasted calls{times}");
+    println!("{}", output::table(&results, arguments.times));
+    if let Some(path) = arguments.chart {
+        output::draw(&results, parameters, &path)?;
+        println!("chart: {}", path.display());
+    }
+    Ok(())
+}
+
+fn chosen(names: &[String], parameters: &Parameters) -> anyhow::Result<Vec<Scenario>> {
+    let all = Scenario::all(parameters);
+    if names.is_empty() {
+        return Ok(all);
+    }
+    let known: Vec<_> = all.iter().map(|scenario| scenario.name).collect();
+    let find = |name: &String| {
+        Scenario::named(name, parameters).with_context(|| format!("{name:?} is none of {}", known.join(", ")))
+    };
+    names.iter().map(find).collect()
+}
+
+/// The runs of each scenario, by seed.
+fn run_brama(arguments: &Arguments, scenarios: &[Scenario]) -> anyhow::Result<Vec<Vec<World>>> {
+    let mut runs: Vec<_> = scenarios.iter().map(|_| Vec::new()).collect();
+    let start = || real::start_cluster(arguments.parameters.expiry, &arguments.policy);
+    let cluster = (!arguments.simulated).then(start).transpose()?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    for seed in 1..=arguments.seeds {
+        let scenarios: Vec<_> = scenarios
+            .iter()
+            .map(|scenario| scenario.clone().for_seed(seed))
+            .collect();
+        let mut worlds = Vec::new();
+        for group in scenarios.chunks(arguments.parallel.into()) {
+            let Some(cluster) = &cluster else {
+                worlds.extend(
+                    group
+                        .iter()
+                        .map(|scenario| fleet::run(scenario, seed, FeatureLevel::NEWEST).0),
+                );
+                continue;
+            };
+            let names: Vec<_> = group.iter().map(|scenario| scenario.name).collect();
+            eprintln!("seed {seed}: {} ...", names.join(", "));
+            worlds.extend(runtime.block_on(real::run(&cluster.endpoints(), group, seed))?);
+        }
+        runs.iter_mut()
+            .zip(worlds)
+            .for_each(|(runs, world)| runs.push(world));
+    }
+    Ok(runs)
+}

@@ -1,0 +1,196 @@
+//! The requests of a fleet, and the dependency that answers them.
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+
+use crate::scenario::{Capacity, Fault, Scenario};
+
+/// The length of a step of the time series.
+pub const STEP: f64 = 0.1;
+/// The pause before a failed request is tried again.
+pub const RETRY_PAUSE: f64 = 0.01;
+/// The time of a refused call.
+const QUICK: f64 = 0.005;
+/// The capacity of a healthy dependency, as a share of the load.
+const SPARE_CAPACITY: f64 = 1.5;
+/// A cold cache is full after the answers to this many seconds of the whole load.
+const WARM_UP: f64 = 8.0;
+
+/// A request of a user. Each attempt is one call.
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    /// The replica that serves it.
+    pub replica: usize,
+    /// When it arrives.
+    pub at: f64,
+    attempt: u32,
+    /// Decides which shard it needs.
+    key: f64,
+    id: u64,
+}
+
+/// How a call ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// It succeeds.
+    Success,
+    /// It fails as some calls always do.
+    Chance,
+    /// The fault makes it fail at once.
+    Refused,
+    /// The fault makes it pass its timeout.
+    TimedOut,
+}
+
+/// What a call gets.
+#[derive(Clone, Copy, Debug)]
+pub struct Answer {
+    /// How it ends.
+    pub ending: Ending,
+    /// How long that takes.
+    pub took: f64,
+}
+
+/// One run of a scenario.
+#[derive(Debug)]
+pub struct World {
+    /// What happens in it.
+    pub scenario: Scenario,
+    /// The requests that have succeeded, by the step in which they arrived.
+    pub good: Vec<u32>,
+    /// The calls that the fault has made fail, by the step in which they began.
+    pub wasted: Vec<u32>,
+    arrivals: SmallRng,
+    next_at: f64,
+    /// Until when the dependency has work.
+    busy_until: f64,
+    cached: f64,
+}
+
+impl World {
+    /// The same seed gives the same requests, and the same chance failures.
+    pub fn new(scenario: Scenario, seed: u64) -> Self {
+        let steps = (scenario.parameters.length / STEP) as usize + 1;
+        Self {
+            scenario,
+            good: vec![0; steps],
+            wasted: vec![0; steps],
+            arrivals: SmallRng::seed_from_u64(seed),
+            next_at: 0.0,
+            busy_until: 0.0,
+            cached: 0.0,
+        }
+    }
+
+    /// The next request. `None`: the scenario has ended.
+    pub fn next_request(&mut self) -> Option<Request> {
+        let (load, random) = (self.load(), &mut self.arrivals);
+        let replica = random.random_range(0..self.scenario.parameters.replicas);
+        let request = Request {
+            replica: if random.random_bool(self.scenario.busy) {
+                0
+            } else {
+                replica
+            },
+            at: self.next_at,
+            attempt: 0,
+            key: random.random(),
+            id: random.random(),
+        };
+        self.next_at += exponential(random) / load;
+        (request.at < self.scenario.parameters.length).then_some(request)
+    }
+
+    /// Makes a call.
+    pub fn call(&mut self, request: &Request, now: f64) -> Answer {
+        let answer;
+        (answer, self.busy_until) = self.predict(request, now);
+        match answer.ending {
+            Ending::Success => self.good[(request.at / STEP) as usize] += 1,
+            Ending::Chance => {}
+            _ if now >= self.scenario.parameters.length => {}
+            Ending::Refused | Ending::TimedOut => self.wasted[(now / STEP) as usize] += 1,
+        }
+        answer
+    }
+
+    /// Ends a call. Returns the next attempt, which follows after [`RETRY_PAUSE`].
+    pub fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request> {
+        let parameters = &self.scenario.parameters;
+        if ending == Ending::Success && now > parameters.from + parameters.lasts {
+            self.cached += 1.0;
+        }
+        let attempt = request.attempt + 1;
+        (ending != Ending::Success && attempt <= self.scenario.retries)
+            .then_some(Request { attempt, ..request })
+    }
+
+    /// What a call would get now, and until when the dependency would then have work.
+    ///
+    /// The dependency serves its queue in order, also calls whose callers have left. It drops calls
+    /// beyond three timeouts of work.
+    pub fn predict(&self, request: &Request, now: f64) -> (Answer, f64) {
+        let (scenario, p) = (&self.scenario, &self.scenario.parameters);
+        let mut random = SmallRng::seed_from_u64(request.id.wrapping_add(request.attempt.into()));
+        let mut took = p.latency * (1.0 + exponential(&mut random)) / 2.0;
+        let (is_chance, luck) = (random.random_bool(p.noise), random.random::<f64>());
+        let in_fault = (p.from..p.from + p.lasts).contains(&now);
+        let fault = match now >= p.from {
+            true if in_fault => scenario.during,
+            true => scenario.after,
+            false => Fault::None,
+        };
+        let mut busy_until = self.busy_until;
+        let answer = |ending, took| Answer { ending, took };
+        match fault {
+            Fault::Requests(share) if request.key < share => {
+                return (answer(Ending::Refused, QUICK), busy_until);
+            }
+            Fault::Refused(sick) if request.replica < sick => {
+                return (answer(Ending::Refused, QUICK), busy_until);
+            }
+            Fault::Flaky(sick, share) if request.replica < sick && luck < share => {
+                return (answer(Ending::Refused, QUICK), busy_until);
+            }
+            Fault::Hanging(sick) if request.replica < sick => {
+                return (answer(Ending::TimedOut, p.timeout), busy_until);
+            }
+            _ => {}
+        }
+        if in_fault {
+            took += scenario.slowdown;
+        }
+        let capacity = match scenario.capacity {
+            Capacity::Unlimited => None,
+            Capacity::Reduced if in_fault => Some(p.capacity),
+            Capacity::ColdCache if now >= p.from => {
+                Some(0.2 + 1.3 * (self.cached / WARM_UP / self.load()).min(1.0))
+            }
+            Capacity::Reduced | Capacity::ColdCache => Some(SPARE_CAPACITY),
+        };
+        if let Some(capacity) = capacity {
+            let wait = (busy_until - now).max(0.0);
+            took += wait;
+            if wait < 3.0 * p.timeout {
+                busy_until = now + wait + 1.0 / (capacity * self.load());
+            }
+        }
+        let answer = match is_chance {
+            _ if took > p.timeout => answer(Ending::TimedOut, p.timeout),
+            false => answer(Ending::Success, took),
+            true if scenario.quick_noise && now >= p.from => answer(Ending::Chance, QUICK),
+            true => answer(Ending::Chance, took),
+        };
+        (answer, busy_until)
+    }
+
+    /// The requests a second of the whole fleet.
+    fn load(&self) -> f64 {
+        self.scenario.parameters.rate * self.scenario.parameters.replicas as f64
+    }
+}
+
+/// A random time with the mean 1.
+fn exponential(random: &mut SmallRng) -> f64 {
+    -(1.0 - random.random::<f64>()).ln()
+}
