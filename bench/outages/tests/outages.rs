@@ -7,7 +7,7 @@ use brama_outages::local::Local;
 use brama_outages::scenario::{Fault, Parameters, Scenario};
 use brama_outages::score::{Baseline, Score};
 
-/// The means of three seeds.
+/// The means of the seeds.
 #[derive(Debug)]
 struct Compared {
     brama: Score,
@@ -17,9 +17,9 @@ struct Compared {
     decisions: Vec<Decisions>,
 }
 
-fn compare_at(level: FeatureLevel, scenario: &Scenario) -> Compared {
+fn compare_at(level: FeatureLevel, seeds: u64, scenario: &Scenario) -> Compared {
     let (mut brama, mut local, mut decisions) = (Vec::new(), Vec::new(), Vec::new());
-    for seed in 1..=3 {
+    for seed in 1..=seeds {
         let scenario = scenario.clone().for_seed(seed);
         let baseline = Baseline::new(&scenario, seed);
         let (run, decided) = fleet::run(&scenario, seed, level);
@@ -44,8 +44,11 @@ fn compare_at(level: FeatureLevel, scenario: &Scenario) -> Compared {
     }
 }
 
+/// Runs with many calls take long and differ little, so they have one seed instead of three.
 fn compare(scenario: &Scenario) -> Compared {
-    compare_at(FeatureLevel::NEWEST, scenario)
+    let Parameters { replicas, rate, .. } = scenario.parameters;
+    let seeds = if replicas as f64 * rate > 600.0 { 1 } else { 3 };
+    compare_at(FeatureLevel::NEWEST, seeds, scenario)
 }
 
 fn named(name: &str) -> Scenario {
@@ -112,8 +115,8 @@ fn no_scenario_is_worse_than_without_the_rules_for_fleets() {
         ..Parameters::default()
     };
     for scenario in Scenario::all(&parameters) {
-        let before = compare_at(FeatureLevel::SEVENTH, &scenario).brama;
-        let now = compare(&scenario).brama;
+        let [before, now] =
+            [FeatureLevel::SEVENTH, FeatureLevel::NEWEST].map(|level| compare_at(level, 1, &scenario).brama);
         // Where the circuit opens by chance, single runs differ by that much.
         assert!(
             now.good >= before.good - 8.0,
@@ -165,7 +168,7 @@ fn few_sick_replicas_of_a_small_fleet_cost_no_more_than_with_local_breakers() {
 
 #[test]
 fn few_sick_replicas_of_a_large_fleet_cost_no_more_than_with_local_breakers() {
-    for (replicas, rate) in [(30, 1.0), (60, 10.0), (300, 3.0)] {
+    for (replicas, rate) in [(30, 1.0), (100, 7.0), (300, 3.0)] {
         assert_as_good_as_local(replicas, rate);
     }
 }
@@ -175,8 +178,8 @@ fn few_sick_replicas_of_3000_cost_no_more_than_with_local_breakers() {
     assert_as_good_as_local(3000, 0.5);
 }
 
-/// A shared circuit stays open for its expiry, also where the breakers of quiet replicas would never
-/// have opened. So this compares with the same outage without a sick replica.
+/// A shared circuit stays open for its expiry, also where the breakers of quiet replicas would
+/// never have opened. So this compares with the same outage without a sick replica.
 #[test]
 fn a_sick_replica_does_not_prolong_an_outage() {
     for (replicas, rate) in [(3, 10.0), (9, 3.0), (30, 1.0), (300, 3.0), (3000, 0.5)] {

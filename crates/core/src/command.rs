@@ -421,8 +421,8 @@ pub struct ReportItem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
     /// The open period of a circuit has ended. From [`FeatureLevel::SEVENTH`] on, also the wait of
-    /// a closed circuit for reporters, and from [`FeatureLevel::EIGHTH`] on its grace period and its
-    /// wait for the outcomes of other clients.
+    /// a closed circuit for reporters, and from [`FeatureLevel::EIGHTH`] on its grace period and
+    /// its wait for the outcomes of other clients.
     Expiry {
         /// The circuit.
         circuit: CircuitId,

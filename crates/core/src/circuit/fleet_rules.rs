@@ -5,9 +5,9 @@
 //!
 //! - A client whose own failures reach the limit is **stopped** if other clients have succeeded
 //!   meanwhile, or make many calls. It probes by itself: see [`crate::rules::fleet::Stop`].
-//! - While other clients make many calls, a run that reaches its limit **waits** for their outcomes.
-//!   A success ends the run. The circuit opens when [`WITNESSES`] clients have failed, when the
-//!   other clients fail too, or after [`MAX_WAIT_MS`].
+//! - While other clients make many calls, a run that reaches its limit **waits** for their
+//!   outcomes. A success ends the run. The circuit opens when [`WITNESSES`] clients have failed,
+//!   when the other clients fail too, or after [`MAX_WAIT_MS`].
 //! - After a probe has closed the circuit, quick failures arrive before slow successes. So no rule
 //!   but `retry_after` decides during a **grace period**, which follows from the time of the probe.
 //!

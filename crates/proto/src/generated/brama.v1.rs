@@ -9608,8 +9608,8 @@ pub struct ViewRamp {
     #[prost(double, tag = "3")]
     pub min: f64,
 }
-/// The failures of these clients are their own: other clients succeed, or too few report failures for
-/// min_reporters of the policy. A node that knows the session of a client names no other session.
+/// The failures of these clients are their own: other clients succeed, or too few report failures
+/// for min_reporters of the policy. A node that knows the session of a client names no other one.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Suspension {
     /// Identifies the pause. A client obeys each one once, also if it is suspended already.

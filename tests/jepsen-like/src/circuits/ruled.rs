@@ -57,8 +57,8 @@ fn ruled(index: CircuitIndex, rng: &mut impl Rng) -> Spec {
     }
 }
 
-/// Whether the circuit gets `min_reporters`. The others get rates. Only the tests of the core have a
-/// model of both together.
+/// Whether the circuit gets `min_reporters`. The others get rates. Only the tests of the core have
+/// a model of both together.
 fn has_reporters(index: CircuitIndex) -> bool {
     index % 8 == 6
 }
