@@ -135,7 +135,7 @@ impl Circuit {
                     {
                         effect.transitions[0] = Some(transition);
                         if let Some(ms) = probe_ms.filter(|_| self.state == State::Closed) {
-                            self.begin_grace(ms, rules.now);
+                            self.begin_grace(reporter.id, ms, rules.now);
                         }
                         // If the item names a generation, the outcomes after the transition are
                         // late.

@@ -37,6 +37,9 @@ const ASK_MS: u64 = 50;
 /// After a probe of this length, in milliseconds, the window begins again with the end of the grace
 /// period.
 const LONG_PROBE_MS: u64 = 100;
+/// Unless other clients make many calls, a probe that is shorter than this, in milliseconds, gets
+/// no grace period. Its time is mostly that of the cluster, and few failures fit into it.
+const SLOW_PROBE_MS: u64 = 250;
 
 /// How an item of a closed circuit counts for the runs of all clients.
 #[derive(Debug)]
@@ -241,10 +244,12 @@ impl Circuit {
         }
     }
 
-    /// Begins the grace period after a probe of this length has closed the circuit. It is half as
-    /// long again, because that probe can have been a quick one.
-    pub(super) fn begin_grace(&mut self, probe_ms: u64, now: ClusterTime) {
-        self.fleet_or_default().grace = (probe_ms > 0).then_some(Grace {
+    /// Begins the grace period after a probe of `client` has closed the circuit. It is half as long
+    /// again as the probe, because that one can have been quick.
+    pub(super) fn begin_grace(&mut self, client: u128, probe_ms: u64, now: ClusterTime) {
+        let fleet = self.fleet_or_default();
+        let is_needed = probe_ms >= SLOW_PROBE_MS || (probe_ms > 0 && fleet.others_are_busy(client, now));
+        fleet.grace = is_needed.then_some(Grace {
             ends_at: now.plus_ms(probe_ms + probe_ms / 2),
             is_long: probe_ms >= LONG_PROBE_MS,
             has_success: false,

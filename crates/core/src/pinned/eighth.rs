@@ -93,21 +93,21 @@ pub(super) fn batches(level: FeatureLevel) -> Vec<Batch> {
         (1000, acquire("doubts", 300)),
         (1000, acquire("grace", 301)),
         (
-            1200,
+            1300,
             report(
                 1,
                 vec![rejected, probe(successes("grace", 1)), successes("wait", 4)],
             ),
         ),
-        (1200, report(2, vec![successes("grace", 1), successes("wait", 4)])),
-        (1200, report(2, vec![successes("wait", 4)])),
-        (1200, report(0, vec![successes("lifted", 1)])),
+        (1300, report(2, vec![successes("grace", 1), successes("wait", 4)])),
+        (1300, report(2, vec![successes("wait", 4)])),
+        (1300, report(0, vec![successes("lifted", 1)])),
         (
-            1300,
+            1400,
             report(0, vec![probe(failures("doubts", 1)), failures("wait", 5)]),
         ),
-        (1300, report(1, vec![with(of_class, failures("wait", 1))])),
-        (1300, report(2, vec![with(with_results, failures("shares", 2))])),
+        (1400, report(1, vec![with(of_class, failures("wait", 1))])),
+        (1400, report(2, vec![with(with_results, failures("shares", 2))])),
     ];
     let batch = |(ms, command)| Batch {
         time: TIME.plus_ms(ms),

@@ -47,6 +47,7 @@ pub(crate) fn fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
         6 => mixed.prop_map(|(client, decides, item)| vec![report(client, decides, item)]),
         2 => (CLIENTS, calls(0..1, 0..1)).prop_map(|(client, slow)| vec![report(client, true, slow)]),
         3 => outage(),
+        1 => Just(CLIENTS.map(|client| report(client, true, plain(vec![Success, Failure]))).collect()),
         3 => sick_client(),
         3 => probes(),
         1 => dead_dependency(),
@@ -227,7 +228,7 @@ fn dead_dependency() -> impl Strategy<Value = Vec<Operation>> {
 
 /// A probe closes the circuit, and failures follow.
 fn recovery() -> impl Strategy<Value = Vec<Operation>> {
-    (select(vec![0, 80, 90, 400]), calls(0..2, 2..7)).prop_map(|(ms, item)| {
+    (select(vec![0, 80, 90, 230, 240, 400]), calls(0..2, 2..7)).prop_map(|(ms, item)| {
         let outage = vec![Operation::Open("a", None, None), Operation::FireNext];
         [outage, probe((4, ms, Success)), vec![report(1, true, item)]].concat()
     })

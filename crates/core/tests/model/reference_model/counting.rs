@@ -388,7 +388,7 @@ impl ReferenceModel {
                 }
                 let rest = self.count_probes(at, &counted, call, policy, metadata);
                 if let (Some(ms), Some(_)) = (probe_ms, &rest) {
-                    self.circuits[at].fleet.begin_grace(ms, self.now);
+                    self.circuits[at].fleet.begin_grace(call.reporter, ms, self.now);
                 }
                 // Outcomes that name the generation before the transition are late.
                 if let Some((outcomes, slow)) = rest

@@ -131,6 +131,15 @@ impl Fleet {
         thousandths.values().map(|(_, weight)| weight).sum::<u64>() >= 6000
     }
 
+    fn others_are_busy(&self, client: u128, now: ClusterTime) -> bool {
+        self.make_many_calls(|other, last_report| {
+            other != client
+                && now <= last_report.plus_ms(1500)
+                && !self.stops.contains_key(&other)
+                && self.failures_of(other).count() < 2
+        })
+    }
+
     fn failures_of(&self, client: u128) -> impl Iterator<Item = &OwnFailure> {
         self.failures.iter().filter(move |own| own.client == client)
     }
@@ -166,8 +175,9 @@ impl Fleet {
         self.lifted.remove(&client);
     }
 
-    pub(super) fn begin_grace(&mut self, probe_ms: u64, now: ClusterTime) {
-        self.grace = (probe_ms > 0).then_some(Grace {
+    pub(super) fn begin_grace(&mut self, client: u128, probe_ms: u64, now: ClusterTime) {
+        let shortest = if self.others_are_busy(client, now) { 1 } else { 250 };
+        self.grace = (probe_ms >= shortest).then_some(Grace {
             began_at: now,
             probe_ms,
             has_success: false,
@@ -294,12 +304,7 @@ impl ReferenceModel {
             .filter(|own| own.class.as_ref() == class);
         let own_run = of_class.count() as u32;
         let others_succeeded = fleet.failures_of(client).any(|own| own.is_contradicted);
-        let others_are_busy = fleet.make_many_calls(|other, last_report| {
-            other != client
-                && now <= last_report.plus_ms(1500)
-                && !fleet.stops.contains_key(&other)
-                && fleet.failures_of(other).count() < 2
-        });
+        let others_are_busy = fleet.others_are_busy(client, now);
         let is_stopped = fleet.stops.contains_key(&client);
         let stops = call.decides
             && ends_with_failure
