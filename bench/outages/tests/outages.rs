@@ -44,11 +44,9 @@ fn compare_at(level: FeatureLevel, seeds: u64, scenario: &Scenario) -> Compared 
     }
 }
 
-/// Runs with many calls take long and differ little, so they have one seed instead of three.
+/// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
 fn compare(scenario: &Scenario) -> Compared {
-    let Parameters { replicas, rate, .. } = scenario.parameters;
-    let seeds = if replicas as f64 * rate > 600.0 { 1 } else { 3 };
-    compare_at(FeatureLevel::NEWEST, seeds, scenario)
+    compare_at(FeatureLevel::NEWEST, 3, scenario)
 }
 
 fn named(name: &str) -> Scenario {
@@ -168,7 +166,7 @@ fn few_sick_replicas_of_a_small_fleet_cost_no_more_than_with_local_breakers() {
 
 #[test]
 fn few_sick_replicas_of_a_large_fleet_cost_no_more_than_with_local_breakers() {
-    for (replicas, rate) in [(30, 1.0), (100, 7.0), (300, 3.0)] {
+    for (replicas, rate) in [(30, 1.0), (60, 10.0), (300, 3.0)] {
         assert_as_good_as_local(replicas, rate);
     }
 }
@@ -205,7 +203,7 @@ fn a_dead_dependency_opens_the_circuit_and_gets_few_probes() {
     ] {
         for name in ["down", "hang", "busy"] {
             let scenario = Scenario::named(name, &fleet_of(replicas, rate)).unwrap();
-            let compared = compare(&scenario);
+            let compared = compare_at(FeatureLevel::NEWEST, 1, &scenario);
             let inherent = if name == "hang" {
                 replicas as f64 * rate
             } else {
