@@ -147,7 +147,12 @@ async fn a_revocation_holds_within_its_log_entry_and_for_the_next_leader() {
         );
         cluster.must(0, create).await;
         replica.transfer_leader(None, deadline()).await.unwrap();
-        let result = old.propose(write(), deadline()).await;
+        // A node can learn of the new leader while its proposal is on the way. Then it does not
+        // know the result, and the next proposal tells.
+        let result = match old.propose(write(), deadline()).await {
+            Err(ProposeError::Unknown { .. }) => old.propose(write(), deadline()).await,
+            result => result,
+        };
         assert!(matches!(result, Err(ProposeError::TokenEnded)), "{result:?}");
     }
     cluster.cluster.stop().await;
