@@ -75,7 +75,8 @@ pub(super) async fn run(
     let circuit = operator.circuit(CIRCUIT);
     circuit
         .register_with(Policy {
-            max_attempts: Some(1),
+            // Not `max_attempts`: the successes of the clients would end the run.
+            failure_count_threshold: Some(1),
             expiry: Some(Expiry::Never),
             half_open_max_probes: Some(PROBES),
             half_open_successes: Some(PROBES),
