@@ -142,8 +142,8 @@ impl Machine {
         matches!(state, Some(State::HalfOpen { probes, .. }) if probes.permits.contains_key(&permit))
     }
 
-    /// The revision at which somebody last unregistered a circuit of this name, as far back as
-    /// [`Machine::audited_after`] reaches.
+    /// The revision at which somebody last unregistered a circuit of this name. A machine
+    /// remembers about 100,000 names; after a snapshot, those in the events that it keeps.
     pub fn unregistered_at(&self, name: &CircuitName) -> Option<u64> {
         self.state.events.changes.unregistered_at(name)
     }

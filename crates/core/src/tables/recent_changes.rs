@@ -12,14 +12,22 @@ use crate::ids::CircuitName;
 
 /// See [`Event::cost_bytes`]. Enough for about 20,000 events.
 const MAX_BYTES: u64 = 8 * 1024 * 1024;
+/// The names of unregistered circuits have a limit of their own, so that other changes do not push
+/// them out. It is enough for 100,000 names of 30 bytes.
+const MAX_NAME_BYTES: usize = 16 * 1024 * 1024;
+/// The memory for a name, beside its text.
+const NAME_OVERHEAD_BYTES: usize = 128;
 
 /// Ordered by revision. Its clone is O(1).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentChanges {
     events: Vector<Arc<Event>>,
     bytes: u64,
-    /// The last `ConnectionUnregistered` among them of each name.
+    /// The revision of the last unregistration of each name.
     unregistered: OrdMap<CircuitName, u64>,
+    /// The unregistrations, the oldest first.
+    names: Vector<(CircuitName, u64)>,
+    name_bytes: usize,
 }
 
 impl RecentChanges {
@@ -28,16 +36,28 @@ impl RecentChanges {
         self.bytes += event.cost_bytes();
         self.events.push_back(Arc::new(event.clone()));
         if let (EventKind::ConnectionUnregistered, Some(name)) = (event.kind, &event.name) {
-            self.unregistered.insert(name.clone(), event.revision);
+            self.push_unregistered(name, event.revision);
         }
         while self.bytes > MAX_BYTES
             && let Some(oldest) = self.events.pop_front()
         {
             self.bytes -= oldest.cost_bytes();
-            if let Some(name) = &oldest.name
-                && self.unregistered_at(name) == Some(oldest.revision)
-            {
-                self.unregistered.remove(name);
+        }
+    }
+
+    fn push_unregistered(&mut self, name: &CircuitName, revision: u64) {
+        let cost = |name: &CircuitName| {
+            NAME_OVERHEAD_BYTES + name.identifier.len() + name.scope.as_deref().map_or(0, str::len)
+        };
+        self.name_bytes += cost(name);
+        self.names.push_back((name.clone(), revision));
+        self.unregistered.insert(name.clone(), revision);
+        while self.name_bytes > MAX_NAME_BYTES
+            && let Some((oldest, revision)) = self.names.pop_front()
+        {
+            self.name_bytes -= cost(&oldest);
+            if self.unregistered_at(&oldest) == Some(revision) {
+                self.unregistered.remove(&oldest);
             }
         }
     }

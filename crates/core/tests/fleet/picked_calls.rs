@@ -193,6 +193,17 @@ fn changes_outlive_reports_from_level_7_on() {
 }
 
 #[test]
+fn an_unregistration_outlives_other_changes() {
+    let mut driver = driver(FeatureLevel::NEWEST, 4);
+    driver.ok(unregister("b"));
+    let revision = driver.machine.revision();
+    while driver.machine.audited_after(revision - 1, 1)[0].revision == revision {
+        driver.ok(open("a"));
+    }
+    assert_eq!(driver.machine.unregistered_at(&name("b")), Some(revision));
+}
+
+#[test]
 fn older_changes_have_a_limit_and_no_silent_gap() {
     let mut driver = driver(FeatureLevel::NEWEST, 4);
     let Command::Register(mut large) = register("large", Policy::new()) else {
