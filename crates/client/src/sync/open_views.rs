@@ -33,6 +33,8 @@ pub(super) struct ViewRequest {
 /// One stream for each 1,000 circuits. Each ends with an error.
 pub(super) struct ViewStreams {
     pub(super) node: usize,
+    /// The number of circuits in all streams.
+    pub(super) circuits: usize,
     pub(super) messages: SelectAll<BoxStream<'static, Result<v1::SyncResponse, Status>>>,
     /// The views that the node believes the client to have.
     pub(super) tags: Tags,
@@ -98,7 +100,30 @@ async fn open(
                 .boxed(),
         );
     }
-    Ok(Some((ViewStreams { node, messages, tags }, first)))
+    let circuits = circuits.len();
+    Ok(Some((
+        ViewStreams {
+            node,
+            circuits,
+            messages,
+            tags,
+        },
+        first,
+    )))
+}
+
+/// Reads the views of at most 1,000 circuits once, with `Sync`. `None`: the node did not send them.
+pub(super) async fn fetch_views(views: ViewRequest) -> Option<v1::SyncResponse> {
+    let request = v1::SyncRequest {
+        circuits: views.circuits.iter().map(|circuit| circuit.wanted()).collect(),
+        ..views.request
+    };
+    let fetch = async {
+        let channel = views.pool.channel(views.node).await.ok()?;
+        fleet::client(channel).sync(request).await.ok()
+    };
+    let response = tokio::time::timeout(views.timeout, fetch).await.ok()??;
+    Some(response.into_inner()).filter(|response| response.has_quorum)
 }
 
 fn wanted(circuit: &CachedCircuit, tags: &Tags) -> v1::WantedCircuit {

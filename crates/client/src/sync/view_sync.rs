@@ -1,9 +1,11 @@
 //! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/protocol.md.
 //!
-//! New streams replace the old ones only after they have sent their first views.
+//! New streams replace the old ones only after they have sent their first views. Streams of many
+//! circuits are replaced less often. Meanwhile, `Sync` fetches the first views of new circuits.
 
 use std::time::Duration;
 
+use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_proto::convert::{self, escaped};
 use brama_proto::v1;
 use futures::future::{BoxFuture, OptionFuture};
@@ -12,8 +14,9 @@ use tokio::time::Instant;
 
 use super::cache_sync::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
 use super::denied_scopes::DeniedScopes;
-use super::open_views::{Opened, Tags, ViewRequest, ViewStreams, open_views};
+use super::open_views::{Opened, Tags, ViewRequest, ViewStreams, fetch_views, open_views};
 use crate::cache::details::View;
+use crate::cache::packed_state::Tag;
 use crate::cache::{ClusterClock, Source};
 use crate::error::Error;
 use crate::random;
@@ -24,6 +27,14 @@ use crate::transport::from_proto;
 const SILENCE_GRACE: Duration = Duration::from_millis(100);
 /// A client of a large fleet tries to return to its first node within this time.
 const RETURN_WITHIN: Duration = Duration::from_secs(30);
+/// Streams last for this long for each of their circuits, before new circuits replace them.
+const LIFETIME_PER_CIRCUIT: Duration = Duration::from_millis(2);
+/// That of 1,000 circuits. A new circuit misses changes for this long at most.
+const MAX_LIFETIME: Duration = Duration::from_secs(2);
+/// Calls wait for a first view. If `Sync` takes longer than this, new streams bring it.
+const MAX_FETCH_TIME: Duration = Duration::from_millis(500);
+/// Streams of this many circuits are cheap, and are replaced at once.
+const FEW_CIRCUITS: usize = 16;
 
 struct ViewSync<'a> {
     sync: &'a CacheSync,
@@ -31,6 +42,12 @@ struct ViewSync<'a> {
     streams: Option<ViewStreams>,
     /// With whether it only returns to the first node.
     opening: Option<(BoxFuture<'static, Option<Opened>>, bool)>,
+    /// Circuits were added that no stream has or is about to have.
+    has_new_circuits: bool,
+    /// New circuits do not replace the streams before this time.
+    keep_until: Instant,
+    /// The request for the first views of the circuits that wait for `keep_until`.
+    fetching: Option<BoxFuture<'static, Option<v1::SyncResponse>>>,
     /// Of the last message.
     pace: v1::Pace,
     has_quorum: bool,
@@ -50,6 +67,9 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
         plan,
         streams: None,
         opening: None,
+        has_new_circuits: false,
+        keep_until: Instant::now(),
+        fetching: None,
         pace: v1::Pace::default(),
         has_quorum: false,
         silence: None,
@@ -71,15 +91,20 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
 impl ViewSync<'_> {
     async fn step(&mut self) {
         let may_open = self.opening.as_ref().is_none_or(|(_, is_return)| *is_return);
+        if self.has_new_circuits && may_open && self.fetching.is_none() {
+            self.plan_new_circuits();
+        }
+        let fetched = OptionFuture::from(self.fetching.as_mut());
         let return_at = self.return_at.filter(|_| self.opening.is_none());
         let opened = OptionFuture::from(self.opening.as_mut().map(|(opening, _)| opening));
         let message = OptionFuture::from(self.streams.as_mut().map(|streams| streams.messages.next()));
         tokio::select! {
             biased;
             Some(opened) = opened => self.on_opened(opened),
-            () = self.sync.registry.added.notified() => self.plan.open_within(REFRESH_DELAY),
+            () = self.sync.registry.added.notified() => self.has_new_circuits = true,
+            Some(response) = fetched => self.on_fetched(response),
             () = sleep_until(self.plan.open_at), if may_open => {
-                self.plan.open_at = None;
+                (self.plan.open_at, self.has_new_circuits, self.fetching) = (None, false, None);
                 self.opening = Some((self.open(self.plan.node), false));
             }
             () = sleep_until(self.sync.degrade_at(self.plan)), if !self.has_quorum => self.sync.enter_degraded_mode(),
@@ -99,22 +124,41 @@ impl ViewSync<'_> {
         }
     }
 
-    fn open(&self, node: usize) -> BoxFuture<'static, Option<Opened>> {
-        let CacheSync {
-            pool,
-            registry,
-            state,
-            ..
-        } = self.sync;
-        if !self.denied.is_empty() {
-            // The token may have been replaced.
-            pool.drop_connection(node);
+    fn plan_new_circuits(&mut self) {
+        self.has_new_circuits = false;
+        let wait = self.keep_until.saturating_duration_since(Instant::now());
+        let Some(streams) = self.streams.as_ref().filter(|_| wait > REFRESH_DELAY) else {
+            return self.plan.open_within(REFRESH_DELAY);
+        };
+        self.plan.open_within(wait);
+        let mut circuits = self.sync.registry.all();
+        circuits.retain(|circuit| circuit.packed_state().tag() == Tag::Unknown);
+        if circuits.len() > MAX_REPORT_ITEMS {
+            // Too many for one `Sync`.
+            self.plan.open_within(REFRESH_DELAY);
+        } else if !circuits.is_empty() {
+            let request = ViewRequest {
+                circuits,
+                timeout: MAX_FETCH_TIME,
+                ..self.request(streams.node)
+            };
+            self.fetching = Some(fetch_views(request).boxed());
         }
-        let current = self
-            .streams
-            .as_ref()
-            .filter(|streams| streams.node == node && self.has_quorum);
-        open_views(ViewRequest {
+    }
+
+    fn on_fetched(&mut self, response: Option<v1::SyncResponse>) {
+        self.fetching = None;
+        match response {
+            Some(response) => self.sync.registry.on_response(response),
+            // For example, the token may only observe.
+            None => self.plan.open_within(REFRESH_DELAY),
+        }
+    }
+
+    /// A request without circuits.
+    fn request(&self, node: usize) -> ViewRequest {
+        let CacheSync { pool, state, .. } = self.sync;
+        ViewRequest {
             pool: pool.clone(),
             node,
             request: v1::SyncRequest {
@@ -124,9 +168,25 @@ impl ViewSync<'_> {
                 with_status: true,
                 ..Default::default()
             },
-            circuits: registry.all(),
-            tags: current.map(|streams| streams.tags.clone()).unwrap_or_default(),
+            circuits: Vec::new(),
+            tags: Tags::new(),
             timeout: self.sync.open_timeout() + 2 * pool.patience(),
+        }
+    }
+
+    fn open(&self, node: usize) -> BoxFuture<'static, Option<Opened>> {
+        if !self.denied.is_empty() {
+            // The token may have been replaced.
+            self.sync.pool.drop_connection(node);
+        }
+        let current = self
+            .streams
+            .as_ref()
+            .filter(|streams| streams.node == node && self.has_quorum);
+        open_views(ViewRequest {
+            circuits: self.sync.registry.all(),
+            tags: current.map(|streams| streams.tags.clone()).unwrap_or_default(),
+            ..self.request(node)
         })
         .boxed()
     }
@@ -141,6 +201,11 @@ impl ViewSync<'_> {
             return;
         };
         let (node, claimed) = (streams.node, streams.tags.clone());
+        let lifetime = match streams.circuits {
+            ..=FEW_CIRCUITS => Duration::ZERO,
+            circuits => (LIFETIME_PER_CIRCUIT * circuits as u32).min(MAX_LIFETIME),
+        };
+        self.keep_until = Instant::now() + lifetime;
         let before = self.streams.replace(streams).filter(|before| before.node == node);
         // The cache can have changed since the request named its views.
         let still_has = |tags: &Tags| claimed.iter().all(|(name, tag)| tags.get(name) == Some(tag));

@@ -111,3 +111,38 @@ async fn a_large_fleet_ignores_stray_failures_and_finds_an_outage() {
     assert_eq!((totals.successes, totals.failures), (24 * 99, failures));
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_new_circuits_open_few_streams_and_wait_for_none() {
+    const CIRCUITS: usize = 300;
+    let cluster = Cluster::start().await;
+    let operator = cluster.client(1);
+    let circuits: Vec<_> = (0..CIRCUITS).map(|n| operator.circuit(format!("c{n}"))).collect();
+    let opened = circuits.iter().map(async |circuit| {
+        circuit.register_with(Policy::new()).await.unwrap();
+        circuit.open(None, None).await.unwrap();
+    });
+    join_all(opened).await;
+
+    let (client, began) = (cluster.client(0), std::time::Instant::now());
+    for n in 0..CIRCUITS {
+        assert!(
+            !call(&client.circuit(format!("c{n}")), false).await,
+            "c{n} is open"
+        );
+    }
+    // From the 50th circuit on, a stream lasts for 100 ms or more.
+    let streams = cluster.ended_watches(0).await;
+    let most = 50 + began.elapsed().as_millis() as u64 / 100;
+    assert!((1..=most).contains(&streams), "{streams} streams, at most {most}");
+
+    let last = client.circuit(format!("c{}", CIRCUITS - 1));
+    circuits[CIRCUITS - 1].close(None).await.unwrap();
+    within("a stream has the last circuit", async {
+        while !matches!(last.decide(), Decision::Pass(_)) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    cluster.stop().await;
+}

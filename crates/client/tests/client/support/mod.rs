@@ -14,6 +14,8 @@ use std::time::Duration;
 use brama_client::{Client, ClientBuilder, Policy};
 use brama_harness::in_process::{self, Options};
 pub use brama_harness::link::Link;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 pub use brama_harness::{TIMEOUT, within};
 
@@ -56,6 +58,26 @@ impl Cluster {
     /// The port for other nodes.
     pub fn peer_address(&self, i: usize) -> String {
         self.0.config(i).node.peer_listen.to_string()
+    }
+
+    /// The number of `Watch` streams of `Fleet` that node `i` has ended.
+    pub async fn ended_watches(&self, i: usize) -> u64 {
+        let mut stream = TcpStream::connect(self.0.config(i).node.client_listen)
+            .await
+            .unwrap();
+        let request = b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n";
+        stream.write_all(request).await.unwrap();
+        let mut page = String::new();
+        stream.read_to_string(&mut page).await.unwrap();
+        assert!(page.contains("brama_grpc_requests_total"), "{page}");
+        let counts = page.lines().filter(|line| {
+            line.starts_with("brama_grpc_requests_total")
+                && line.contains("Fleet")
+                && line.contains("\"Watch\"")
+        });
+        counts
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum()
     }
 
     pub fn link(&self, i: usize) -> &Link {
