@@ -22,6 +22,9 @@ func (c *Client) sync(ctx context.Context, node endpoint, message syncRequest) (
 	if len(response.Results) != len(message.Items) || len(response.Permits) != len(message.Acquire) {
 		return nil, broken(node, errors.New("the response lacks results"))
 	}
+	if response.Warning != "" {
+		c.warn("the cluster warns", "warning", response.Warning)
+	}
 	if response.HasQuorum {
 		c.apply(&response, false)
 	} else if len(message.Items) == 0 && len(message.Acquire) == 0 {

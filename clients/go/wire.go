@@ -123,6 +123,7 @@ type syncResponse struct {
 		Error *entryError `json:"error"`
 	} `json:"results"`
 	Permits []permitResult `json:"permits"`
+	Warning string         `json:"warning"`
 }
 
 type pace struct {

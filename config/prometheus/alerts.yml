@@ -85,7 +85,7 @@ groups:
         expr: increase(brama_agreement_differences_total[1h]) > 0
         labels: { severity: critical }
         annotations: { summary: "{{ $labels.instance }} found a node with another state" }
-      # New circuits or clients will soon be rejected.
+      # New circuits or streams will soon be rejected, or reports of new sessions can count twice.
       - alert: BramaNearLimit
         expr: >-
           max(sum by (instance) (brama_circuits)) > 0.9 * max(brama_cluster_limit{limit="circuits"})

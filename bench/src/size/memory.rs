@@ -8,7 +8,7 @@ use brama_harness::rpc::reason;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use tonic::Status;
 
-use super::test_cluster::{TestCluster, item, registration, session};
+use super::test_cluster::{TestCluster, registration};
 use super::{Sizes, check_node, reads, restart, shown};
 
 /// The maximum memory of a circuit, in bytes.
@@ -86,7 +86,7 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
     Ok(findings)
 }
 
-/// Checks that each node refuses an item above the limit with the documented error.
+/// Checks that each node refuses a circuit above the limit with the documented error.
 async fn one_more(test_cluster: &TestCluster, sizes: &Sizes) -> Findings {
     let mut findings = Findings::default();
     let mut check = |what: &str, limit: &str, outcome: Result<(), Status>| match outcome {
@@ -103,14 +103,6 @@ async fn one_more(test_cluster: &TestCluster, sizes: &Sizes) -> Findings {
         if sizes.circuits == 100_000 {
             let outcome = client.register(registration(sizes.circuits)).await.map(|_| ());
             check("circuit", "TOO_MANY_CIRCUITS", outcome);
-        }
-        if sizes.sessions == 100_000 {
-            let request = brama_proto::v1::ReportRequest {
-                session: Some(session(sizes.sessions, 1)),
-                items: vec![item(0)],
-            };
-            let outcome = client.report(request).await.map(|_| ());
-            check("session", "TOO_MANY_SESSIONS", outcome);
         }
     }
     findings

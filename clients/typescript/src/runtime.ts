@@ -183,6 +183,7 @@ export class Runtime {
     if (connection.failures === 0) connection.use(this.node);
     const body = { ...this.envelope(timeout), ...request };
     const response = await connection.request<wire.SyncResponse>("/v1/client/sync", body, timeout);
+    if (response.warning) this.log.warn("the cluster warns", response.warning);
     if (response.has_quorum) {
       this.apply(response, false);
     } else if (!response.results?.length && !response.permits?.length) {

@@ -126,6 +126,7 @@ export interface SyncResponse {
   views?: View[];
   results?: { error?: Problem }[];
   permits?: Permit[];
+  warning?: string;
 }
 
 export interface Status {

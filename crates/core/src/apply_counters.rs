@@ -21,6 +21,7 @@ pub struct ApplyCounters {
     slow_calls: u64,
     items: [u64; ITEM_RESULTS.len()],
     repeated: u64,
+    session_overflows: u64,
 }
 
 /// Defines `COMMANDS`, the names in metrics, and `command_index`, the position among them.
@@ -124,6 +125,11 @@ impl ApplyCounters {
         self.repeated
     }
 
+    /// Batches that were applied without storing their session, because the table was full.
+    pub fn session_overflows(&self) -> u64 {
+        self.session_overflows
+    }
+
     pub(crate) fn count_event(&mut self, event: &Event) {
         self.events[event.kind as usize][event.cause as usize] += 1;
         if (event.kind, event.cause) == (EventKind::CircuitOpened, Cause::Threshold) {
@@ -163,5 +169,9 @@ impl ApplyCounters {
 
     pub(crate) fn count_repeated(&mut self) {
         self.repeated += 1;
+    }
+
+    pub(crate) fn count_session_overflow(&mut self) {
+        self.session_overflows += 1;
     }
 }

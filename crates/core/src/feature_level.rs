@@ -85,6 +85,7 @@ impl FeatureLevel {
     /// - The [rules for fleets](crate::circuit::fleet_rules), and for their
     ///   [probes](crate::circuit::probe_rules).
     /// - With `min_reporters`, a rate must hold without the worst clients.
+    /// - If the table of sessions is full, reports of new sessions count at least once.
     /// - The state machine, not the node, counts unpicked failures in a long run.
     pub const EIGHTH: Self = Self(8);
     /// The newest level that this program supports.
@@ -172,6 +173,8 @@ features! {
     has_fleet_rules: EIGHTH,
     /// With `min_reporters`, a rate must hold without the worst clients.
     rates_exclude_worst: EIGHTH,
+    /// A full table of sessions refuses no report.
+    accepts_session_overflow: EIGHTH,
 }
 
 impl Default for FeatureLevel {

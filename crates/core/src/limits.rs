@@ -91,7 +91,8 @@ pub const MAX_BULK_STEP: usize = 100;
 pub struct Limits {
     /// The maximum number of registered circuits.
     pub max_circuits: u64,
-    /// The maximum number of sessions.
+    /// The maximum number of sessions. The default allows over 500 new ones a second, since each
+    /// lasts for [`SESSION_IDLE_MS`].
     pub max_sessions: u64,
     /// The maximum number of events in the event log.
     pub max_events: u64,
@@ -103,7 +104,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             max_circuits: 100_000,
-            max_sessions: 100_000,
+            max_sessions: 400_000,
             max_events: 100_000,
             max_event_bytes: 64 * 1024 * 1024,
         }

@@ -427,7 +427,10 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
                 ..Policy::default()
             },
             global_defaults: GlobalOptions::default(),
-            limits: Limits::default(),
+            limits: Limits {
+                max_sessions: 100_000,
+                ..Limits::default()
+            },
             feature_level: level,
             first_token: (level >= FeatureLevel::FIFTH).then_some([9; 32]),
         })),

@@ -5,6 +5,10 @@
 //!
 //! A session ends after [`SESSION_IDLE_MS`] without a batch, even if it is removed later. So the
 //! answer to a retry does not depend on when the cluster removes ended sessions.
+//!
+//! A session is never removed before its end, because a retry would count twice. From feature level
+//! 8 on, a full table stops no decision: the batches of further sessions are applied, but not
+//! stored. So they count at least once.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,6 +6,7 @@ import ssl
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
@@ -25,7 +26,7 @@ def clean_environment() -> dict[str, str]:
 class Cluster:
     """Its processes and files end with `owner`."""
 
-    def __init__(self, owner: ExitStack, nodes: int = 3, secure: bool = False) -> None:
+    def __init__(self, owner: ExitStack, nodes: int = 3, secure: bool = False, settings: Sequence[str] = ()) -> None:
         program, environment = os.environ["BRAMA_BIN"], clean_environment()
         self.folder = Path(owner.enter_context(tempfile.TemporaryDirectory(prefix="brama-")))
         first = reserve(owner, [*range(nodes), *range(10, 10 + nodes)])
@@ -47,6 +48,7 @@ class Cluster:
                 config.write_text(config.read_text().partition("[security]")[0])
             serve = [program, "serve", "--config", str(config), "--log-level", "error"]
             serve += [f"--set=raft.{setting}" for setting in _ELECTIONS if nodes > 1]
+            serve += [f"--set={setting}" for setting in settings]
             self._running[port] = owner.enter_context(subprocess.Popen(serve, env=environment))
             owner.callback(self._running[port].kill)
         for port in self.ports:

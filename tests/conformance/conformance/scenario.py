@@ -147,6 +147,9 @@ class Run:
         for name in names:
             assert self._ask("calls", name=name, outcomes="s").get("admitted"), f"{name} is not admitted"
 
+    def do_log(self) -> Json:
+        return {"text": self.drivers[self._client].log()}
+
     def do_signal(self, name: str) -> None:
         self.drivers[self._client].process.send_signal(signal.Signals[name])
 

@@ -102,12 +102,19 @@ defmodule Brama.Cluster do
   @spec sync(map(), integer()) :: result()
   def sync(fields, until) do
     timeout = ceil(0.9 * min(Clock.left(until) + 1, attempt_timeout()))
-    request("POST", @sync, envelope(Map.put(fields, :timeout_ms, timeout)), until)
+    log_warning(request("POST", @sync, envelope(Map.put(fields, :timeout_ms, timeout)), until))
   end
 
   @spec sync_once(map()) :: result()
   def sync_once(fields),
-    do: attempt("POST", @sync, envelope(fields), Clock.deadline(attempt_timeout()))
+    do: log_warning(attempt("POST", @sync, envelope(fields), Clock.deadline(attempt_timeout())))
+
+  defp log_warning(result) do
+    with {:ok, %{"warning" => text}} when is_binary(text) <- result,
+         do: Log.warning("the cluster warns: " <> text)
+
+    result
+  end
 
   @doc "Asks for a permit. Gives the generation, or the pause after a refusal."
   @spec acquire(Name.t(), String.t(), integer()) ::

@@ -232,6 +232,7 @@ class Circuit:
 def _fetch_view(gate: Gate, wanted: Json, deadline: float) -> None:
     runtime = gate.runtime
     response = runtime.request("/v1/client/sync", runtime.envelope() | {"circuits": [wanted]}, deadline)
+    runtime.log_warning(response)
     if not response.get("has_quorum"):
         raise ClusterError("the node has no quorum")
     runtime.apply(response, streamed=False)

@@ -132,6 +132,10 @@ class Runtime:
             self._warned[message] = monotonic()
             log.warning(message, *arguments)
 
+    def log_warning(self, response: Json) -> None:
+        if warning := response.get("warning"):
+            self.warn("the cluster warns: %s", warning)
+
     def envelope(self, timeout: float = inf) -> Json:
         client = self._identity | {"dropped_outcomes": self.reporter.dropped}
         timeout_ms = int(min(timeout, self.attempt_seconds) * 950) or 1
@@ -143,6 +147,7 @@ class Runtime:
         if first and self.node:
             connection.use(self.node)
         response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
+        self.log_warning(response)
         if response.get("has_quorum"):
             self.apply(response, streamed=False)
         elif not (response.get("results") or response.get("permits")):

@@ -4,9 +4,10 @@
 //! If a response is lost, the client sends the same batch again under the same number, through any
 //! node. The cluster counts it once, and returns the first reply.
 //!
-//! This has two limits. The cluster forgets a session after 10 idle minutes, so a batch without a
-//! response for about that long has an unknown outcome; the caller gets an error. And a batch is
-//! lost if the process ends before it is sent.
+//! This has three limits. The cluster forgets a session after 10 idle minutes, so a batch without a
+//! response for about that long has an unknown outcome; the caller gets an error. A batch is lost
+//! if the process ends before it is sent. And while the cluster's table of sessions is full, the
+//! batches of a new session count at least once; the client logs a warning.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -329,6 +330,9 @@ impl Reporter {
 
     fn acknowledged(&mut self, response: v1::SyncResponse) -> Result<Acknowledgement, ReportError> {
         self.sequence += 1;
+        if let Some(warning) = &response.warning {
+            self.pool.log_warning(warning);
+        }
         let header = response.header.clone().unwrap_or_default();
         self.cluster_id = header.cluster_id;
         let merged_into = self

@@ -89,6 +89,7 @@ impl Services {
             generation: item.generation,
             failure_count: item.failure_count,
             revision,
+            warning: None,
         }))
     }
 
@@ -318,6 +319,7 @@ impl Circuits for Services {
                 }),
                 items: items.iter().map(Into::into).collect(),
                 revision,
+                warning: None,
             })),
             (reply, _) => Err(unexpected(&reply)),
         }

@@ -45,6 +45,7 @@ pub(crate) async fn report(
                 error: None,
             })
             .collect(),
+        warning: report.warning,
         ..Default::default()
     }))
 }

@@ -43,6 +43,8 @@ pub(crate) struct Pool {
     patience_ms: AtomicU32,
     /// After the loss of a node, reports that can wait do so until this time.
     pub(crate) reconnect_at: Mutex<Option<tokio::time::Instant>>,
+    /// When a warning of a node was logged last.
+    warned_at: Mutex<Option<Instant>>,
     credentials: Credentials,
 }
 
@@ -96,8 +98,19 @@ impl Pool {
             has_holds: Arc::default(),
             patience_ms: AtomicU32::new(0),
             reconnect_at: Mutex::new(None),
+            warned_at: Mutex::new(None),
             credentials,
         })
+    }
+
+    /// Logs the warning in a response, unless one was logged in the last ten seconds.
+    pub(crate) fn log_warning(&self, warning: &str) {
+        let mut warned_at = self.warned_at.lock();
+        if warned_at.is_none_or(|at| at.elapsed() >= Duration::from_secs(10)) {
+            *warned_at = Some(Instant::now());
+            drop(warned_at);
+            tracing::warn!(warning, "the cluster warns");
+        }
     }
 
     /// The number of nodes.

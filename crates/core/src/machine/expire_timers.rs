@@ -193,12 +193,17 @@ impl Machine {
             return;
         }
         let sessions = &mut self.state.sessions;
-        let ended = sessions.iter().filter(|(_, session)| session.has_ended(now));
-        let ended: Vec<u128> = ended.map(|(id, _)| *id).collect();
+        let (mut ended, mut oldest) = (Vec::new(), None);
+        for (id, session) in sessions.iter() {
+            if session.has_ended(now) {
+                ended.push(*id);
+            } else if oldest.is_none_or(|oldest| session.used_at < oldest) {
+                oldest = Some(session.used_at);
+            }
+        }
         for id in ended {
             sessions.remove(id);
         }
-        let oldest = sessions.values().map(|session| session.used_at).min();
         self.state.sweeps.sessions_at = now;
         self.state.sweeps.oldest_session_activity = oldest.unwrap_or(now);
     }
@@ -247,5 +252,17 @@ impl Machine {
             self.state.sweeps.circuits_at = now;
             self.state.sweeps.oldest_circuit_activity = oldest.unwrap_or(now);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::Limits;
+
+    #[test]
+    fn the_default_limit_has_room_for_500_new_sessions_a_second() {
+        let kept_seconds = (SESSION_IDLE_MS + SESSION_SWEEP_MS) / 1000;
+        assert!(Limits::default().max_sessions > 500 * kept_seconds);
     }
 }

@@ -53,8 +53,26 @@ impl Machine {
         }
     }
 
+    /// Whether batches of this session are applied without being stored, because the table is full.
+    /// A repeated batch then counts again. O(1) while the table has room.
+    pub fn overflows_sessions(&self, id: u128) -> bool {
+        self.state.feature_level.accepts_session_overflow()
+            && self.reached_session_limit(id).is_some()
+            && !self.state.sessions.contains_key(&id)
+    }
+
     /// Checks whether another session with this id can begin.
     pub(super) fn check_session_limit(&self, id: u128) -> Result<(), Refusal> {
+        match self.reached_session_limit(id) {
+            Some(limit) if !self.state.feature_level.accepts_session_overflow() => {
+                Err(Refusal::TooManySessions { limit })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The limit for sessions of the kind of `id`. `None`: there is room.
+    fn reached_session_limit(&self, id: u128) -> Option<u64> {
         let (sessions, max_sessions) = (&self.state.sessions, self.state.limits().max_sessions);
         let (in_use, limit) = if self.state.feature_level < idempotency_key::NEEDED_LEVEL {
             (sessions.len() as u64, max_sessions)
@@ -63,10 +81,6 @@ impl Machine {
         } else {
             (sessions.clients(), max_sessions)
         };
-        if in_use >= limit {
-            Err(Refusal::TooManySessions { limit })
-        } else {
-            Ok(())
-        }
+        (in_use >= limit).then_some(limit)
     }
 }

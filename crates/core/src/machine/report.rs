@@ -20,7 +20,13 @@ use crate::session::Session;
 impl Machine {
     /// `likely_ids`: see [`Machine::apply_command`].
     pub(super) fn report(&mut self, batch: &ReportBatch, likely_ids: &[Option<CircuitId>]) -> Answer {
-        if let Some(stamp) = &batch.session
+        // A client that overflows the table keeps its id and its sequence. With a new session for
+        // each batch, one sick client would look like many.
+        let stored = batch.session.filter(|stamp| !self.overflows_sessions(stamp.id));
+        if batch.session.is_some() && stored.is_none() {
+            self.counters.count_session_overflow();
+        }
+        if let Some(stamp) = &stored
             && let Some(reply) = self.repeated_reply(stamp)?
         {
             self.counters.count_repeated();
@@ -51,7 +57,7 @@ impl Machine {
             revision: self.state.events.revision(),
             items: replies,
         };
-        if let Some(stamp) = &batch.session {
+        if let Some(stamp) = &stored {
             self.store_reply(stamp, &reply);
         }
         Ok(Reply::Reported(reply))

@@ -101,6 +101,7 @@ scripts! {
     reset_circuit
     retry_after
     selectors
+    session_limit
     sessions
     shadow_transitions
     slow_calls

@@ -4,6 +4,7 @@ mod cluster_change;
 pub(crate) mod grpc;
 pub(crate) mod http;
 mod similar_names;
+mod warnings;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -26,6 +27,7 @@ use self::grpc::EventMessageCache;
 pub use self::similar_names::NormalizeName as Appearance;
 pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
+use self::warnings::Warnings;
 use crate::access::{self, AccessControl, Origin};
 use crate::backup;
 use crate::config::{Config, OriginConfig};
@@ -58,6 +60,7 @@ pub struct Api {
     history: NodeHistory,
     monitor: Monitor,
     event_messages: EventMessageCache,
+    warnings: Warnings,
     /// Also counts the errors inside report streams, which the client port does not see.
     stats: Arc<RequestStats>,
     progress_interval: Duration,
@@ -105,6 +108,7 @@ impl Api {
             cluster_id: Arc::default(),
             subscribers,
             event_messages: EventMessageCache::new(),
+            warnings: Warnings::default(),
             stats,
             progress_interval: config.events.progress_interval,
             quorum,

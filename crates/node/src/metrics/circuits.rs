@@ -179,6 +179,11 @@ fn applied(encoder: &mut Encoder<'_>, apply_counters: &ApplyCounters) -> fmt::Re
             (["refused"], refused),
         ],
     )?;
+    encoder.counter(
+        "brama_session_overflows_total",
+        "Report batches that count at least once, because the table of sessions was full",
+        apply_counters.session_overflows(),
+    )?;
     encoder.counters(
         "brama_report_items_total",
         "Items of new report batches; an item has the outcomes of one circuit",

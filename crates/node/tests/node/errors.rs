@@ -680,7 +680,7 @@ async fn subscriptions_are_validated_before_they_begin() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_are_enforced_with_a_reason() {
-    let fixture = Fixture::new(&[("limits.max_circuits", "2"), ("limits.max_sessions", "2")]).await;
+    let fixture = Fixture::new(&[("limits.max_circuits", "2")]).await;
     let cluster = &fixture.cluster;
     let exhausted = |reason| ApiError::new(Code::ResourceExhausted, reason, None);
 
@@ -730,29 +730,15 @@ async fn limits_are_enforced_with_a_reason() {
         );
     }
 
-    // One more circuit and two sessions are within the limits. They change the revision, so the
-    // comparison needs a new one.
+    // One more circuit is within the limit. It changes the revision, so the comparison needs a new
+    // one.
     cluster.register(1, &name("second"), v1::Policy::default()).await;
-    let session = |id: u8| {
-        Some(v1::Session {
-            id: vec![id; 16],
-            sequence: 1,
-        })
-    };
-    let success = |id: u8| v1::SuccessRequest {
-        name: Some(name("second")),
-        session: session(id),
-        ..Default::default()
-    };
-    cluster.circuits(0).success(success(1)).await.unwrap();
-    cluster.circuits(2).success(success(2)).await.unwrap();
     let fixture = Fixture {
         revision: fixture.cluster.revision(0).await,
         ..fixture
     };
     let cluster = &fixture.cluster;
     rejected!(cluster.circuits.register(v1::RegisterRequest { name: Some(name("third")), ..Default::default() }) => exhausted("TOO_MANY_CIRCUITS"));
-    rejected!(cluster.circuits.success(success(3)) => exhausted("TOO_MANY_SESSIONS"));
     fixture.assert_unchanged().await;
 }
 

@@ -417,13 +417,13 @@ async fn idempotency_keys_leave_sessions_to_clients() {
     for key in 0..5 {
         assert_eq!(report(key).await.status, 200, "{key}");
     }
-    let refused = report(5).await;
+    let beyond = report(5).await.json();
+    assert!(beyond["warning"].is_string(), "{beyond}");
+    let known = report(0).await.json();
     assert_eq!(
-        (refused.status, &refused.json()["reason"]),
-        (429, &json!("TOO_MANY_SESSIONS"))
+        (&known["result"], known.get("warning")),
+        (&json!("applied"), None)
     );
-    assert_eq!(refused.json()["metadata"]["limit"], "5");
-    assert_eq!(report(0).await.status, 200, "known keys still work");
     // Clients get all sessions.
     for id in 0..20 {
         let request = v1::SuccessRequest {
@@ -434,7 +434,8 @@ async fn idempotency_keys_leave_sessions_to_clients() {
             }),
             ..Default::default()
         };
-        cluster.circuits(0).success(request).await.unwrap();
+        let response = cluster.circuits(0).success(request).await.unwrap();
+        assert_eq!(response.into_inner().warning, None, "{id}");
     }
     cluster.stop().await;
 }

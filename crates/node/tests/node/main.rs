@@ -22,3 +22,4 @@ mod security;
 mod sick_clients;
 mod states;
 mod subscriptions;
+mod sync_warnings;

@@ -1198,6 +1198,9 @@ pub struct ReportResponse {
     /// The newest revision after the batch was applied.
     #[prost(uint64, tag = "3")]
     pub revision: u64,
+    /// For the log of the caller: the table of sessions is full, so a retry would count again.
+    #[prost(string, optional, tag = "4")]
+    pub warning: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportStreamResponse {
@@ -1293,6 +1296,9 @@ pub struct OutcomeResponse {
     /// The newest revision after the outcome was applied.
     #[prost(uint64, tag = "6")]
     pub revision: u64,
+    /// See ReportResponse.
+    #[prost(string, optional, tag = "7")]
+    pub warning: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenCircuitRequest {
@@ -9509,6 +9515,10 @@ pub struct SyncResponse {
     /// Watch with `with_status`: the default policy, at first and whenever it may have changed.
     #[prost(message, optional, boxed, tag = "8")]
     pub defaults: ::core::option::Option<::prost::alloc::boxed::Box<EffectivePolicy>>,
+    /// Sync: for the log of the client. The request took effect, but not as the client expects:
+    /// the table of sessions is full, or a policy in JSON has an unknown option.
+    #[prost(string, optional, tag = "9")]
+    pub warning: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// How often the client and the node send. It depends on the clients and the load of the node.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

@@ -25,7 +25,7 @@ use prost::Message;
 use prost_reflect::DescriptorPool;
 
 pub use self::counts::check_json_counts;
-pub use self::lenient::with_valid_unicode;
+pub use self::lenient::{Repairs, with_valid_unicode};
 pub use self::nulls::accepts_null;
 pub use self::read::JsonError;
 pub use self::schema::{MessageType, enum_name};

@@ -86,7 +86,7 @@ impl MessageType {
 }
 
 impl Field {
-    fn read(&self, value: &Value, message: &mut Vec<u8>) -> Result<(), JsonError> {
+    pub(super) fn read(&self, value: &Value, message: &mut Vec<u8>) -> Result<(), JsonError> {
         match (self.shape, value) {
             (_, Value::Null) => Err(JsonError::new("must not be null; leave it out instead")),
             (Shape::Optional | Shape::Single, value) => self.kind.read(self.number, value, message),

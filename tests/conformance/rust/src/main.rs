@@ -220,6 +220,10 @@ async fn calls(circuit: &Circuit, outcomes: &str, error: &str) -> Fallible<Value
 }
 
 fn main() -> Fallible<()> {
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .with_env_filter("warn")
+        .init();
     // The worker runs the client's tasks while this thread waits for a command.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

@@ -20,6 +20,7 @@ use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen, report_stream, selector};
 use crate::access;
+use crate::api::warnings::session_id;
 use crate::api::{Api, unexpected};
 use crate::errors;
 
@@ -217,8 +218,11 @@ impl Circuits for Api {
         request: Request<v1::ReportRequest>,
     ) -> Result<Response<v1::ReportResponse>, Status> {
         let (message, deadline) = open(request)?;
+        let session = session_id(message.session.as_ref());
         match self.apply(convert::report(message), deadline).await? {
-            (Reply::Reported(reply), revision) => Ok(Response::new(self.report_response(&reply, revision))),
+            (Reply::Reported(reply), revision) => {
+                Ok(Response::new(self.report_response(&reply, session, revision)))
+            }
             (reply, _) => Err(unexpected(&reply)),
         }
     }
@@ -240,9 +244,10 @@ impl Circuits for Api {
         request: Request<v1::SuccessRequest>,
     ) -> Result<Response<v1::OutcomeResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let name = message.name.clone();
+        let (name, session) = (message.name.clone(), session_id(message.session.as_ref()));
         let outcome = self.apply(convert::success(message), deadline).await?;
-        self.outcome_response(name.as_ref(), outcome).map(Response::new)
+        self.outcome_response(name.as_ref(), session, outcome)
+            .map(Response::new)
     }
 
     async fn failure(
@@ -250,9 +255,10 @@ impl Circuits for Api {
         request: Request<v1::FailureRequest>,
     ) -> Result<Response<v1::OutcomeResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let name = message.name.clone();
+        let (name, session) = (message.name.clone(), session_id(message.session.as_ref()));
         let outcome = self.apply(convert::failure(message), deadline).await?;
-        self.outcome_response(name.as_ref(), outcome).map(Response::new)
+        self.outcome_response(name.as_ref(), session, outcome)
+            .map(Response::new)
     }
 
     async fn open_circuit(
@@ -363,17 +369,24 @@ impl Api {
     }
 
     /// The response to a batch of reports.
-    pub(super) fn report_response(&self, reply: &BatchReply, revision: u64) -> v1::ReportResponse {
+    pub(super) fn report_response(
+        &self,
+        reply: &BatchReply,
+        session: Option<u128>,
+        revision: u64,
+    ) -> v1::ReportResponse {
         v1::ReportResponse {
             header: Some(self.report_header(revision)),
             items: reply.items.iter().map(Into::into).collect(),
             revision: reply.revision,
+            warning: self.session_warning(session),
         }
     }
 
     fn outcome_response(
         &self,
         name: Option<&v1::CircuitName>,
+        session: Option<u128>,
         (reply, revision): (Reply, u64),
     ) -> Result<v1::OutcomeResponse, Status> {
         let Reply::Reported(batch) = reply else {
@@ -389,6 +402,7 @@ impl Api {
                     generation: item.generation,
                     failure_count: item.failure_count,
                     revision: batch.revision,
+                    warning: self.session_warning(session),
                 })
             }
             _ => Err(not_found(convert::circuit_name(name).ok().as_ref())),

@@ -11,10 +11,11 @@ use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
 
 use brama_core::command::{ReportBatch, ReportItem};
-use brama_core::limits::{MAX_CALLER_BYTES, MAX_REPORT_ITEMS};
+use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES, MAX_REPORT_ITEMS};
 use brama_core::name::cut;
 use brama_core::reply::Reply;
-use brama_core::{CircuitName, Machine};
+use brama_core::{CircuitName, Machine, Refusal};
+use brama_proto::json::Repairs;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1::fleet_server::Fleet;
 use brama_proto::{VOCABULARY, convert, v1};
@@ -24,6 +25,7 @@ use super::circuits::from_availability;
 use super::report_stream::error_response;
 use super::{MAX_TIMEOUT, open};
 use crate::access::Origin;
+use crate::api::warnings::session_id;
 use crate::api::{Api, MAX_CATCH_UP, unexpected};
 use crate::fleet::{BatchOptions, StreamOptions, Wanted};
 use crate::{access, errors};
@@ -37,28 +39,39 @@ struct Circuits {
     wanted: Vec<(Wanted, Option<v1::CircuitRegistration>)>,
     /// Views with errors.
     refused: Vec<v1::CircuitView>,
+    /// What the node has ignored in registrations.
+    ignored: Vec<String>,
 }
 
 #[tonic::async_trait]
 impl Fleet for Api {
-    async fn sync(&self, request: Request<v1::SyncRequest>) -> Result<Response<v1::SyncResponse>, Status> {
+    async fn sync(
+        &self,
+        mut request: Request<v1::SyncRequest>,
+    ) -> Result<Response<v1::SyncResponse>, Status> {
+        let repairs: Repairs = request.extensions_mut().remove().unwrap_or_default();
         let (mut request, deadline) = self.open_of_client(request).await?;
-        let mut circuits = self.wanted_circuits(&mut request);
+        let mut circuits = self.wanted_circuits(&mut request, &repairs);
         // The rare parts are boxed, so that the future of a report is small.
         if circuits.wanted.iter().any(|(_, register)| register.is_some()) {
             Box::pin(self.register_missing(&mut circuits, request.client.as_ref(), deadline)).await?;
         }
         let sessions = self.sessions_of(&request);
+        let session = session_id(request.session.as_ref());
         let (results, revision) = self
-            .report_items(&mut request, !circuits.wanted.is_empty(), deadline)
+            .report_items(&mut request, &repairs, !circuits.wanted.is_empty(), deadline)
             .await?;
-        let permits = join_all(
-            request
-                .acquire
-                .into_iter()
-                .map(|wanted| self.permit(wanted, sessions.last().copied(), deadline)),
-        )
+        let permits = join_all(request.acquire.into_iter().enumerate().map(|(position, wanted)| {
+            let wanted = readable(&repairs, "acquire", position)
+                .and_then(|()| allowed_name(wanted.name.as_ref(), "acquire", position))
+                .map(|name| (name, wanted));
+            self.permit(wanted, sessions.last().copied(), deadline)
+        }))
         .await;
+        let warnings = [
+            self.session_warning(revision.and(session)),
+            self.policy_warning(&circuits.ignored),
+        ];
         let mut views = circuits.refused;
         views.extend(
             circuits
@@ -73,13 +86,21 @@ impl Fleet for Api {
             views,
             results,
             permits,
+            warning: warnings
+                .into_iter()
+                .flatten()
+                .reduce(|first, second| format!("{first}; {second}")),
             ..Default::default()
         }))
     }
 
     type WatchStream = BoxStream<'static, Result<v1::SyncResponse, Status>>;
 
-    async fn watch(&self, request: Request<v1::SyncRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(
+        &self,
+        mut request: Request<v1::SyncRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let repairs: Repairs = request.extensions_mut().remove().unwrap_or_default();
         let slot = self.subscriber_slot()?;
         let (mut request, _) = self.open_of_client(request).await?;
         if !request.items.is_empty() || !request.acquire.is_empty() {
@@ -88,7 +109,9 @@ impl Fleet for Api {
                 "and acquire must be empty: send them with Sync",
             ));
         }
-        let Circuits { wanted, mut refused } = self.wanted_circuits(&mut request);
+        let Circuits {
+            wanted, mut refused, ..
+        } = self.wanted_circuits(&mut request, &repairs);
         let sessions = self.sessions_of(&request);
         let client = request.client.unwrap_or_default();
         let [instance, service, host, version] =
@@ -199,21 +222,37 @@ impl Api {
     fn sessions_of(&self, request: &v1::SyncRequest) -> Vec<u128> {
         let of_client = |client| self.monitor.clients.sessions(&Origin::current(), client);
         let mut sessions = request.client.as_ref().map_or_else(Vec::new, of_client);
-        let stated = request
-            .session
-            .as_ref()
-            .and_then(|session| session.id[..].try_into().ok());
-        if let Some(stated) = stated.map(u128::from_be_bytes) {
+        if let Some(stated) = session_id(request.session.as_ref()) {
             sessions.retain(|session| *session != stated);
             sessions.push(stated);
         }
         sessions
     }
 
-    fn wanted_circuits(&self, request: &mut v1::SyncRequest) -> Circuits {
+    fn wanted_circuits(&self, request: &mut v1::SyncRequest, repairs: &Repairs) -> Circuits {
         let mut circuits = Circuits::default();
-        for circuit in request.circuits.drain(..) {
-            match allowed_name(circuit.name.as_ref()) {
+        let unknown = repairs.unknown_options.iter();
+        circuits
+            .ignored
+            .extend(unknown.map(|option| format!("{option} is an unknown option")));
+        for (position, circuit) in request.circuits.drain(..).enumerate() {
+            let name = allowed_name(circuit.name.as_ref(), "circuits", position);
+            let name = match repairs.error("circuits", position) {
+                // The client needs the view of an existing circuit more than an error.
+                Some(error)
+                    if error.field.contains("].register")
+                        && name.as_ref().is_ok_and(|name| self.has_circuit(name)) =>
+                {
+                    if circuits.ignored.is_empty() {
+                        circuits
+                            .ignored
+                            .push(cut(&error.to_string(), MAX_REASON_BYTES).to_owned());
+                    }
+                    name
+                }
+                _ => readable(repairs, "circuits", position).and(name),
+            };
+            match name {
                 Ok(name) => circuits
                     .wanted
                     .push((Wanted::new(name, &circuit.tag, circuit.seen), circuit.register)),
@@ -221,6 +260,11 @@ impl Api {
             }
         }
         circuits
+    }
+
+    fn has_circuit(&self, name: &CircuitName) -> bool {
+        self.replica
+            .read(|machine| machine.available(name, machine.time()).is_some())
     }
 
     fn refused_view(&self, name: Option<v1::CircuitName>, status: &Status) -> v1::CircuitView {
@@ -287,6 +331,7 @@ impl Api {
     async fn report_items(
         &self,
         request: &mut v1::SyncRequest,
+        repairs: &Repairs,
         reads_views: bool,
         deadline: Instant,
     ) -> Result<(Vec<v1::SyncItemResult>, Option<u64>), Status> {
@@ -297,14 +342,15 @@ impl Api {
             deadline,
         };
         let mut items = Vec::with_capacity(request.items.len());
-        let check = |item| v1::SyncItemResult {
+        let check = |(position, item)| v1::SyncItemResult {
             applied: None,
-            error: allowed_item(item)
+            error: readable(repairs, "items", position)
+                .and_then(|()| allowed_item(item, position))
                 .map(|item| items.push(item))
                 .err()
                 .map(|status| error_response(self, &status)),
         };
-        let mut results: Vec<_> = request.items.drain(..).map(check).collect();
+        let mut results: Vec<_> = request.items.drain(..).enumerate().map(check).collect();
         let (origin, info, now) = (Origin::current(), request.client.as_ref(), self.replica.now());
         if items.is_empty() {
             self.monitor.clients.record(&origin, info, None, now);
@@ -350,12 +396,12 @@ impl Api {
 
     async fn permit(
         &self,
-        request: v1::AcquireRequest,
+        request: Result<(CircuitName, v1::AcquireRequest), Status>,
         session: Option<u128>,
         deadline: Instant,
     ) -> v1::SyncPermit {
         let answer = async {
-            let name = allowed_name(request.name.as_ref())?;
+            let (name, request) = request?;
             // A whole fleet waits for one probe. Refusing it needs neither the leader nor the log.
             if self.fleet.is_large(&name) {
                 let permit = convert::permit_id(&request.permit_id).map_err(errors::refusal)?;
@@ -377,18 +423,31 @@ impl Api {
     }
 }
 
-fn allowed_name(name: Option<&v1::CircuitName>) -> Result<CircuitName, Status> {
-    // So JSON passes an entry that it cannot read.
-    let name = name
-        .ok_or_else(|| errors::invalid("name", "is missing, or a field of the entry has the wrong type"))?;
-    let name = convert::circuit_name(Some(name)).map_err(errors::refusal)?;
+/// Fails if the entry was JSON with a field that cannot be read.
+fn readable(repairs: &Repairs, list: &str, position: usize) -> Result<(), Status> {
+    match repairs.error(list, position) {
+        Some(error) => Err(errors::invalid(
+            cut(&error.field, MAX_CALLER_BYTES),
+            &error.problem,
+        )),
+        None => Ok(()),
+    }
+}
+
+fn allowed_name(name: Option<&v1::CircuitName>, list: &str, position: usize) -> Result<CircuitName, Status> {
+    let name = convert::circuit_name(name).map_err(|refusal| of_entry(refusal, list, position))?;
     access::check_circuit(&name)?;
     Ok(name)
 }
 
-fn allowed_item(item: v1::ReportItem) -> Result<ReportItem, Status> {
-    allowed_name(item.name.as_ref())?;
-    convert::report_item(item).map_err(errors::refusal)
+fn allowed_item(item: v1::ReportItem, position: usize) -> Result<ReportItem, Status> {
+    allowed_name(item.name.as_ref(), "items", position)?;
+    convert::report_item(item).map_err(|refusal| of_entry(refusal, "items", position))
+}
+
+/// Puts the entry before the field of an error.
+fn of_entry(refusal: Refusal, list: &str, position: usize) -> Status {
+    errors::refusal(convert::within(&format!("{list}[{position}]"))(refusal))
 }
 
 /// Whether a registration would fail again.

@@ -16,6 +16,7 @@ use v1::report_stream_response::Result as Answer;
 
 use super::DEFAULT_TIMEOUT;
 use crate::access::{self, Caller, Origin};
+use crate::api::warnings::session_id;
 use crate::api::{Api, unexpected};
 use crate::errors;
 use crate::server::batches::{Batch, Batches};
@@ -158,19 +159,25 @@ async fn process(
     let waiting: Vec<_> = group
         .into_iter()
         .map(|Batch { sequence, request }| {
+            let session = request
+                .as_ref()
+                .ok()
+                .and_then(|request| session_id(request.session.as_ref()));
             let read = request
                 .and_then(|request| command(request, caller.as_ref()))
                 .inspect(|command| api.record_reporter(&origin, command))
                 .map(|command| commands.push(command));
-            (sequence, read)
+            (sequence, session, read)
         })
         .collect();
     let deadline = Instant::now() + DEFAULT_TIMEOUT;
     let replica = api.replica.with_token(caller.as_ref().and_then(Caller::token));
     let mut outcomes = replica.propose_all(commands, deadline).await.into_iter();
-    let responses = waiting.into_iter().map(|(sequence, read)| {
+    let responses = waiting.into_iter().map(|(sequence, session, read)| {
         let answer = read.and_then(|()| match outcomes.next() {
-            Some(Ok((Reply::Reported(reply), applied))) => Ok(api.report_response(&reply, applied.revision)),
+            Some(Ok((Reply::Reported(reply), applied))) => {
+                Ok(api.report_response(&reply, session, applied.revision))
+            }
             Some(Ok((reply, _))) => Err(unexpected(&reply)),
             Some(Err(error)) => Err(errors::propose(error)),
             None => Err(Status::internal("a batch got no reply")),

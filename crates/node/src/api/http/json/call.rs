@@ -16,7 +16,7 @@ use tonic::codegen::Service as _;
 
 use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::VOCABULARY as NEWEST_VOCABULARY;
-use brama_proto::json::MessageType;
+use brama_proto::json::{MessageType, Repairs};
 use brama_raft::Replica;
 
 use super::request::RequestJson;
@@ -74,8 +74,8 @@ impl Calls {
         if let Some(access) = &self.access {
             access.check_method(&method_path(route))?;
         }
-        let message = self.message(route, request).await?;
-        let response = self.call(route, &message).await?;
+        let (message, repairs) = self.message(route, request).await?;
+        let response = self.call(route, &message, repairs).await?;
         if route.is_file() {
             return Ok(stream::respond_with_file(response.into_body()));
         }
@@ -94,8 +94,8 @@ impl Calls {
         Ok((headers, json).into_response())
     }
 
-    /// The message that path, query, headers and body describe.
-    async fn message(&self, route: &Route, request: Request) -> Result<Vec<u8>, Problem> {
+    /// The message that path, query, headers and body describe, and what was removed from it.
+    async fn message(&self, route: &Route, request: Request) -> Result<(Vec<u8>, Repairs), Problem> {
         let (mut parts, body) = request.into_parts();
         if route.verb != Method::GET {
             self.guard.check_origin(&parts.uri, &parts.headers)?;
@@ -128,26 +128,30 @@ impl Calls {
             json.set_session(session)?;
         }
         let mut json = json.fields.into();
-        if route.is_of_fleet() {
-            route.input.repair(&mut json);
+        let repairs = if route.is_of_fleet() {
+            route.input.repair(&mut json)
         } else {
             route.input.remove_nulls(&mut json);
-        }
-        Ok(route.input.read(&json)?)
+            Repairs::default()
+        };
+        Ok((route.input.read(&json)?, repairs))
     }
 
     /// Calls the service as a gRPC client does. The response is no error.
-    async fn call(&self, route: &Route, message: &[u8]) -> Result<Response, Problem> {
+    async fn call(&self, route: &Route, message: &[u8], repairs: Repairs) -> Result<Response, Problem> {
         let mut framed = BytesMut::with_capacity(PREFIX_BYTES + message.len());
         framed.put_u8(0);
         // At most the size of a body, which fits.
         framed.put_u32(message.len() as u32);
         framed.put_slice(message);
-        let request = Request::post(method_path(route))
+        let mut request = Request::post(method_path(route))
             .header(CONTENT_TYPE, "application/grpc")
             .header(TE, "trailers")
             .body(Body::from(framed.freeze()))
             .map_err(|error| internal(error.to_string()))?;
+        if repairs != Repairs::default() {
+            request.extensions_mut().insert(repairs);
+        }
         let call = self.stats.start_call(&request);
         let method = self.stats.method(request.uri().path());
         let response = method.under_limit(|| {

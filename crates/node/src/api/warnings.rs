@@ -1,0 +1,70 @@
+//! Warnings for requests that take effect, but not as their sender expects.
+//!
+//! Each goes into the response. The node also logs it, because released clients do not.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use brama_proto::v1;
+
+use super::Api;
+
+/// The shortest time between two lines of one kind in the log.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+const SESSION_OVERFLOW: &str = "the cluster's table of sessions is full, so reports of new sessions count \
+    at least once, and a retry counts again; an admin can raise the limit max_sessions";
+
+/// When each kind was logged last. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Warnings(Arc<[Mutex<Option<Instant>>; 2]>);
+
+#[derive(Clone, Copy)]
+enum Kind {
+    SessionOverflow,
+    Policy,
+}
+
+impl Warnings {
+    fn log(&self, kind: Kind, warning: String) -> String {
+        let mut logged_at = self.0[kind as usize].lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            drop(logged_at);
+            tracing::warn!("{warning}");
+        }
+        warning
+    }
+}
+
+impl Api {
+    /// The warning for a batch of this session that was just applied.
+    pub(super) fn session_warning(&self, session: Option<u128>) -> Option<String> {
+        session.filter(|id| self.replica.read(|machine| machine.overflows_sessions(*id)))?;
+        Some(
+            self.warnings
+                .log(Kind::SessionOverflow, SESSION_OVERFLOW.to_owned()),
+        )
+    }
+
+    /// The warning for the parts of registrations that the node has ignored. Each is a phrase.
+    pub(super) fn policy_warning(&self, ignored: &[String]) -> Option<String> {
+        if ignored.is_empty() {
+            return None;
+        }
+        // The phrases contain the text of a client.
+        let parts = ignored.join("; ").replace(char::is_control, "\u{fffd}");
+        Some(
+            self.warnings
+                .log(Kind::Policy, format!("ignored in a registration: {parts}")),
+        )
+    }
+}
+
+/// The id of a valid session.
+pub(super) fn session_id(session: Option<&v1::Session>) -> Option<u128> {
+    session?.id[..].try_into().ok().map(u128::from_be_bytes)
+}
