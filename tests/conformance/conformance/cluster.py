@@ -26,7 +26,9 @@ def clean_environment() -> dict[str, str]:
 class Cluster:
     """Its processes and files end with `owner`."""
 
-    def __init__(self, owner: ExitStack, nodes: int = 3, secure: bool = False, settings: Sequence[str] = ()) -> None:
+    def __init__(
+        self, owner: ExitStack, nodes: int = 3, secure: bool = False, settings: Sequence[str] = ()
+    ) -> None:
         program, environment = os.environ["BRAMA_BIN"], clean_environment()
         self.folder = Path(owner.enter_context(tempfile.TemporaryDirectory(prefix="brama-")))
         first = reserve(owner, [*range(nodes), *range(10, 10 + nodes)])
