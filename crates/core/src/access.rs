@@ -2,6 +2,7 @@
 //!
 //! Every node checks the calls of its clients against this part of the replicated state. The state
 //! machine itself checks no rights: a command in the log was allowed when the leader ordered it.
+//! Only [`Rights::max_circuits`] depends on the order of commands, so the state machine checks it.
 
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +52,15 @@ pub struct Rights {
     pub max_calls_per_second: u32,
     /// When the token expires. `None`: never.
     pub expires_at: Option<ClusterTime>,
+    /// The owner registers no circuit while the scopes have this many, whoever has registered them.
+    /// So a new token for the same scopes gets no new allowance. `None`: no limit.
+    ///
+    /// [`Role::Admin`] cannot have this limit or the next: it could create tokens without them.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub max_circuits: Option<u64>,
+    /// Subscriptions and watches on each node. `None`: no limit.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub max_streams: Option<u32>,
 }
 
 impl Rights {
@@ -60,7 +70,15 @@ impl Rights {
         scopes: Vec::new(),
         max_calls_per_second: 0,
         expires_at: None,
+        max_circuits: None,
+        max_streams: None,
     };
+
+    /// The name of a limit for circuits or streams that is set.
+    pub(crate) fn first_limit(&self) -> Option<&'static str> {
+        let circuits = self.max_circuits.map(|_| "max_circuits");
+        circuits.or(self.max_streams.map(|_| "max_streams"))
+    }
 
     /// Whether the rights include circuits with this scope.
     pub fn include_scope(&self, scope: Option<&str>) -> bool {

@@ -57,6 +57,7 @@ commands! {
     RevokeToken = "revoke_token",
     RecordAction = "record_action",
     Webhook = "webhook",
+    SetLimits = "set_limits",
 }
 
 /// Results of report items.

@@ -61,6 +61,11 @@ pub enum BulkAction {
         /// More options to inherit again.
         clear_added: Vec<AddedOption>,
     },
+    /// Removes the circuit. Needs feature level 8.
+    Unregister {
+        /// Also remove it if it is not closed or has a mode. Otherwise it counts as refused.
+        force: bool,
+    },
 }
 
 /// The progress or the result of a bulk command.
@@ -72,8 +77,8 @@ pub struct BulkStatus {
     pub matched: u64,
     /// Those of them that changed.
     pub changed: u64,
-    /// Those of them that did not change because the new options do not fit the others of the
-    /// circuit.
+    /// Those of them that the action skipped: the new options do not fit the others of the circuit,
+    /// or [`BulkAction::Unregister`] needs `force`.
     pub refused: u64,
     /// Whether all circuits were examined.
     pub is_done: bool,
@@ -86,8 +91,7 @@ pub struct Preview {
     pub circuits: Vec<CircuitStatus>,
     /// The circuits of this part that match.
     pub matched: u64,
-    /// Those of them that would not change because the new options do not fit the others of the
-    /// circuit.
+    /// Those of them that the action would skip: see [`BulkStatus::refused`].
     pub refused: u64,
     /// Where the next part starts. `None`: this is the last one.
     pub next: Option<CircuitName>,

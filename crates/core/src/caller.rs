@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Who sent a request. It is shown in events, and decides nothing.
+/// Who sent a request. It is shown in events. Only its verified token decides something: whether
+/// a limit of circuits applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// A person or a program, e.g. `alice`. At most 255 bytes.
@@ -15,4 +16,11 @@ pub struct Caller {
     /// the client. Otherwise, they are what the client states.
     #[serde(with = "crate::feature_level::since_5_or_left_out")]
     pub verified: bool,
+}
+
+impl Caller {
+    /// The name of the token that a node has verified.
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.actor.as_deref().filter(|_| self.verified)?.split(' ').next()
+    }
 }

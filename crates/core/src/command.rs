@@ -13,7 +13,7 @@ use crate::access::{Credential, Rights};
 use crate::bulk::{Bulk, BulkAction};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, Name};
-use crate::limits::Limits;
+use crate::limits::{Limits, NewLimits};
 use crate::metadata::Metadata;
 use crate::mode::Mode;
 use crate::policy::{AddedOption, Expiry, GlobalOptions, Policy, PolicyOption};
@@ -128,6 +128,8 @@ pub enum Command {
     RecordAction(Box<RecordAction>),
     /// Changes a webhook, or records a step of a delivery.
     Webhook(Box<WebhookCommand>),
+    /// Changes limits of the cluster.
+    SetLimits(Box<SetLimits>),
 }
 
 impl Command {
@@ -135,6 +137,9 @@ impl Command {
     pub fn needs(&self) -> FeatureLevel {
         let own = match self {
             Self::Bootstrap(first) => first.feature_level.max(first.needs()),
+            Self::SetLimits(_) => FeatureLevel::EIGHTH,
+            Self::CreateToken(create) if create.rights.first_limit().is_some() => FeatureLevel::EIGHTH,
+            Self::Bulk(bulk) if matches!(bulk.action, BulkAction::Unregister { .. }) => FeatureLevel::EIGHTH,
             Self::CreateToken(_) | Self::RevokeToken(_) | Self::RecordAction(_) => FeatureLevel::FIFTH,
             Self::Webhook(_) => FeatureLevel::SEVENTH,
             Self::RaiseFeatureLevel { level } => *level,
@@ -195,6 +200,7 @@ impl Command {
             Self::RevokeToken(revoke) => Some(&mut revoke.caller),
             Self::RecordAction(record) => Some(&mut record.caller),
             Self::Webhook(webhook) => Some(&mut webhook.caller),
+            Self::SetLimits(set) => Some(&mut set.caller),
             Self::Bootstrap(_)
             | Self::Report(_)
             | Self::Acquire { .. }
@@ -221,7 +227,7 @@ pub struct Bootstrap {
     pub defaults: Policy,
     /// From the same file.
     pub global_defaults: GlobalOptions,
-    /// From the same file.
+    /// From the same file. In the state, [`Command::SetLimits`] changes them.
     pub limits: Limits,
     /// The highest feature level that all initial members can read.
     #[serde(with = "crate::feature_level::since_2")]
@@ -371,6 +377,15 @@ pub struct RevokeToken {
 pub struct RecordAction {
     /// What the administrator does, for people. The event has it as its reason.
     pub action: Arc<str>,
+    /// Who sent the request.
+    pub caller: Caller,
+}
+
+/// See [`Command::SetLimits`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SetLimits {
+    /// Each is at least 1. A limit below what is in use removes no circuit and no session.
+    pub limits: NewLimits,
     /// Who sent the request.
     pub caller: Caller,
 }

@@ -86,6 +86,8 @@ impl FeatureLevel {
     ///   [probes](crate::circuit::probe_rules).
     /// - With `min_reporters`, a rate must hold without the worst clients.
     /// - The state machine, not the node, counts unpicked failures in a long run.
+    /// - A command changes the limits of the cluster, and tokens have limits of their own.
+    /// - A bulk command can unregister circuits.
     pub const EIGHTH: Self = Self(8);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::EIGHTH;

@@ -1,7 +1,7 @@
 //! All limits of the circuit breaker.
 //!
-//! The constants are fixed. [`Limits`] are configured when a cluster is bootstrapped. They are
-//! replicated, because nodes with different limits would decide differently.
+//! The constants are fixed. [`Limits`] are configured when a cluster is bootstrapped, and a command
+//! changes them. They are replicated, because nodes with different limits would decide differently.
 
 use std::ops::RangeInclusive;
 
@@ -86,7 +86,7 @@ pub const MAX_FIRE: usize = 500;
 /// and reports wait for that.
 pub const MAX_BULK_STEP: usize = 100;
 
-/// The limits that are configured when a cluster is bootstrapped. Replicated.
+/// The limits of a cluster that can be configured. Replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// The maximum number of registered circuits.
@@ -97,6 +97,42 @@ pub struct Limits {
     pub max_events: u64,
     /// The maximum size of the event log in bytes, as `Event::cost_bytes` computes it.
     pub max_event_bytes: u64,
+}
+
+/// New values for some [`Limits`]. `None`: the limit stays.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewLimits {
+    /// See [`Limits::max_circuits`].
+    pub max_circuits: Option<u64>,
+    /// See [`Limits::max_sessions`].
+    pub max_sessions: Option<u64>,
+    /// See [`Limits::max_events`].
+    pub max_events: Option<u64>,
+    /// See [`Limits::max_event_bytes`].
+    pub max_event_bytes: Option<u64>,
+}
+
+impl Limits {
+    /// The name and the value of each limit.
+    pub fn named(&self) -> [(&'static str, u64); 4] {
+        [
+            ("max_circuits", self.max_circuits),
+            ("max_sessions", self.max_sessions),
+            ("max_events", self.max_events),
+            ("max_event_bytes", self.max_event_bytes),
+        ]
+    }
+
+    /// These limits with the new values.
+    #[must_use]
+    pub fn with(self, new: NewLimits) -> Self {
+        Self {
+            max_circuits: new.max_circuits.unwrap_or(self.max_circuits),
+            max_sessions: new.max_sessions.unwrap_or(self.max_sessions),
+            max_events: new.max_events.unwrap_or(self.max_events),
+            max_event_bytes: new.max_event_bytes.unwrap_or(self.max_event_bytes),
+        }
+    }
 }
 
 impl Default for Limits {

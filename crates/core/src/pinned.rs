@@ -6,6 +6,7 @@
 //! `PIN=1 cargo test -p brama-core pinned` writes the files again. Review the diff.
 
 mod eighth;
+mod limits;
 mod seventh;
 
 use std::collections::BTreeSet;
@@ -171,6 +172,21 @@ fn lines(level: FeatureLevel) -> String {
         let mut snapshot = Vec::new();
         machine.freeze().write_to(&mut snapshot).unwrap();
         add("snapshot", snapshot, &());
+
+        let mut machine = Machine::new();
+        let batch = Batch {
+            time: TIME,
+            random: 300,
+            commands: limits::commands(level),
+        };
+        let bytes = encode_batch(level, &batch);
+        assert_eq!(decode_batch(&bytes).unwrap(), batch);
+        add("batch", bytes, &());
+        let answers = machine.apply(7, &batch);
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        let mut snapshot = Vec::new();
+        machine.freeze().write_to(&mut snapshot).unwrap();
+        add("snapshot", snapshot, &());
     }
     lines
 }
@@ -198,7 +214,8 @@ fn every_variant_is_pinned() {
     }
     let newest = FeatureLevel::NEWEST;
     let with_seventh = || commands(newest).into_iter().chain(seventh::commands(newest));
-    check::<Command>(with_seventh());
+    let with_limits = || with_seventh().chain(limits::commands(newest));
+    check::<Command>(with_limits());
     check::<crate::webhook::Action>(with_seventh());
     check::<crate::webhook::Step>(with_seventh());
     check::<crate::webhook::Format>(with_seventh());
@@ -230,7 +247,7 @@ fn every_variant_is_pinned() {
     check::<Cause>(events(newest));
     check::<RuleKind>(events(newest));
     check::<Mode>(commands(newest));
-    check::<BulkAction>(commands(newest));
+    check::<BulkAction>(with_limits());
     check::<Origin>(answers(newest));
     check::<Role>(commands(newest));
     check::<Credential>(commands(newest));
@@ -343,6 +360,7 @@ fn rights(role: Role) -> Rights {
         scopes: vec!["shop-*".into(), "mail".into(), "".into()],
         max_calls_per_second: 300,
         expires_at: Some(TIME),
+        ..Rights::ALL
     }
 }
 
@@ -897,6 +915,10 @@ fn answers(level: FeatureLevel) -> Vec<Answer> {
     if level >= FeatureLevel::FIFTH {
         answers.push(Ok(Reply::TokenRevoked { existed: true }));
         answers.push(Err(Refusal::TooManyTokens { limit: 1000 }));
+    }
+    if level >= FeatureLevel::EIGHTH {
+        let token = "deploy".into();
+        answers.push(Err(Refusal::TooManyCircuitsForToken { token, limit: 300 }));
     }
     answers
 }

@@ -18,7 +18,7 @@ pub type Answer = Result<Reply, Refusal>;
 /// The reply to a command that succeeded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Reply {
-    /// To `Bootstrap`, `Fire`, `RaiseFeatureLevel`, `CreateToken` and `RecordAction`.
+    /// To `Bootstrap`, `Fire`, `RaiseFeatureLevel`, `CreateToken`, `RecordAction` and `SetLimits`.
     Done,
     /// To `Register`.
     Registered {
@@ -160,7 +160,7 @@ pub enum Refusal {
     },
     /// The cluster has the maximum number of circuits.
     #[error(
-        "the cluster's limit of {limit} circuits is reached: unregister some, or bootstrap with a higher limits.max_circuits"
+        "the cluster's limit of {limit} circuits is reached: unregister some, or raise it with `brama cluster limits --max-circuits N`"
     )]
     TooManyCircuits {
         /// [`Limits::max_circuits`](crate::limits::Limits::max_circuits).
@@ -224,6 +224,17 @@ pub enum Refusal {
     #[error("the limit of {limit} tokens is reached: revoke those that nobody uses")]
     TooManyTokens {
         /// [`MAX_TOKENS`](crate::limits::MAX_TOKENS).
+        limit: u64,
+    },
+    /// The scopes of the caller's token have as many circuits as the token allows.
+    #[error(
+        "the token {token:?} has reached its limit of {limit} circuits in its scopes: unregister some, or ask an \
+         administrator for a token with a higher --max-circuits"
+    )]
+    TooManyCircuitsForToken {
+        /// The name of the token.
+        token: String,
+        /// [`Rights::max_circuits`](crate::access::Rights::max_circuits).
         limit: u64,
     },
 }

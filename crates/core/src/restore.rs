@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::ids::ClusterId;
+use crate::limits::NewLimits;
 use crate::snapshot::Frozen;
 use crate::time::ClusterTime;
 
@@ -22,6 +23,15 @@ impl Frozen {
         state.sweeps.oldest_circuit_activity = now.max(state.time);
         for webhook in state.webhooks.iter_mut() {
             webhook.is_paused = true;
+        }
+        self
+    }
+
+    /// This state with other limits, for a new cluster. Every feature level can store them.
+    #[must_use]
+    pub fn with_limits(mut self, limits: NewLimits) -> Self {
+        if let Some(bootstrap) = self.state.bootstrap.as_mut().map(Arc::make_mut) {
+            bootstrap.limits = bootstrap.limits.with(limits);
         }
         self
     }

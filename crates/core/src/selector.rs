@@ -110,7 +110,7 @@ impl Pattern {
     }
 
     /// The start of all texts that match.
-    fn prefix(&self) -> &str {
+    pub(crate) fn prefix(&self) -> &str {
         self.parts.first().map_or("", |part| part)
     }
 

@@ -73,6 +73,33 @@ fn all_circuits_change_in_short_steps_between_reports_and_across_leaders() {
     change_all_circuits(FeatureLevel::SIXTH, MAX_BULK_STEP);
 }
 
+#[test]
+fn many_circuits_are_removed_in_short_steps_and_across_leaders() {
+    let mut driver = driver();
+    driver.ok(support::open("shop/05000"));
+    let bulk = Bulk {
+        action: BulkAction::Unregister { force: false },
+        ..force_open(1)
+    };
+    let mut status = start(&mut driver, bulk);
+    // The next step begins after a name that no longer exists.
+    let mut snapshot = Vec::new();
+    driver.machine.freeze().write_to(&mut snapshot).unwrap();
+    driver.machine = Machine::thaw(Frozen::read_from(&mut &snapshot[..]).unwrap());
+    driver.ok(register("shop/later", Policy::default()));
+    while !status.is_done {
+        let before = driver.machine.circuit_count();
+        step(&mut driver);
+        assert!(before - driver.machine.circuit_count() <= MAX_BULK_STEP as u64);
+        status = driver.machine.bulk_status(1).unwrap();
+    }
+    assert_eq!(
+        (status.matched, status.changed, status.refused),
+        (CIRCUITS, CIRCUITS - 1, 1)
+    );
+    assert_eq!(driver.machine.circuit_count(), CIRCUITS + 2);
+}
+
 fn change_all_circuits(level: FeatureLevel, max_step: usize) {
     let mut driver = driver_at(level);
     let bulk = force_open(1);

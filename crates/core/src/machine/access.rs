@@ -41,6 +41,7 @@ impl Machine {
         self.record_token(EventSubkind::TokenCreated, &token, caller);
         tokens.add(token);
         self.state.tokens = Arc::new(tokens);
+        self.count_limited_scopes();
         Ok(Reply::Done)
     }
 
@@ -50,6 +51,7 @@ impl Machine {
         if let Some(token) = &removed {
             self.record_token(EventSubkind::TokenRevoked, token, &revoke.caller);
             self.state.tokens = Arc::new(tokens);
+            self.count_limited_scopes();
         }
         Ok(Reply::TokenRevoked {
             existed: removed.is_some(),

@@ -117,6 +117,7 @@ impl Machine {
                 Ok(Reply::Done)
             }
             Command::Webhook(webhook) => self.change_webhook(webhook),
+            Command::SetLimits(set) => self.set_limits(set),
         }
     }
 

@@ -6,10 +6,11 @@ use super::Machine;
 use super::configure::apply_to;
 use super::modes::mode_setting;
 use crate::bulk::{Bulk, BulkAction, BulkStatus, Preview};
-use crate::circuit::Circuit;
+use crate::circuit::{Circuit, State};
 use crate::event::Cause;
 use crate::ids::{CircuitId, CircuitName};
 use crate::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
+use crate::mode::Mode;
 use crate::reply::{Answer, Refusal, Reply};
 use crate::tables::bulk_queue::PendingBulk;
 use crate::time::ClusterTime;
@@ -40,7 +41,7 @@ enum Effect {
     Changes,
     /// The circuit is already as it would be.
     Nothing,
-    /// The new options do not fit the others of the circuit.
+    /// The new options do not fit the others of the circuit, or its removal needs `force`.
     Refused,
 }
 
@@ -154,7 +155,7 @@ impl Machine {
         let mut work = 0;
         // To examine a circuit and to change it, the machine may have to find its profile.
         let find_profile = match bulk.action {
-            BulkAction::SetMode { .. } => 0,
+            BulkAction::SetMode { .. } | BulkAction::Unregister { .. } => 0,
             _ => 2 * self.state.profiles.bindings(),
         };
         for (name, id) in self.circuits.selected_names(&bulk.selector, after) {
@@ -204,6 +205,13 @@ impl Machine {
                 }
                 before != after
             }
+            BulkAction::Unregister { force } => {
+                let needs_force = circuit.state != State::Closed || circuit.mode() != Mode::Normal;
+                if needs_force && !force {
+                    return Effect::Refused;
+                }
+                true
+            }
         };
         if changes { Effect::Changes } else { Effect::Nothing }
     }
@@ -245,6 +253,11 @@ impl Machine {
                 for id in circuits {
                     let after = apply_to(&self.overrides(id), set, clear, clear_added);
                     self.set_overrides(id, &after, reason, caller);
+                }
+            }
+            BulkAction::Unregister { .. } => {
+                for id in circuits {
+                    self.remove_manually(id, reason.clone(), caller);
                 }
             }
         }

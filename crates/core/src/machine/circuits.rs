@@ -26,6 +26,12 @@ impl Machine {
         let Some(id) = self.circuits.id(name) else {
             return Reply::Unregistered { existed: false };
         };
+        self.remove_manually(id, reason, caller);
+        Reply::Unregistered { existed: true }
+    }
+
+    /// Removes a circuit on request, and records the event.
+    pub(super) fn remove_manually(&mut self, id: CircuitId, reason: Option<Arc<str>>, caller: &Caller) {
         let event = Event {
             reason,
             details: self.details_of(caller).boxed(),
@@ -34,7 +40,6 @@ impl Machine {
             ..Event::default()
         };
         self.remove(id, event);
-        Reply::Unregistered { existed: true }
     }
 
     /// Removes a circuit and records the event. `event`: the kind, the cause and what the request

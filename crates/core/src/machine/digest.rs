@@ -128,6 +128,7 @@ impl Digest {
             Refusal::TooManyBulkCommands { limit } => self.words([2, 8, *limit]),
             Refusal::TooManyProfiles { limit } => self.words([2, 9, *limit]),
             Refusal::TooManyTokens { limit } => self.words([2, 10, *limit]),
+            Refusal::TooManyCircuitsForToken { token: _, limit } => self.words([2, 11, *limit]),
         }
     }
 

@@ -31,6 +31,7 @@ mod event_recorder;
 mod expire_timers;
 mod expiry_changes;
 mod health;
+mod limits;
 mod modes;
 mod policy_resolver;
 mod precheck;
@@ -104,7 +105,9 @@ impl Machine {
 
     /// Continues from a frozen state. O(n).
     pub fn thaw(frozen: Frozen) -> Self {
-        Self::with_circuits(frozen.state, CircuitTable::new(frozen.circuits))
+        let mut machine = Self::with_circuits(frozen.state, CircuitTable::new(frozen.circuits));
+        machine.count_limited_scopes();
+        machine
     }
 
     /// A machine that only reads a frozen state. O(1).

@@ -31,6 +31,7 @@ impl Machine {
         }
         match command {
             Command::Register(register) if self.circuits.id(&register.name).is_none() => {
+                self.check_token_limit(&register.caller)?;
                 self.check_circuit_limit()
             }
             Command::Report(batch) => match &batch.session {

@@ -15,6 +15,7 @@ impl Machine {
         if let Some(id) = self.circuits.id(&register.name) {
             return self.register_again(id, register);
         }
+        self.check_token_limit(&register.caller)?;
         self.check_circuit_limit()?;
         let profile = self.state.profiles.find(&register.name, &register.metadata);
         self.check_overrides(profile, &Policy::default(), &register.policy)?;

@@ -13,9 +13,10 @@ use crate::circuit::Circuit;
 use crate::circuit_counts::CircuitCounts;
 use crate::event::Event;
 use crate::ids::{CircuitId, CircuitName};
-use crate::selector::Selector;
+use crate::selector::{Pattern, Selector};
 use crate::tables::circuit_map::CircuitMap;
 use crate::tables::name_index::{NameIndex, hash};
+use crate::tables::scope_counts::ScopeCounts;
 use crate::tables::timers::Timers;
 
 /// The registered circuits by id and by name. Its clone is O(1).
@@ -133,6 +134,8 @@ pub(crate) struct CircuitTable {
     index: Option<NameIndex>,
     /// Empty in a read-only table.
     timers: Timers,
+    /// Empty in a read-only table.
+    scope_counts: ScopeCounts,
 }
 
 impl Deref for CircuitTable {
@@ -153,6 +156,7 @@ impl CircuitTable {
         Self {
             index: Some(NameIndex::new(&circuits.by_name)),
             timers,
+            scope_counts: ScopeCounts::default(),
             circuits,
         }
     }
@@ -163,6 +167,7 @@ impl CircuitTable {
             circuits,
             index: None,
             timers: Timers::default(),
+            scope_counts: ScopeCounts::default(),
         }
     }
 
@@ -182,6 +187,30 @@ impl CircuitTable {
         }
     }
 
+    /// The number of circuits whose scope has this name or prefix. It examines each of them, unless
+    /// the table [keeps](Self::keep_counts) the count.
+    pub(crate) fn count_in(&self, scope: &Pattern) -> u64 {
+        self.scope_counts.get(scope).unwrap_or_else(|| {
+            let selector = Selector {
+                scope: Some(scope.clone()),
+                ..Selector::default()
+            };
+            let names = self.circuits.selected_names(&selector, None);
+            names.filter(|(name, _)| selector.matches_name(name)).count() as u64
+        })
+    }
+
+    /// Keeps the counts of these names and prefixes of scopes from now on, and no others.
+    pub(crate) fn keep_counts<'a>(&mut self, scopes: impl Iterator<Item = &'a Pattern>) {
+        let mut counts = ScopeCounts::default();
+        for scope in scopes {
+            if counts.get(scope).is_none() {
+                counts.insert(scope, self.count_in(scope));
+            }
+        }
+        self.scope_counts = counts;
+    }
+
     /// Adds a circuit whose name is not registered.
     pub(crate) fn insert(&mut self, circuit: Circuit) -> CircuitId {
         let id = CircuitId(self.circuits.next_id);
@@ -190,6 +219,7 @@ impl CircuitTable {
             index.insert(&circuit.name, id);
         }
         self.timers.arm(id, &circuit);
+        self.scope_counts.change(&circuit.name, |count| *count += 1);
         self.circuits.insert(id, circuit);
         id
     }
@@ -198,6 +228,7 @@ impl CircuitTable {
         let circuit = self.circuits.by_id.remove(&id)?;
         self.timers.disarm(id, &circuit);
         self.circuits.counts.remove(&circuit);
+        self.scope_counts.change(&circuit.name, |count| *count -= 1);
         self.circuits.by_name.remove(&circuit.name);
         if let Some(index) = &mut self.index {
             index.remove(&circuit.name, id);

@@ -8,5 +8,6 @@ pub(crate) mod name_index;
 pub(crate) mod policy_interner;
 pub(crate) mod profile_table;
 pub(crate) mod recent_changes;
+pub(crate) mod scope_counts;
 pub(crate) mod session_table;
 pub(crate) mod timers;

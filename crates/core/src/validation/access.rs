@@ -1,6 +1,6 @@
 //! Checks changes of access rights.
 
-use crate::access::Rights;
+use crate::access::{Rights, Role};
 use crate::command::{CreateToken, RecordAction, RevokeToken};
 use crate::limits::{MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES};
 use crate::reply::Refusal;
@@ -44,6 +44,11 @@ impl RecordAction {
 
 impl Rights {
     fn validate(&self) -> Result<(), Refusal> {
+        if let Some(limit) = self.first_limit().filter(|_| self.role == Role::Admin) {
+            let problem = "cannot limit the role admin, which can create tokens without the limit: choose the \
+                           role operate";
+            return Err(Refusal::invalid(limit, problem));
+        }
         let found = self.scopes.len();
         if found > MAX_TOKEN_SCOPES {
             let problem = format!("has {found} entries, at most {MAX_TOKEN_SCOPES} are allowed");

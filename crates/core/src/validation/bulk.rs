@@ -42,7 +42,7 @@ impl Bulk {
         check_reason(self.reason.as_deref())?;
         match &self.action {
             BulkAction::Open { expiry } => expiry.map_or(Ok(()), |expiry| expiry.validate("open.expiry")),
-            BulkAction::Close | BulkAction::Reset => Ok(()),
+            BulkAction::Close | BulkAction::Reset | BulkAction::Unregister { .. } => Ok(()),
             BulkAction::SetMode { mode, duration_ms } => {
                 check_mode(*mode, *duration_ms).map_err(|refusal| refusal.within("set_mode"))
             }

@@ -1,7 +1,7 @@
 //! Checks commands, apart from the state.
 
-use crate::command::{Caller, Command, Configure, Due, Register};
-use crate::limits::{MAX_CALLER_BYTES, MAX_FIRE};
+use crate::command::{Caller, Command, Configure, Due, Register, SetLimits};
+use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE};
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use crate::reply::Refusal;
 use crate::validation::check_reason;
@@ -53,6 +53,7 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
         Command::RevokeToken(revoke) => revoke.validate(),
         Command::RecordAction(record) => record.validate(),
         Command::Webhook(webhook) => webhook.validate(),
+        Command::SetLimits(set) => validate_limits(set),
     }
 }
 
@@ -61,6 +62,14 @@ fn validate_register(register: &Register) -> Result<(), Refusal> {
     register.policy.validate()?;
     register.caller.validate()?;
     register.metadata.validate()
+}
+
+fn validate_limits(set: &SetLimits) -> Result<(), Refusal> {
+    let limits = Limits::default().with(set.limits).named();
+    match limits.into_iter().find(|(_, limit)| *limit == 0) {
+        Some((name, _)) => Err(Refusal::invalid(name, "is 0, must be at least 1")),
+        None => set.caller.validate(),
+    }
 }
 
 fn validate_configure(configure: &Configure) -> Result<(), Refusal> {

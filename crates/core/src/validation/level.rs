@@ -1,5 +1,6 @@
 //! Refuses commands that the feature level of the cluster does not have.
 
+use crate::bulk::BulkAction;
 use crate::command::Command;
 use crate::feature_level::FeatureLevel;
 use crate::reply::Refusal;
@@ -45,9 +46,14 @@ impl Command {
             Self::Configure(configure) if configure.global.needs() < needed => "if_revision".to_owned(),
             Self::Bootstrap(_) | Self::Configure(_) => "global.configured_inactive_threshold_ms".to_owned(),
             Self::SetMode(_) => "mode".to_owned(),
+            Self::Bulk(bulk) if matches!(bulk.action, BulkAction::Unregister { .. }) => {
+                "unregister".to_owned()
+            }
             Self::Bulk(_) => "selector".to_owned(),
             Self::PutProfile(_) | Self::RemoveProfile(_) => "profile".to_owned(),
-            Self::CreateToken(_) | Self::RevokeToken(_) => "token".to_owned(),
+            Self::CreateToken(create) => create.rights.first_limit().unwrap_or("token").to_owned(),
+            Self::RevokeToken(_) => "token".to_owned(),
+            Self::SetLimits(_) => "limits".to_owned(),
             Self::Webhook(_) => "webhook".to_owned(),
             Self::Report(batch) => {
                 let slow = batch.items.iter().position(|item| item.summary.slow > 0);

@@ -112,12 +112,13 @@ impl<'a> Arguments<'a> {
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }
 
-    /// `actor=alice origin=laptop`.
+    /// `actor=alice origin=laptop`. `token=deploy`: an actor that a node has verified.
     pub(crate) fn caller(&mut self) -> Caller {
+        let token = self.text("token");
         Caller {
-            actor: self.text("actor").map(Arc::from),
+            actor: token.or(self.text("actor")).map(Arc::from),
             origin: self.text("origin").map(Arc::from),
-            verified: false,
+            verified: token.is_some(),
         }
     }
 

@@ -1,7 +1,9 @@
-//! The commands of scripts for modes, selectors, bulk commands and profiles.
+//! The commands of scripts for modes, selectors, bulk commands, profiles and limits.
 
+use brama_core::access::{Credential, Rights, Role};
 use brama_core::bulk::{Bulk, BulkAction};
-use brama_core::command::{PutProfile, RemoveProfile, SetMode};
+use brama_core::command::{CreateToken, PutProfile, RemoveProfile, RevokeToken, SetLimits, SetMode};
+use brama_core::limits::NewLimits;
 use brama_core::mode::Mode;
 use brama_core::policy::Origin;
 use brama_core::profile::Profile;
@@ -46,6 +48,25 @@ pub(crate) fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Comm
         "remove_profile" => Command::RemoveProfile(Box::new(RemoveProfile {
             name: Name::new(arguments.required("the profile")?),
             if_revision: arguments.number("if_revision")?,
+            caller: arguments.caller(),
+        })),
+        "set_limits" => Command::SetLimits(Box::new(SetLimits {
+            limits: NewLimits {
+                max_circuits: arguments.number("max_circuits")?,
+                max_sessions: arguments.number("max_sessions")?,
+                max_events: arguments.number("max_events")?,
+                max_event_bytes: arguments.number("max_event_bytes")?,
+            },
+            caller: arguments.caller(),
+        })),
+        "create_token" => Command::CreateToken(Box::new(CreateToken {
+            name: Name::new(arguments.required("the token")?),
+            credential: Credential::Certificate,
+            rights: rights(arguments)?,
+            caller: arguments.caller(),
+        })),
+        "revoke_token" => Command::RevokeToken(Box::new(RevokeToken {
+            name: Name::new(arguments.required("the token")?),
             caller: arguments.caller(),
         })),
         other => return Err(format!("unknown command {other}").into()),
@@ -111,6 +132,9 @@ fn bulk(arguments: &mut Arguments<'_>) -> Result<Bulk> {
         },
         "close" => BulkAction::Close,
         "reset" => BulkAction::Reset,
+        "unregister" => BulkAction::Unregister {
+            force: arguments.number("force")?.unwrap_or(false),
+        },
         "mode" => BulkAction::SetMode {
             mode: mode(arguments.required("the mode")?)?,
             duration_ms: arguments.duration("for")?,
@@ -154,6 +178,25 @@ fn selector(arguments: &mut Arguments<'_>) -> Result<Selector> {
             .transpose()?
             .into_iter()
             .collect(),
+    })
+}
+
+/// `role=operate scopes="shop,mail-*" max_circuits=2`. The default role is `report`.
+fn rights(arguments: &mut Arguments<'_>) -> Result<Rights> {
+    let role = arguments.text("role").unwrap_or("report");
+    let scopes = arguments
+        .text("scopes")
+        .into_iter()
+        .flat_map(|scopes| scopes.split(','));
+    Ok(Rights {
+        role: Role::ALL
+            .into_iter()
+            .find(|each| each.name() == role)
+            .ok_or("unknown role")?,
+        scopes: scopes.map(Pattern::new).collect(),
+        max_circuits: arguments.number("max_circuits")?,
+        max_streams: arguments.number("max_streams")?,
+        ..Rights::ALL
     })
 }
 

@@ -44,6 +44,7 @@ scripts! {
     batches
     bootstrap
     bulk
+    bulk_unregister
     bursts
     callers
     classes
@@ -102,11 +103,13 @@ scripts! {
     retry_after
     selectors
     sessions
+    set_limits
     shadow_transitions
     slow_calls
     stale_timers
     status
     summaries
+    token_limits
     unregister
     warnings
     window_of_calls

@@ -258,7 +258,11 @@ fn control() -> impl Strategy<Value = Control> {
         modes: mode.into_iter().collect(),
         ..binding
     });
-    let bulk = (1_u128..20, selected, action, text());
+    // Few commands remove circuits: the other operations need them.
+    let bulk = (1_u128..20, selected, action, text()).prop_map(|(id, selector, action, reason)| match id {
+        17.. => (id, selector, BulkAction::Unregister { force: id == 19 }, reason),
+        _ => (id, selector, action, reason),
+    });
     let profile = || select(vec!["p", "q", "r"]);
     let put = (of(profile()), policy(), vec(binding(), 0..3), 0_u32..3).prop_map(
         |(base, policy, bindings, priority)| Profile {

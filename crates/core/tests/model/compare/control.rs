@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use brama_core::bulk::{Bulk, BulkAction, BulkStatus};
+use brama_core::circuit::StateName;
 use brama_core::command::{Command, PutProfile, RemoveProfile, SetMode};
+use brama_core::event::{Cause, EventKind};
+use brama_core::mode::Mode;
 use brama_core::name::Name;
 use brama_core::reply::{Answer, Refusal, Reply};
 
@@ -109,6 +112,14 @@ impl Pair {
         {
             return Err(beyond_max().within("configure"));
         }
+        if matches!(bulk.action, BulkAction::Unregister { .. }) && !self.model.has_level_8 {
+            let problem = format!(
+                "needs feature level 8, and the cluster has {}: run `brama cluster upgrade` when all nodes run \
+                 Brama 0.8.0 or later",
+                self.machine.machine.feature_level()
+            );
+            return Err(Refusal::invalid("unregister", problem));
+        }
         let mut results = self.model.bulk_results.iter();
         if let Some(known) = results.find(|known| known.id == bulk.id) {
             return Ok(Reply::Bulk(*known));
@@ -146,6 +157,15 @@ impl Pair {
                     clear,
                     clear_added,
                 } => self.configure_one(at, set, clear, clear_added, reason),
+                BulkAction::Unregister { force } => {
+                    let circuit = self.model.status(&name).unwrap();
+                    let is_plain = (circuit.state, circuit.mode()) == (StateName::Closed, Mode::Normal);
+                    (*force || is_plain).then(|| {
+                        self.model
+                            .remove(at, EventKind::ConnectionUnregistered, Cause::Manual, reason);
+                        true
+                    })
+                }
                 other => panic!("unknown action {other:?}"),
             };
             match changed {

@@ -1,0 +1,40 @@
+//! The commands of feature level 8 for limits, and for the removal of many circuits.
+
+use super::*;
+use crate::command::SetLimits;
+use crate::limits::NewLimits;
+
+pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
+    vec![
+        Command::Bootstrap(Box::new(Bootstrap {
+            feature_level: level,
+            ..Bootstrap::default()
+        })),
+        Command::SetLimits(Box::new(SetLimits {
+            limits: NewLimits {
+                max_circuits: Some(300),
+                max_sessions: Some(301),
+                max_events: Some(302),
+                max_event_bytes: Some(300_000),
+            },
+            caller: caller(),
+        })),
+        Command::CreateToken(Box::new(CreateToken {
+            name: "deploy".into(),
+            credential: Credential::Certificate,
+            rights: Rights {
+                max_circuits: Some(303),
+                max_streams: Some(304),
+                ..rights(Role::Report)
+            },
+            caller: caller(),
+        })),
+        Command::Bulk(Box::new(Bulk {
+            id: 300,
+            selector: selector(),
+            action: BulkAction::Unregister { force: true },
+            reason: Some("why".into()),
+            caller: caller(),
+        })),
+    ]
+}
