@@ -41,6 +41,13 @@ def before_call(
         # No other token can have the name.
         if case.path == "/v1/tokens":
             body["name"] = f"{next(numbers)}.{body['name']}"[:64]
+            # An administrator has no limits.
+            if body.get("role") == "admin":
+                body.pop("max_circuits", None)
+                body.pop("max_streams", None)
+        # The other requests need room.
+        if case.path == "/v1/limits":
+            body.update({name: 10**8 for name in body if name.startswith("max_")})
         # There must be a profile with this name.
         body.pop("base", None)
         for message in messages(body):

@@ -150,6 +150,7 @@ methods! {
         remove_profile(RemoveProfileRequest) -> RemoveProfileResponse,
             |request| Overwrites.only_if(request.if_revision.is_none());
         list_profiles(ListProfilesRequest) -> ListProfilesResponse, |_| ReadOnly;
+        set_limits(SetLimitsRequest) -> SetLimitsResponse, |_| Overwrites;
     }
     fleet_client::FleetClient {
         sync(SyncRequest) -> SyncResponse, |request| IdempotentById.only_if(

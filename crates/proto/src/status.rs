@@ -85,6 +85,9 @@ pub fn refusal(refusal: Refusal) -> Status {
         Refusal::AlreadyRegistered { circuit } => already_registered((&*circuit).into(), truncated(message)),
         Refusal::TooManyCircuits { limit } => limit_reached(ErrorReason::TooManyCircuits, limit, message),
         Refusal::TooManySessions { limit } => limit_reached(ErrorReason::TooManySessions, limit, message),
+        Refusal::TooManyCircuitsForToken { token, limit } => {
+            token_limit_reached(ErrorReason::TooManyCircuits, &token, limit, message)
+        }
         Refusal::TooManyBulkCommands { limit } => {
             limit_reached(ErrorReason::TooManyBulkCommands, limit, message)
         }
@@ -123,6 +126,20 @@ pub fn limit_reached(reason: ErrorReason, limit: u64, message: impl Into<String>
         message,
         [("limit".to_owned(), limit.to_string())].into(),
     )
+}
+
+/// A limit of the caller's token is reached.
+pub fn token_limit_reached(
+    reason: ErrorReason,
+    token: &str,
+    limit: u64,
+    message: impl Into<String>,
+) -> Status {
+    let metadata = [
+        ("limit".to_owned(), limit.to_string()),
+        ("token".to_owned(), token.to_owned()),
+    ];
+    with_metadata(Code::ResourceExhausted, reason, message, metadata.into())
 }
 
 /// A request larger than [`MAX_REQUEST_BYTES`].

@@ -3,6 +3,7 @@
 mod create;
 mod inspect;
 mod restore;
+mod settings;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 

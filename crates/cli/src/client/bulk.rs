@@ -101,16 +101,67 @@ impl Selection {
         reason: Option<String>,
         caller: CallerArgs,
     ) -> CommandResult {
-        let id = self.command_id.unwrap_or_else(rand::random);
         let changes_state = matches!(action, Action::Open(_) | Action::Close(_) | Action::Reset(_));
         let changes_policy = matches!(action, Action::Configure(_));
         let command = v1::BulkRequest {
-            selector: Some(self.selector.clone()),
             action: Some(action),
             reason,
+            ..Default::default()
+        };
+        let result = self.send(connection, command, caller).await?;
+        if !connection.json {
+            writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
+        }
+        if result.changed > 0 && !self.dry_run {
+            if changes_state {
+                self.note_modes(connection).await;
+            } else if changes_policy {
+                self.warn_about_policies(connection).await;
+            }
+        }
+        result.check()
+    }
+
+    /// Removes the circuits, or prints those that would be removed.
+    pub(crate) async fn unregister(
+        self,
+        connection: &Connection,
+        force: bool,
+        reason: Option<String>,
+        caller: CallerArgs,
+    ) -> CommandResult {
+        let command = v1::BulkRequest {
+            unregister: Some(v1::BulkUnregister { force }),
+            reason,
+            ..Default::default()
+        };
+        let result = self.send(connection, command, caller).await?;
+        if !connection.json {
+            let verbs = ["removed", "would be removed", "skipped", "would be skipped"];
+            writeln!(std::io::stdout(), "{}", result.text_with(verbs, self.dry_run))?;
+        }
+        if result.refused > 0 {
+            eprint_line(
+                "note: circuits that are not closed or have a mode are skipped; --force removes them too",
+            );
+        }
+        Ok(())
+    }
+
+    /// Sends a command with its action and its reason, or previews it. Fails if nothing matches.
+    async fn send(
+        &self,
+        connection: &Connection,
+        command: v1::BulkRequest,
+        caller: CallerArgs,
+    ) -> Result<BulkResult, CommandError> {
+        let id = self.command_id.unwrap_or_else(rand::random);
+        let command = v1::BulkRequest {
+            selector: Some(self.selector.clone()),
             command_id: id.to_vec(),
             actor: caller.actor(),
             origin: origin(),
+            ..command
         };
         let result = if self.dry_run {
             preview(connection, command).await?
@@ -129,17 +180,7 @@ impl Selection {
         if result.matched == 0 {
             return Err(no_match(&self.selector));
         }
-        if !connection.json {
-            writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
-        }
-        if result.changed > 0 && !self.dry_run {
-            if changes_state {
-                self.note_modes(connection).await;
-            } else if changes_policy {
-                self.warn_about_policies(connection).await;
-            }
-        }
-        result.check()
+        Ok(result)
     }
 
     /// Says that clients of circuits with a mode do not obey the new state.
@@ -241,14 +282,22 @@ struct BulkResult {
 impl BulkResult {
     /// "5 circuits matched, 3 changed, 1 already as requested, 1 refused".
     fn text(&self, dry_run: bool) -> String {
+        self.text_with(
+            ["changed", "would change", "refused", "would be refused"],
+            dry_run,
+        )
+    }
+
+    /// `verbs`: for changed and for refused circuits, each also for a dry run.
+    fn text_with(&self, verbs: [&str; 4], dry_run: bool) -> String {
         let Self {
             matched,
             changed,
             refused,
         } = *self;
         let [prefix, change, refuse] = match dry_run {
-            true => ["dry run: ", "would change", "would be refused"],
-            false => ["", "changed", "refused"],
+            true => ["dry run: ", verbs[1], verbs[3]],
+            false => ["", verbs[0], verbs[2]],
         };
         let circuits = format::count(matched, "circuit");
         let mut text = format!("{prefix}{circuits} matched, {changed} {change}");

@@ -16,7 +16,7 @@ use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
 use super::json::print_json;
 use super::output::{print_circuit, print_field, print_policy};
-use super::{format, policy_notes};
+use super::{format, limits, policy_notes};
 use crate::exit::{CommandError, CommandResult, eprint_line};
 
 /// `brama register ..`
@@ -50,12 +50,17 @@ enum IfExists {
 #[derive(Args, Debug)]
 pub(crate) struct Unregister {
     #[command(flatten)]
-    name: NameArg,
+    target: TargetArgs,
     /// Reason, for the event
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     #[command(flatten)]
     caller: CallerArgs,
+    #[command(flatten)]
+    bulk: BulkArgs,
+    /// With --select: also remove circuits that are not closed or have a mode
+    #[arg(long, help_heading = "Several circuits")]
+    force: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -189,8 +194,17 @@ pub(crate) async fn register(args: Register) -> CommandResult {
 }
 
 pub(crate) async fn unregister(args: Unregister) -> CommandResult {
+    let name = match args.target.target(args.bulk)? {
+        Target::Circuit(_) if args.force => return Err(CommandError::usage("--force needs --select")),
+        Target::Circuit(name) => name,
+        Target::Selected(selection) => {
+            return selection
+                .unregister(&args.connection, args.force, args.reason, args.caller)
+                .await;
+        }
+    };
     let request = v1::UnregisterRequest {
-        name: Some(args.name.name()),
+        name: Some(name.clone()),
         reason: args.reason,
         actor: args.caller.actor(),
         origin: origin(),
@@ -207,7 +221,7 @@ pub(crate) async fn unregister(args: Unregister) -> CommandResult {
     Ok(writeln!(
         std::io::stdout(),
         "{} {done}",
-        format::circuit_name(Some(&args.name.name()))
+        format::circuit_name(Some(&name))
     )?)
 }
 
@@ -279,11 +293,7 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
         }
     }
     if let Some(limits) = &response.limits {
-        writeln!(out, "limits of the cluster:")?;
-        print_field(&mut out, "max_circuits", &limits.max_circuits.to_string())?;
-        print_field(&mut out, "max_sessions", &limits.max_sessions.to_string())?;
-        print_field(&mut out, "max_events", &limits.max_events.to_string())?;
-        print_field(&mut out, "max_event_bytes", &limits.max_event_bytes.to_string())?;
+        limits::print(&mut out, limits)?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The commands of `brama cluster`: status, membership, leadership and upgrades.
+//! The commands of `brama cluster`: status, membership, leadership, limits and upgrades.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -8,8 +8,8 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 
 use super::connection::{Connection, EndpointError};
-use super::format;
 use super::json::print_json;
+use super::{format, limits};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
 
@@ -28,6 +28,8 @@ pub(crate) enum Cluster {
     TransferLeader(TransferLeader),
     /// Enable the features of a new version after all nodes run it; this cannot be undone
     Upgrade(Connection),
+    /// Show the limits of the cluster, or change them while it runs
+    Limits(limits::Limits),
 }
 
 #[derive(Args, Debug)]
@@ -66,6 +68,7 @@ pub(crate) struct TransferLeader {
 pub(crate) async fn run(command: Cluster) -> CommandResult {
     match command {
         Cluster::Status(connection) => status(&connection).await,
+        Cluster::Limits(args) => limits::run(args).await,
         Cluster::AddLearner(args) => {
             let request = v1::AddLearnerRequest {
                 node_id: args.node_id,

@@ -122,7 +122,13 @@ fn token(token: &v1::Token) -> String {
         true => String::new(),
         false => format!(" for {}", scopes.join(", ")),
     };
-    format!("token {}: {role}{scopes}", token.name)
+    let limits = [
+        ("circuit", token.max_circuits),
+        ("stream", token.max_streams.map(u64::from)),
+    ];
+    let limits = limits.map(|(what, max)| max.map(|max| format!(", at most {}", count(max, what))));
+    let limits: String = limits.into_iter().flatten().collect();
+    format!("token {}: {role}{scopes}{limits}", token.name)
 }
 
 /// "mode normal -> forced_open for 2h".

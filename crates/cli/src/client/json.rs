@@ -25,7 +25,7 @@ named! {
     OutcomeResponse PreviewBulkResponse Profile PutProfileResponse ReadHistoryResponse RegisterResponse
     RemoveProfileResponse ReportResponse RevokeTokenResponse SetModeResponse StatusResponse
     SubscribeResponse Token TransferLeaderResponse TryPolicyResponse UnregisterResponse UpgradeResponse
-    WatchResponse EffectivePolicy
+    WatchResponse EffectivePolicy Limits
 }
 
 named! {

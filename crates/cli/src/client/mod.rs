@@ -17,6 +17,7 @@ mod format;
 mod history;
 mod incidents;
 mod json;
+mod limits;
 mod modes;
 mod output;
 mod period;
@@ -38,7 +39,7 @@ use crate::exit::{CommandError, CommandResult, ExitCode};
 pub(crate) enum ClientCommand {
     /// Register a circuit
     Register(circuits::Register),
-    /// Remove a circuit
+    /// Remove a circuit, or all that match
     Unregister(circuits::Unregister),
     /// Show the state, counters and policy of a circuit
     Status(queries::Status),
@@ -88,7 +89,7 @@ pub(crate) enum ClientCommand {
     /// Send incidents and changes of modes to URLs
     #[command(subcommand)]
     Webhook(webhooks::Webhook),
-    /// Show and change the nodes of a cluster
+    /// Show and change the nodes and the limits of a cluster
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Write the state of the cluster to a file, while it runs

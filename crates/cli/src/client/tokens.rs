@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use brama_core::FeatureLevel;
 use brama_node::config::{self, Sources};
 use brama_node::token::OWNER_FILE;
 use brama_proto::convert::system_time;
@@ -48,6 +49,12 @@ pub(crate) struct Create {
     /// Limit of calls a second on each node
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     max_calls_per_second: u32,
+    /// Register no circuit while the token's scopes have this many; not for the role admin
+    #[arg(long, value_name = "N")]
+    max_circuits: Option<u64>,
+    /// Limit of subscriptions and watches on each node; not for the role admin
+    #[arg(long, value_name = "N")]
+    max_streams: Option<u32>,
     /// Give the rights to the client certificate with this name instead (`brama cert client`)
     #[arg(long)]
     certificate: bool,
@@ -119,12 +126,17 @@ async fn create(args: Create) -> CommandResult {
     if let Some(path) = &args.out {
         check_writable(path)?;
     }
+    if args.max_circuits.is_some() || args.max_streams.is_some() {
+        check_knows_limits(&connection).await?;
+    }
     let name = args.name.unwrap_or_else(|| "admin".to_owned());
     let request = v1::CreateTokenRequest {
         name: name.clone(),
         role: v1::AccessRole::from(args.role.unwrap_or(Role::Admin)).into(),
         scopes: args.scopes,
         max_calls_per_second: args.max_calls_per_second,
+        max_circuits: args.max_circuits,
+        max_streams: args.max_streams,
         expires_in_ms: args
             .expires
             .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
@@ -145,6 +157,22 @@ async fn create(args: Create) -> CommandResult {
         writeln!(std::io::stdout(), "{}", response.secret)?;
     }
     Ok(())
+}
+
+/// A node of an earlier release ignores the limits in a request, and creates a token without them.
+async fn check_knows_limits(connection: &Connection) -> CommandResult {
+    let level = connection.call(v1::ClusterStatusRequest {}).await?.feature_level;
+    let needed = FeatureLevel::EIGHTH;
+    if level >= needed.number() {
+        return Ok(());
+    }
+    let text =
+        format!("--max-circuits and --max-streams need feature level {needed}, and the cluster has {level}");
+    let hint = format!(
+        "run `brama cluster upgrade` when all nodes run {}",
+        needed.release()
+    );
+    Err(CommandError::usage(text).with_hint(hint))
 }
 
 /// Checks that a file can be written, before the only copy of a secret depends on it. An existing
@@ -197,7 +225,12 @@ async fn list(connection: &Connection) -> CommandResult {
 }
 
 pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {
-    let mut table = format::table(["TOKEN", "ROLE", "SCOPES", "CALLS/S", "EXPIRES", "CREATED"]);
+    let has_limits = |token: &v1::Token| token.max_circuits.is_some() || token.max_streams.is_some();
+    let columns = if tokens.iter().any(has_limits) { 8 } else { 6 };
+    let header = [
+        "TOKEN", "ROLE", "SCOPES", "CALLS/S", "EXPIRES", "CREATED", "CIRCUITS", "STREAMS",
+    ];
+    let mut table = format::table(header.into_iter().take(columns));
     for token in tokens {
         let time = |time: &Option<_>| {
             let time = time.as_ref().map(system_time);
@@ -210,7 +243,7 @@ pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {
             scope => unicode::escape_text(scope).into_owned(),
         };
         let scopes: Vec<_> = token.scopes.iter().map(scope).collect();
-        table.add_row([
+        let row = [
             match token.certificate {
                 true => format!("{} (certificate)", token.name),
                 false => token.name.clone(),
@@ -231,7 +264,14 @@ pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {
             },
             time(&token.expires_at),
             time(&token.created_at),
-        ]);
+            match (token.circuits, token.max_circuits) {
+                (_, None) => "-".to_owned(),
+                (None, Some(max)) => max.to_string(),
+                (Some(circuits), Some(max)) => format!("{circuits} of {max}"),
+            },
+            token.max_streams.map_or("-".to_owned(), |max| max.to_string()),
+        ];
+        table.add_row(&row[..columns]);
     }
     let mut out = std::io::stdout().lock();
     for line in format::table_lines(&table) {

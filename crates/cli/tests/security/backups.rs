@@ -72,6 +72,37 @@ fn timers_end_after_a_restore() {
 }
 
 #[test]
+fn a_restore_keeps_all_limits_except_those_that_flags_set() {
+    let mut site = Site::init(1);
+    site.start(&[1]);
+    site.sh("brama cluster limits --max-circuits 2 --max-sessions 7
+        brama token create jobs --role report --scope batch --max-circuits 1 --max-streams 5 --out jobs.token
+        brama register a --scope batch --token-file jobs.token
+        brama backup the.backup");
+    site.end("node1", "KILL");
+    site.edit_config(1, |text| format!("{text}[limits]\nmax_sessions = 5\n"));
+    site.sh("rm -r data
+        brama restore the.backup --config node1.toml --set limits.max_circuits=3 --set defaults.expiry=1s 2> notes");
+    let notes = site.read("notes");
+    for note in [
+        "has limits.max_circuits = 3 instead of 2",
+        "keeps limits.max_sessions = 7, and ignores 5 (file node1.toml)",
+        "ignores [defaults]",
+    ] {
+        assert!(notes.contains(note), "{notes}");
+    }
+    site.start(&[1]);
+    let limits = site.sh("brama cluster limits --json").json();
+    assert_eq!([&limits["max_circuits"], &limits["max_sessions"]], [3, 7]);
+    site.sh("brama token list | grep -E '^jobs .* 1 of 1 +5$'");
+    site.says(
+        "brama register b --scope batch --token-file jobs.token",
+        1,
+        r#"the token "jobs" has reached its limit of 1 circuits"#,
+    );
+}
+
+#[test]
 fn a_restored_node_refuses_a_second_one_and_a_lone_node_names_the_way_out() {
     let mut site = Site::started();
     site.sh("brama backup the.backup");

@@ -64,8 +64,8 @@ pub struct BulkResult {
     pub matched: u64,
     /// Those of them that changed. The others were already as requested.
     pub changed: u64,
-    /// Those of them that did not change because the new options do not fit the others of the
-    /// circuit.
+    /// Those of them that the action skipped: the new options do not fit the others of the circuit,
+    /// or [`BulkAction::Unregister`] needs `force`.
     pub refused: u64,
 }
 
@@ -78,8 +78,7 @@ pub struct Preview {
     /// The circuits that the selector matches, from those of the previous page up to those of this
     /// one.
     pub matched: u64,
-    /// Those of them that would not change because the new options do not fit the others of the
-    /// circuit.
+    /// Those of them that the action would skip: see [`BulkResult::refused`].
     pub refused: u64,
     /// For the next call of [`Client::preview`]. `None`: this is the last page.
     pub next: Option<String>,
@@ -131,11 +130,11 @@ impl Client {
         let (actor, origin) = self.caller();
         Ok(v1::BulkRequest {
             selector: Some(selection::to_proto(&command.selector)?),
-            action: Some(to_proto::bulk_action(&command.action)?),
             reason: command.reason.as_deref().map(str::to_owned),
             command_id: command.id.to_be_bytes().to_vec(),
             actor,
             origin,
+            ..to_proto::bulk_action(&command.action)?
         })
     }
 }

@@ -89,6 +89,11 @@ impl Control for Services {
         }
     }
 
+    async fn set_limits(&self, request: Request<v1::SetLimitsRequest>) -> RpcResult<v1::SetLimitsResponse> {
+        self.apply(Ok(convert::set_limits(request.into_inner())))?;
+        Ok(v1::SetLimitsResponse { header: None }.into())
+    }
+
     async fn list_profiles(
         &self,
         _: Request<v1::ListProfilesRequest>,

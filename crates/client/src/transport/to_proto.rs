@@ -13,8 +13,15 @@ pub(crate) fn permit(permit: PermitId) -> Vec<u8> {
     permit.0.to_be_bytes().to_vec()
 }
 
-pub(crate) fn bulk_action(action: &BulkAction) -> Result<Action, Error> {
-    Ok(match action {
+/// A request that has only this action.
+pub(crate) fn bulk_action(action: &BulkAction) -> Result<v1::BulkRequest, Error> {
+    let action = match action {
+        BulkAction::Unregister { force } => {
+            return Ok(v1::BulkRequest {
+                unregister: Some(v1::BulkUnregister { force: *force }),
+                ..Default::default()
+            });
+        }
         BulkAction::Open { expiry } => Action::Open(v1::BulkOpen {
             expiry: expiry.map(Into::into),
         }),
@@ -37,5 +44,9 @@ pub(crate) fn bulk_action(action: &BulkAction) -> Result<Action, Error> {
             })
         }
         _ => return Err(Refusal::invalid("action", "is not known to this client").into()),
+    };
+    Ok(v1::BulkRequest {
+        action: Some(action),
+        ..Default::default()
     })
 }

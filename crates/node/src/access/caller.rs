@@ -9,6 +9,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -64,6 +65,8 @@ pub(crate) struct Grant {
     /// `None`: only what is public.
     pub(super) rights: Option<Rights>,
     limit: Option<RateLimit>,
+    /// A permit for each stream that the caller may still open on this node. `None`: no limit.
+    streams: Option<Arc<Semaphore>>,
     /// Cancelled when the rights end.
     pub(super) revoked: CancellationToken,
 }
@@ -74,6 +77,9 @@ impl Grant {
             name: Some(name.into()),
             token: None,
             limit: RateLimit::new(rights.max_calls_per_second),
+            streams: rights
+                .max_streams
+                .map(|max| Arc::new(Semaphore::new((max as usize).min(Semaphore::MAX_PERMITS)))),
             rights: Some(rights),
             revoked: CancellationToken::new(),
         }
@@ -93,6 +99,7 @@ impl Grant {
             token: None,
             rights,
             limit: None,
+            streams: None,
             revoked: CancellationToken::new(),
         }
     }
@@ -135,6 +142,20 @@ impl Caller {
                 self.grant
             );
             errors::overloaded(text, retry_after)
+        })
+    }
+
+    /// See [`stream_permit`].
+    fn stream_permit(&self) -> Result<Option<OwnedSemaphorePermit>, Status> {
+        let permit = self.grant.streams.clone().map(Semaphore::try_acquire_owned);
+        permit.transpose().map_err(|_| {
+            let token = self.grant.name.as_deref().unwrap_or_default();
+            let limit = self.rights().and_then(|rights| rights.max_streams).unwrap_or(0);
+            let text = format!(
+                "the token {token:?} has reached its limit of {limit} streams on this node: close some, try \
+                 another node, or ask an administrator for a token with a higher --max-streams"
+            );
+            errors::token_limit_reached(ErrorReason::TooManySubscribers, token, limit.into(), text)
         })
     }
 
@@ -233,6 +254,7 @@ impl Caller {
             Command::Bulk(bulk) => self.check_scopes(bulk.selector.scope.as_ref()),
             Command::PutProfile(_) | Command::RemoveProfile(_) => check_whole("profiles"),
             Command::Webhook(_) => check_whole("webhooks"),
+            Command::SetLimits(_) => check_whole("the limits of the cluster"),
             Command::CreateToken(create) => match self.rights() {
                 Some(rights) if rights.include(&create.rights) => Ok(()),
                 _ => Err(self.denied("all that the new token would allow")),
@@ -302,6 +324,15 @@ pub(crate) fn current() -> Option<Caller> {
 /// The token of the running request, which the leader checks again.
 pub(crate) fn token() -> Option<TokenId> {
     CALLER.try_with(Caller::token).ok().flatten()
+}
+
+/// Counts a subscription or a watch of the caller, until the permit is dropped. `None`: the caller
+/// has no limit.
+///
+/// # Errors
+/// TOO_MANY_SUBSCRIBERS.
+pub(crate) fn stream_permit() -> Result<Option<OwnedSemaphorePermit>, Status> {
+    CALLER.try_with(Caller::stream_permit).unwrap_or(Ok(None))
 }
 
 /// Whether the caller has at least the role `operate`. Without access control, everybody has.

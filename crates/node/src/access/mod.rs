@@ -27,7 +27,7 @@ mod unprotected;
 
 pub(crate) use self::caller::{
     Caller, authorize, check_circuit, current, includes, is_public, limited, limited_rights, may_operate,
-    token,
+    stream_permit, token,
 };
 pub(crate) use self::claim::{TOKEN_COOKIE, token_cookie};
 pub(crate) use self::control::AccessControl;

@@ -70,6 +70,7 @@ const METHODS: &[(&str, Role, bool)] = &[
     ("brama.v1.Control.PutProfile", Role::Operate, false),
     ("brama.v1.Control.RemoveProfile", Role::Operate, false),
     ("brama.v1.Control.ListProfiles", Role::Observe, true),
+    ("brama.v1.Control.SetLimits", Role::Admin, false),
     ("brama.v1.Events.Subscribe", Role::Observe, true),
     ("brama.v1.Events.Watch", Role::Observe, true),
     ("brama.v1.Fleet.Sync", Role::Report, true),

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use brama_core::ClusterTime;
 use brama_core::command::ClusterId;
+use brama_core::limits::NewLimits;
 use brama_core::snapshot::Frozen;
 use brama_history::{History, Import};
 use brama_raft::{NewDataDir, StoppedNode, TimeSource as _};
@@ -28,19 +29,20 @@ pub struct NewCluster {
     pub history_minutes: u64,
 }
 
-/// Fills the empty data directory of `config` from a backup. `progress` gets the share that is
-/// done, from 0 to 1. Blocks.
+/// Fills the empty data directory of `config` from a backup. The new cluster has the limits of the
+/// backup, except those in `limits`. `progress` gets the share that is done, from 0 to 1. Blocks.
 ///
 /// # Errors
 /// [`BackupError`]. The data directory is as it was then.
 pub fn restore(
     file: &Path,
     config: &Config,
+    limits: NewLimits,
     progress: &mut dyn FnMut(f64),
 ) -> Result<(Backup, NewCluster), BackupError> {
     let mut target = Target::create(config)?;
     let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
-    let cluster = target.finish(backup.state.clone())?;
+    let cluster = target.finish(backup.state.clone().with_limits(limits))?;
     Ok((backup, cluster))
 }
 
@@ -53,6 +55,7 @@ pub fn recover(
     node: &StoppedNode,
     with_history: bool,
     config: &Config,
+    limits: NewLimits,
     progress: &mut dyn FnMut(f64),
 ) -> Result<NewCluster, BackupError> {
     let data_dir = &config.node.data_dir;
@@ -74,7 +77,7 @@ pub fn recover(
         drop(old);
         fs::remove_dir_all(&copy).map_err(BackupError::io("remove", &copy))?;
     }
-    target.finish(node.state.clone())
+    target.finish(node.state.clone().with_limits(limits))
 }
 
 /// The ids and peer addresses of the members of the old cluster that may be running. It connects

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use tokio::sync::OwnedSemaphorePermit;
 
 /// The subscribers of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -30,6 +31,8 @@ pub(crate) struct SubscriberSlot {
     id: u64,
     position: SharedPosition,
     shared: Arc<Shared>,
+    /// Counts the subscriber for the limit of its token.
+    of_token: Option<OwnedSemaphorePermit>,
 }
 
 /// The revision up to which a subscriber has received all events. Its stream updates it, metrics
@@ -62,6 +65,7 @@ impl SubscriberLimit {
             id,
             position: SharedPosition(position),
             shared: self.shared.clone(),
+            of_token: None,
         })
     }
 
@@ -87,6 +91,12 @@ impl SubscriberLimit {
 }
 
 impl SubscriberSlot {
+    /// Keeps the permit of the subscriber's token for as long as the slot.
+    pub(crate) fn holding(mut self, permit: Option<OwnedSemaphorePermit>) -> Self {
+        self.of_token = permit;
+        self
+    }
+
     pub(crate) fn position(&self) -> SharedPosition {
         self.position.clone()
     }

@@ -36,6 +36,8 @@ pub fn create_token(
             scopes: message.scopes.iter().map(|scope| Pattern::new(scope)).collect(),
             max_calls_per_second: message.max_calls_per_second,
             expires_at: message.expires_in_ms.map(|ms| now.plus_ms(ms)),
+            max_circuits: message.max_circuits,
+            max_streams: message.max_streams,
         },
         caller: caller(message.actor, message.origin),
     })))
@@ -74,6 +76,8 @@ impl From<&TokenInfo> for v1::Token {
             scopes,
             max_calls_per_second,
             expires_at,
+            max_circuits,
+            max_streams,
         } = &token.rights;
         Self {
             name: token.name.to_string(),
@@ -83,6 +87,9 @@ impl From<&TokenInfo> for v1::Token {
             expires_at: expires_at.map(timestamp),
             certificate: token.is_certificate,
             created_at: None,
+            max_circuits: *max_circuits,
+            max_streams: *max_streams,
+            circuits: None,
         }
     }
 }
@@ -106,6 +113,8 @@ pub(super) fn token_info(message: &v1::Token) -> Option<TokenInfo> {
             scopes: message.scopes.iter().map(|scope| Pattern::new(scope)).collect(),
             max_calls_per_second: message.max_calls_per_second,
             expires_at: message.expires_at.as_ref().map(cluster_time),
+            max_circuits: message.max_circuits,
+            max_streams: message.max_streams,
         },
     })
 }

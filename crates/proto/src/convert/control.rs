@@ -1,9 +1,10 @@
-//! Converts selectors, modes, bulk commands and profiles.
+//! Converts selectors, modes, bulk commands, profiles and limits.
 
 use std::collections::BTreeMap;
 
 use brama_core::bulk::{Bulk, BulkAction};
-use brama_core::command::{Command, PutProfile, RemoveProfile, SetMode};
+use brama_core::command::{Command, PutProfile, RemoveProfile, SetLimits, SetMode};
+use brama_core::limits::NewLimits;
 use brama_core::profile::{Profile, ProfileStatus};
 use brama_core::selector::{Pattern, Selector};
 use brama_core::{Name, Refusal};
@@ -57,7 +58,16 @@ pub fn bulk(message: v1::BulkRequest, new_id: u128) -> Result<Bulk, Refusal> {
     Ok(Bulk {
         id: id_of_bytes(&message.command_id, "command_id")?.unwrap_or(new_id),
         selector: selector(message.selector.unwrap_or_default()).map_err(within("selector"))?,
-        action: bulk_action(message.action)?,
+        action: match (message.unregister, message.action) {
+            (None, action) => bulk_action(action)?,
+            (Some(v1::BulkUnregister { force }), None) => BulkAction::Unregister { force },
+            (Some(_), Some(_)) => {
+                return Err(Refusal::invalid(
+                    "unregister",
+                    "cannot be combined with another action",
+                ));
+            }
+        },
         reason: reason(message.reason),
         caller: caller(message.actor, message.origin),
     })
@@ -67,7 +77,7 @@ fn bulk_action(message: Option<Action>) -> Result<BulkAction, Refusal> {
     match message {
         None => Err(Refusal::invalid(
             "action",
-            "is missing: the command must have `open`, `close`, `reset`, `set_mode` or `configure`",
+            "is missing: the command must have `open`, `close`, `reset`, `set_mode`, `configure` or `unregister`",
         )),
         Some(Action::Open(open)) => Ok(BulkAction::Open {
             expiry: expiry(open.expiry, "open.expiry")?,
@@ -121,6 +131,19 @@ pub fn remove_profile(message: v1::RemoveProfileRequest) -> Command {
     Command::RemoveProfile(Box::new(RemoveProfile {
         name: Name::new(message.name),
         if_revision: message.if_revision,
+        caller: caller(message.actor, message.origin),
+    }))
+}
+
+/// Converts a `SetLimits` request to a command.
+pub fn set_limits(message: v1::SetLimitsRequest) -> Command {
+    Command::SetLimits(Box::new(SetLimits {
+        limits: NewLimits {
+            max_circuits: message.max_circuits,
+            max_sessions: message.max_sessions,
+            max_events: message.max_events,
+            max_event_bytes: message.max_event_bytes,
+        },
         caller: caller(message.actor, message.origin),
     }))
 }

@@ -587,6 +587,14 @@ pub struct Token {
     /// Not in events, which have a time themselves.
     #[prost(message, optional, tag = "7")]
     pub created_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// See CreateTokenRequest.
+    #[prost(uint64, optional, tag = "8")]
+    pub max_circuits: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "9")]
+    pub max_streams: ::core::option::Option<u32>,
+    /// The circuits that count for max_circuits now. Only in ListTokens.
+    #[prost(uint64, optional, tag = "10")]
+    pub circuits: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -907,7 +915,7 @@ pub struct GetConfigResponse {
     #[prost(message, optional, tag = "5")]
     pub limits: ::core::option::Option<Limits>,
 }
-/// The limits of the cluster. They are set when the cluster is bootstrapped.
+/// The limits of the cluster. Control.SetLimits changes them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Limits {
     #[prost(uint64, tag = "1")]
@@ -5027,6 +5035,9 @@ pub struct BulkRequest {
     /// command are left out.
     #[prost(message, optional, tag = "1")]
     pub selector: ::core::option::Option<Selector>,
+    /// One of the actions, too. It is outside the oneof, whose released type cannot grow.
+    #[prost(message, optional, tag = "11")]
+    pub unregister: ::core::option::Option<BulkUnregister>,
     /// Cut to 1 KiB.
     #[prost(string, optional, tag = "7")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
@@ -5090,6 +5101,13 @@ pub struct BulkConfigure {
     #[prost(string, repeated, tag = "2")]
     pub clear: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// Removes the circuits, like Unregister. Needs feature level 8.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BulkUnregister {
+    /// Also remove circuits that are not closed or have a mode. Otherwise they count as `refused`.
+    #[prost(bool, tag = "1")]
+    pub force: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BulkResponse {
     #[prost(message, optional, tag = "1")]
@@ -5103,7 +5121,8 @@ pub struct BulkResponse {
     /// Those of them that changed. The others were already as requested.
     #[prost(uint64, tag = "4")]
     pub changed: u64,
-    /// Those of them that did not change because the new options do not fit the others of the circuit.
+    /// Those of them that the action skipped. configure: the new options do not fit the others of
+    /// the circuit. unregister without force: the circuit is not closed, or has a mode.
     #[prost(uint64, tag = "5")]
     pub refused: u64,
 }
@@ -5132,7 +5151,7 @@ pub struct PreviewBulkResponse {
     /// The circuits that the selector matches, up to the end of this page and since the page before.
     #[prost(uint64, tag = "3")]
     pub matched: u64,
-    /// Those of them that would not change because the new options do not fit the others.
+    /// Those of them that the action would skip: see BulkResponse.
     #[prost(uint64, tag = "4")]
     pub refused: u64,
     /// Empty on the last page.
@@ -5230,6 +5249,29 @@ pub struct ListProfilesResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub profiles: ::prost::alloc::vec::Vec<Profile>,
+}
+/// Each limit is at least 1. Absent: it stays. A limit below what is in use removes no circuit and
+/// no session, and refuses new ones. The oldest events beyond a limit are removed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitsRequest {
+    #[prost(uint64, optional, tag = "1")]
+    pub max_circuits: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub max_sessions: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub max_events: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub max_event_bytes: ::core::option::Option<u64>,
+    /// See RegisterRequest.
+    #[prost(string, optional, tag = "5")]
+    pub actor: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetLimitsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
 }
 /// Generated client implementations.
 pub mod control_client {
@@ -5466,6 +5508,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("brama.v1.Control", "ListProfiles"));
             self.inner.unary(req, path, codec).await
         }
+        /// Changes limits of the cluster. Circuits.GetConfig returns them. Needs feature level 8.
+        pub async fn set_limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLimitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.v1.Control/SetLimits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("brama.v1.Control", "SetLimits"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5525,6 +5592,14 @@ pub mod control_server {
             request: tonic::Request<super::ListProfilesRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListProfilesResponse>,
+            tonic::Status,
+        >;
+        /// Changes limits of the cluster. Circuits.GetConfig returns them. Needs feature level 8.
+        async fn set_limits(
+            &self,
+            request: tonic::Request<super::SetLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetLimitsResponse>,
             tonic::Status,
         >;
     }
@@ -5870,6 +5945,49 @@ pub mod control_server {
                     };
                     Box::pin(fut)
                 }
+                "/brama.v1.Control/SetLimits" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetLimitsSvc<T: Control>(pub Arc<T>);
+                    impl<T: Control> tonic::server::UnaryService<super::SetLimitsRequest>
+                    for SetLimitsSvc<T> {
+                        type Response = super::SetLimitsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetLimitsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Control>::set_limits(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetLimitsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -5935,6 +6053,15 @@ pub struct CreateTokenRequest {
     pub actor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "8")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// The token registers no circuit while its scopes have this many, whoever has registered them.
+    /// Absent: no limit. Not for the role admin, which could create a token without it. Needs
+    /// feature level 8.
+    #[prost(uint64, optional, tag = "9")]
+    pub max_circuits: ::core::option::Option<u64>,
+    /// Streams of Events and of Fleet.Watch that the token may have on each node. Absent: no limit.
+    /// Not for the role admin. Needs feature level 8.
+    #[prost(uint32, optional, tag = "10")]
+    pub max_streams: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTokenResponse {
@@ -10148,11 +10275,12 @@ pub enum ErrorReason {
     CircuitNotFound = 9,
     /// The existing Circuit is attached as a detail, without its metadata if they are large.
     AlreadyRegistered = 10,
-    /// A limit of the cluster. The metadata of ErrorInfo have it as `limit`.
+    /// A limit of the cluster or of the token. The metadata of ErrorInfo have it as `limit`, and for
+    /// a limit of the token its name as `token`.
     TooManyCircuits = 11,
     /// A limit of the cluster. The metadata of ErrorInfo have it as `limit`.
     TooManySessions = 12,
-    /// A limit of the node. The metadata of ErrorInfo have it as `limit`.
+    /// A limit of the node, or of the token on this node. The metadata are as for TOO_MANY_CIRCUITS.
     TooManySubscribers = 13,
     /// The metadata of ErrorInfo have the limit in bytes as `limit`.
     RequestTooLarge = 14,

@@ -6,12 +6,12 @@ use std::path::PathBuf;
 use brama_core::snapshot::Frozen;
 use brama_core::{ClusterTime, FeatureLevel};
 use brama_node::backup::{self, BackupError, NewCluster, StoppedNode};
-use brama_node::config::Config;
+use brama_node::config::{Config, Loaded};
 use clap::Args;
 use serde_json::json;
 
 use super::inspect::{Summary, read_node};
-use super::{failed, progress_bar, time_text};
+use super::{failed, progress_bar, settings, time_text};
 use crate::config::ConfigArgs;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
@@ -50,25 +50,28 @@ struct Target {
 }
 
 pub(crate) fn restore(args: Restore) -> CommandResult {
-    let config = args.target.node.load()?.config;
+    let loaded = args.target.node.load()?;
+    let limits = settings::new_limits(&loaded);
     let (backup, cluster) =
-        backup::restore(&args.file, &config, &mut progress_bar("restoring")).map_err(failed)?;
+        backup::restore(&args.file, &loaded.config, limits, &mut progress_bar("restoring"))
+            .map_err(failed)?;
     let summary = Summary::of_backup(&args.file, &backup);
     let time = ClusterTime::from_micros(backup.origin.time_us);
-    explain(summary, &backup.state, time, &cluster, &config, args.target.json)
+    explain(summary, &backup.state, time, &cluster, &loaded, args.target.json)
 }
 
 pub(crate) async fn recover(args: Recover) -> CommandResult {
-    let config = args.target.node.load()?.config;
+    let loaded = args.target.node.load()?;
     let node = read_node(&args.source)?;
     if !args.force {
-        check_survivor(&node, &config).await?;
+        check_survivor(&node, &loaded.config).await?;
     }
     let recovered = backup::recover(
         &args.source,
         &node,
         !args.no_history,
-        &config,
+        &loaded.config,
+        settings::new_limits(&loaded),
         &mut progress_bar("recovering"),
     );
     let cluster = recovered.map_err(|error| match error {
@@ -81,7 +84,7 @@ pub(crate) async fn recover(args: Recover) -> CommandResult {
         &node.state,
         node.state.reader().time(),
         &cluster,
-        &config,
+        &loaded,
         args.target.json,
     )?;
     if node.unconfirmed_entries > 0 {
@@ -118,13 +121,13 @@ fn explain(
     state: &Frozen,
     time: ClusterTime,
     cluster: &NewCluster,
-    config: &Config,
+    loaded: &Loaded,
     as_json: bool,
 ) -> CommandResult {
     summary.set("history_minutes", json!(cluster.history_minutes));
     summary.set("new_cluster_id", json!(cluster.id.to_string()));
     summary.print(as_json)?;
-    let (machine, node) = (state.reader(), &config.node);
+    let (machine, node) = (state.reader(), &loaded.config.node);
     if !as_json {
         let mut out = std::io::stdout().lock();
         writeln!(
@@ -147,6 +150,9 @@ fn explain(
             writeln!(out, "Then raise the feature level with `brama cluster upgrade`.")?;
         }
         writeln!(out)?;
+    }
+    for note in settings::notes(loaded, &machine) {
+        eprint_line(&note);
     }
     let (revision, time) = (machine.revision(), time_text(time));
     eprint_line(&format!(

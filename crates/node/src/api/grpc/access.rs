@@ -3,6 +3,7 @@
 use tonic::{Request, Response, Status};
 
 use brama_core::Machine;
+use brama_core::access::Rights;
 use brama_core::reply::Reply;
 use brama_proto::v1::access_server::Access;
 use brama_proto::{convert, v1};
@@ -40,15 +41,23 @@ impl Access for Api {
         let (message, deadline) = open(request)?;
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
-        let (tokens, revision) = self
-            .replica
-            .read(|machine| (machine.tokens(), machine.revision()));
+        let (tokens, circuits, revision) = self.replica.read(|machine| {
+            let tokens = machine.tokens();
+            let count = |rights: &Rights| rights.max_circuits.map(|_| machine.circuits_in_scopes(rights));
+            let circuits: Vec<_> = tokens.iter().map(|token| count(&token.rights)).collect();
+            (tokens, circuits, machine.revision())
+        });
         let limited = access::limited_rights();
         let is_visible = |rights| limited.as_ref().is_none_or(|limited| limited.include(rights));
-        let visible = tokens.iter().filter(|token| is_visible(&token.rights));
+        let visible = std::iter::zip(tokens.iter(), circuits)
+            .filter(|(token, _)| is_visible(&token.rights))
+            .map(|(token, circuits)| v1::Token {
+                circuits,
+                ..token.into()
+            });
         Ok(Response::new(v1::ListTokensResponse {
             header: self.header(revision),
-            tokens: visible.map(Into::into).collect(),
+            tokens: visible.collect(),
         }))
     }
 

@@ -135,6 +135,19 @@ impl Control for Api {
         }
     }
 
+    async fn set_limits(
+        &self,
+        request: Request<v1::SetLimitsRequest>,
+    ) -> Result<Response<v1::SetLimitsResponse>, Status> {
+        let (message, deadline) = open(request)?;
+        match self.apply(Ok(convert::set_limits(message)), deadline).await? {
+            (Reply::Done, revision) => Ok(Response::new(v1::SetLimitsResponse {
+                header: self.header(revision),
+            })),
+            (reply, _) => Err(unexpected(&reply)),
+        }
+    }
+
     async fn list_profiles(
         &self,
         request: Request<v1::ListProfilesRequest>,

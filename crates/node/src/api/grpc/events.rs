@@ -310,9 +310,11 @@ impl Api {
         }
     }
 
-    /// Takes a subscriber slot; fails if the limit is reached.
+    /// Takes a subscriber slot; fails if the limit of the token or of the node is reached.
     pub(super) fn subscriber_slot(&self) -> Result<SubscriberSlot, Status> {
-        self.subscribers.acquire().ok_or_else(|| {
+        let permit = access::stream_permit()?;
+        let slot = self.subscribers.acquire().map(|slot| slot.holding(permit));
+        slot.ok_or_else(|| {
             let limit = u64::from(self.subscribers.limit());
             let text = format!("this node has reached its limit of {limit} subscribers: try another node");
             errors::limit_reached(ErrorReason::TooManySubscribers, limit, text)

@@ -120,6 +120,7 @@ fn with_action(action: Action) -> v1::BulkRequest {
     v1::BulkRequest {
         selector: Some(full_selector()),
         action: Some(action),
+        unregister: None,
         reason: Some("maintenance".into()),
         command_id: Vec::new(),
         actor: Some("alice".into()),
@@ -208,6 +209,11 @@ fn invalid_bulk_commands_are_rejected() {
         ..close()
     };
     assert_eq!(field(bulk(without_action, 42)), "action");
+    let two_actions = v1::BulkRequest {
+        unregister: Some(v1::BulkUnregister::default()),
+        ..close()
+    };
+    assert_eq!(field(bulk(two_actions, 42)), "unregister");
     let short_id = v1::BulkRequest {
         command_id: vec![1; 15],
         ..close()

@@ -51,6 +51,9 @@ fn events_are_converted_with_all_fields() {
             expires_at: None,
             certificate: true,
             created_at: None,
+            max_circuits: Some(22),
+            max_streams: Some(23),
+            circuits: None,
         }),
         revision: 42,
         time: Some(prost_types::Timestamp {
@@ -188,6 +191,8 @@ fn details() -> EventDetails {
                 scopes: vec![Pattern::new("shop*")],
                 max_calls_per_second: 21,
                 expires_at: None,
+                max_circuits: Some(22),
+                max_streams: Some(23),
             },
         })),
         by_registration: false,

@@ -204,7 +204,9 @@ fn limits() -> BTreeMap<String, Value> {
         json!({ "required": ["duration_ms"], "properties": { "mode": { "const": "normal" } } });
     let plain_name =
         json!({ "minLength": 1, "maxLength": MAX_TOKEN_NAME_BYTES, "pattern": "^[A-Za-z0-9._-]+$" });
-    let actions = ["open", "close", "reset", "set_mode", "configure"];
+    let actions = ["open", "close", "reset", "set_mode", "configure", "unregister"];
+    let with_action =
+        |name: &str| json!({ "required": [name], "properties": { name: { "type": "object" } } });
     let others = [
         ("CircuitName", json!({ "required": ["identifier"] })),
         ("CircuitName.scope", name.clone()),
@@ -268,10 +270,7 @@ fn limits() -> BTreeMap<String, Value> {
         ),
         ("SetModeRequest.mode", specified.clone()),
         ("SetModeRequest.duration_ms", mode_ms.clone()),
-        (
-            "BulkRequest",
-            json!({ "anyOf": actions.map(|action| json!({ "required": [action] })) }),
-        ),
+        ("BulkRequest", json!({ "oneOf": actions.map(with_action) })),
         ("BulkRequest.command_id", permit.clone()),
         (
             "BulkSetMode",
@@ -290,6 +289,10 @@ fn limits() -> BTreeMap<String, Value> {
             json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } }),
         ),
         ("RemoveProfileRequest.name", name.clone()),
+        ("SetLimitsRequest.max_circuits", at_least_one.clone()),
+        ("SetLimitsRequest.max_sessions", at_least_one.clone()),
+        ("SetLimitsRequest.max_events", at_least_one.clone()),
+        ("SetLimitsRequest.max_event_bytes", at_least_one.clone()),
         ("CreateTokenRequest", json!({ "required": ["name", "role"] })),
         ("CreateTokenRequest.name", plain_name.clone()),
         ("CreateTokenRequest.role", specified.clone()),
