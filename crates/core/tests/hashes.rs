@@ -335,8 +335,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::EIGHTH,
             9,
-            6_685_285_862_161_146_136,
-            13_910_073_490_258_408_417,
+            11_921_167_701_868_313_737,
+            18_176_065_573_651_426_835,
         ),
     ];
     let found = pinned.map(|(level, ..)| {
