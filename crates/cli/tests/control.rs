@@ -144,7 +144,7 @@ fn modes_and_profiles_print_json() {
             "a",
             "forced_closed",
             "--for",
-            "1s",
+            "1h",
             "--reason",
             "wrong",
             "--actor",
@@ -172,6 +172,8 @@ fn modes_and_profiles_print_json() {
     );
     run(&["available", "a"], 0);
     // The mode ends by itself, and clients obey the state underneath.
+    run(&["mode", "a", "normal"], 0);
+    run(&["mode", "a", "forced_closed", "--for", "100ms"], 0);
     let ended = eventually(|| {
         let status = run(&["status", "a"], 0).json()["circuit"].clone();
         status.get("mode").is_none().then_some(status)
