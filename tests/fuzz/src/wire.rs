@@ -264,6 +264,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
             let message = v1::BulkRequest {
                 selector: Some(selector.into()),
                 action: Some(bulk_action(action)?),
+                unregister: None,
                 reason: reason.as_deref().map(str::to_owned),
                 command_id: id.to_be_bytes().to_vec(),
                 actor,
