@@ -25,7 +25,8 @@ const UNIT_BYTES: usize = 4096;
 const RESERVED: usize = CAPACITY * 3 / 4;
 /// Held reports of this size are proposed.
 const MAX_GROUP_BYTES: usize = 128 * 1024;
-/// A report with less time is proposed alone, because a group has its earliest deadline.
+/// A report with less time is proposed alone, after the held ones: a group has its earliest
+/// deadline.
 const MIN_TIME: Duration = Duration::from_secs(1);
 
 pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
@@ -85,7 +86,7 @@ impl ReportQueue {
                 sender,
                 room: Arc::new(Semaphore::new(CAPACITY)),
             },
-            run(replica, receiver),
+            async move { run(receiver, |group| propose(&replica, group)).await },
         )
     }
 
@@ -112,7 +113,8 @@ impl ReportQueue {
     }
 }
 
-async fn run(replica: Replica, mut queue: mpsc::Receiver<Queued>) {
+/// Passes groups of reports to `propose`, in the order in which the reports came.
+async fn run<F: Future<Output = ()>>(mut queue: mpsc::Receiver<Queued>, propose: impl Fn(Vec<Queued>) -> F) {
     let mut in_flight = FuturesUnordered::new();
     let (mut held, mut bytes) = (Vec::new(), 0);
     let mut due = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
@@ -125,7 +127,11 @@ async fn run(replica: Replica, mut queue: mpsc::Receiver<Queued>) {
                 let Some(queued) = queued else { return };
                 let (report, now) = (&queued.report, Instant::now());
                 if report.options.deadline < now + MIN_TIME {
-                    in_flight.push(propose(&replica, vec![queued]));
+                    if !held.is_empty() {
+                        bytes = 0;
+                        in_flight.push(propose(std::mem::take(&mut held)));
+                    }
+                    in_flight.push(propose(vec![queued]));
                     continue;
                 }
                 bytes += report.options.bytes;
@@ -140,7 +146,7 @@ async fn run(replica: Replica, mut queue: mpsc::Receiver<Queued>) {
             }
         }
         bytes = 0;
-        in_flight.push(propose(&replica, std::mem::take(&mut held)));
+        in_flight.push(propose(std::mem::take(&mut held)));
     }
 }
 
@@ -173,34 +179,62 @@ mod tests {
 
     use super::*;
 
+    fn queue() -> (ReportQueue, mpsc::Receiver<Queued>) {
+        let (sender, receiver) = mpsc::channel(CAPACITY);
+        let room = Arc::new(Semaphore::new(CAPACITY));
+        (ReportQueue { sender, room }, receiver)
+    }
+
+    fn report(priority: Priority, time: Duration, hold: Duration) -> Report {
+        Report {
+            batch: ReportBatch {
+                session: None,
+                items: Vec::new(),
+                is_deciding: false,
+            },
+            options: BatchOptions {
+                can_wait: true,
+                bytes: 100,
+                token: None,
+                deadline: Instant::now() + time,
+            },
+            priority,
+            hold,
+        }
+    }
+
     #[test]
     fn an_overloaded_node_refuses_regular_reports_first() {
-        let (sender, _unanswered) = mpsc::channel(CAPACITY);
-        let queue = ReportQueue {
-            sender,
-            room: Arc::new(Semaphore::new(CAPACITY)),
-        };
+        let (queue, _unanswered) = queue();
         let accepted = |priority| {
-            let report = || Report {
-                batch: ReportBatch {
-                    session: None,
-                    items: Vec::new(),
-                    is_deciding: false,
-                },
-                options: BatchOptions {
-                    can_wait: true,
-                    bytes: 100,
-                    token: None,
-                    deadline: Instant::now(),
-                },
-                priority,
-                hold: Duration::ZERO,
-            };
+            let report = || report(priority, Duration::ZERO, Duration::ZERO);
             (0..=CAPACITY)
                 .take_while(|_| queue.propose(report()).now_or_never().is_none())
                 .count()
         };
         assert_eq!(accepted(Priority::Regular), CAPACITY - RESERVED);
         assert_eq!(accepted(Priority::Urgent), RESERVED);
+    }
+
+    #[tokio::test]
+    async fn a_report_with_little_time_follows_the_held_ones() {
+        let (queue, receiver) = queue();
+        let minute = Duration::from_secs(60);
+        for (priority, time) in [(Priority::Picked, minute), (Priority::Urgent, MIN_TIME / 2)] {
+            assert!(
+                queue
+                    .propose(report(priority, time, minute))
+                    .now_or_never()
+                    .is_none()
+            );
+        }
+        drop(queue);
+        let groups = parking_lot::Mutex::new(Vec::new());
+        run(receiver, async |group: Vec<Queued>| {
+            let priorities: Vec<_> = group.iter().map(|queued| queued.report.priority).collect();
+            groups.lock().push(priorities);
+        })
+        .await;
+        assert_eq!(*groups.lock(), [[Priority::Picked], [Priority::Urgent]]);
     }
 }
