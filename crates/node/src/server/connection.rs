@@ -15,6 +15,10 @@ use super::idle::{Exchanges, IdleTimers};
 use super::protocol::DetectedProtocol;
 use crate::access::Peer;
 
+/// The most bytes of one read with HTTP/1.1. After a read of 8 KiB, hyper doubles its buffer, up to
+/// 400 KiB. A stream would keep that buffer for as long as it lasts.
+const MAX_HTTP1_READ: usize = 8 * 1024 - 1;
+
 /// A client connection. Dropping it frees its slot.
 pub(crate) struct Connection {
     stream: Stream,
@@ -65,6 +69,18 @@ impl Connection {
         exchanges
     }
 
+    /// Reads from the stream, at most [`MAX_HTTP1_READ`] bytes unless the protocol is HTTP/2.
+    fn poll_read_part(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.protocol == DetectedProtocol::Http2 {
+            return Pin::new(&mut self.stream).poll_read(cx, buf);
+        }
+        let mut part = ReadBuf::new(buf.initialize_unfilled_to(buf.remaining().min(MAX_HTTP1_READ)));
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut part))?;
+        let read = part.filled().len();
+        buf.advance(read);
+        Poll::Ready(Ok(()))
+    }
+
     /// The client has sent these bytes, or closed its side if there are none.
     fn on_read(&mut self, bytes: &[u8]) {
         if let Some(timers) = &mut self.timers {
@@ -81,6 +97,9 @@ impl Connection {
         let Some(timers) = &mut self.timers else {
             return written;
         };
+        if timers.begins_to_expect_reads() {
+            limit_unread_time(self.stream.tcp());
+        }
         if written.is_ready() {
             timers.on_write(cx);
             return written;
@@ -97,6 +116,19 @@ impl Connection {
     }
 }
 
+/// Lets the operating system end a connection whose client takes nothing. Without this, heartbeats
+/// need hours to fill the send buffer. Other systems than Linux wait for that.
+fn limit_unread_time(socket: &tokio::net::TcpStream) {
+    #[cfg(target_os = "linux")]
+    if let Err(error) =
+        socket2::SockRef::from(socket).set_tcp_user_timeout(Some(super::backpressure::UNREAD_TIMEOUT))
+    {
+        tracing::debug!(%error, "cannot set TCP_USER_TIMEOUT");
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = socket;
+}
+
 impl AsyncRead for Connection {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -104,7 +136,7 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        if let Poll::Ready(done) = Pin::new(&mut self.stream).poll_read(cx, buf) {
+        if let Poll::Ready(done) = self.poll_read_part(cx, buf) {
             self.on_read(&buf.filled()[before..]);
             return Poll::Ready(done);
         }

@@ -13,7 +13,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -30,12 +30,19 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Exchanges {
     begun: AtomicU64,
     ended: AtomicU64,
+    /// Whether a stream of views has begun, and the connection does not know it yet.
+    expects_reads: AtomicBool,
 }
 
 impl Exchanges {
     pub(super) fn begin(self: &Arc<Self>) -> Exchange {
         self.begun.fetch_add(1, Relaxed);
         Exchange(self.clone())
+    }
+
+    /// From now on, the client must also read what the operating system has buffered for it.
+    pub(super) fn expect_reads(&self) {
+        self.expects_reads.store(true, Relaxed);
     }
 }
 
@@ -106,6 +113,11 @@ impl IdleTimers {
             head_has_begun: true,
             blocked_write: None,
         }
+    }
+
+    /// Whether [`Exchanges::expect_reads`] was called since the last call of this.
+    pub(super) fn begins_to_expect_reads(&self) -> bool {
+        self.exchanges.expects_reads.swap(false, Relaxed)
     }
 
     /// The client has sent something.

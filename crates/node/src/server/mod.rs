@@ -5,6 +5,7 @@
 //! calls of two services, the most frequent ones, bypass the router.
 
 pub(crate) mod accept;
+mod backpressure;
 pub(crate) mod batches;
 mod connection;
 pub(crate) mod connection_limit;
@@ -31,7 +32,7 @@ use http::{Request, Response, Version};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::service::Service;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use tokio_util::sync::CancellationToken;
@@ -39,6 +40,7 @@ use tonic::body::Body;
 use tonic::codegen::Service as TowerService;
 use tonic::server::NamedService;
 
+use self::backpressure::{CallExecutor, StreamKind};
 use self::connection::Connection;
 use self::idle::Exchanges;
 use self::messages::Messages;
@@ -143,7 +145,12 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let call = self.services.stats.start_call(&request);
-        let exchange = (request.version() < Version::HTTP_2).then(|| self.exchanges.begin());
+        let is_http1 = request.version() < Version::HTTP_2;
+        let exchange = is_http1.then(|| self.exchanges.begin());
+        let stream = StreamKind::of(request.uri().path());
+        if is_http1 && stream == Some(StreamKind::Views) {
+            self.exchanges.expect_reads();
+        }
         let response = match &self.services.access {
             None => run_from(self.address, self.services.clone().respond(request)).boxed(),
             Some(access) => {
@@ -151,6 +158,12 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
                 let peer = self.peer.as_ref();
                 access.respond(peer, request, move |request| services.respond(request))
             }
+        };
+        let response = match stream {
+            None => response,
+            Some(kind) => response
+                .map_ok(move |response| kind.limit(response, is_http1))
+                .boxed(),
         };
         let response = match exchange {
             None => response,
@@ -215,8 +228,8 @@ pub(crate) async fn serve<S: GrpcService>(
     graceful.shutdown().await;
 }
 
-fn builder() -> Builder<TokioExecutor> {
-    let mut builder = Builder::new(TokioExecutor::new());
+fn builder() -> Builder<CallExecutor> {
+    let mut builder = Builder::new(CallExecutor);
     builder
         .http2()
         .timer(TokioTimer::new())
