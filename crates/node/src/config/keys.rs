@@ -74,6 +74,7 @@ const BEFORE_POLICY: &[(&str, Kind)] = &[
     ("limits.max_events", Number),
     ("limits.max_event_bytes", Number),
     ("limits.max_subscribers", Number),
+    ("limits.max_watch_bytes", Number),
     ("limits.max_connections", Number),
     ("limits.min_free_bytes", Number),
 ];

@@ -140,6 +140,8 @@ pub struct LimitsConfig {
     pub cluster: Limits,
     /// The number of subscribers of this node.
     pub max_subscribers: u32,
+    /// The memory for the circuits that deciding clients watch on this node, in bytes.
+    pub max_watch_bytes: u64,
     /// The number of client connections to this node.
     pub max_connections: u32,
     /// If the disk of the data directory has less free space, the node warns, and lets another node

@@ -87,6 +87,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "limits.max_events" => Some(limits.cluster.max_events.to_string()),
         "limits.max_event_bytes" => Some(limits.cluster.max_event_bytes.to_string()),
         "limits.max_subscribers" => Some(limits.max_subscribers.to_string()),
+        "limits.max_watch_bytes" => Some(limits.max_watch_bytes.to_string()),
         "limits.max_connections" => Some(limits.max_connections.to_string()),
         "limits.min_free_bytes" => Some(limits.min_free_bytes.to_string()),
         // Unless they are set, these two are derived from the expiry of each circuit.

@@ -45,6 +45,7 @@ const COMPLETE: &str = r#"
     max_events = 12
     max_event_bytes = 13
     max_subscribers = 14
+    max_watch_bytes = 16
     max_connections = 15
     min_free_bytes = 16
     [defaults]
@@ -561,6 +562,7 @@ fn invalid_values_are_rejected_with_key_origin_and_what_is_allowed() {
         ("raft.compare_interval", "2h", "between 1s and 1h"),
         ("limits.max_circuits", "0", "must be at least 1"),
         ("limits.max_subscribers", "0", "must be at least 1"),
+        ("limits.max_watch_bytes", "0", "must be at least 1"),
         ("defaults.expiry", "31days", "between 1ms and 30days"),
         ("defaults.expiry", "1500us", "whole milliseconds"),
         ("defaults.expiry", "forever", "never"),

@@ -1,91 +1,78 @@
 //! Which streams watch which circuits, and which of their views may have changed.
 //!
 //! A stream has no queue, only a mark for each circuit. So a slow client skips views.
+//!
+//! Each report needs the lock of [`Feeds`]. So nothing here visits all circuits of all streams.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use prost::Message as _;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use brama_core::CircuitName;
 use brama_core::command::ReportBatch;
-use brama_core::event::{Event, EventKind, EventSubkind};
 use brama_proto::v1;
-use brama_proto::view::{RAISE_SHARE_AFTER_MS, Sampling, wanted_picks};
+use brama_proto::view::RAISE_SHARE_AFTER_MS;
 use brama_raft::Replica;
 
-use super::SMALL_FLEET;
-use super::sampling::{self, Rate};
-use super::view::{self, Context, View, Wanted};
+use super::clients::{ClientId, Clients, Crowd};
+use super::feed::{self, Feed, News};
+use super::memory::{MemoryFull, MemoryLimit, Reservation};
+use super::shares::{Reported, Shares};
+use super::view::{self, Context, Known, View, Wanted};
+use super::watcher::{Deliver, Marks, Watched, Watcher};
+use super::{call_window, sampling};
 
 /// Events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
 /// Circuits that are examined for one message.
 const VIEW_PAGE: usize = 16;
+/// A message gets no further view when it has this size. A stream keeps the buffers of its largest.
+const VIEW_PAGE_BYTES: usize = 3 * 1024;
 /// Streams share a view for this long. Its countdowns are off by as much.
 const VIEW_LIFETIME: Duration = Duration::from_millis(10);
-/// A report concerns at most this number of streams with its `instance`. Each has 1,000 circuits.
-const MAX_STREAMS_OF_CLIENT: usize = 32;
+/// The views that are kept for sharing in one tick.
+const MAX_SHARED_VIEWS: usize = 1024;
+/// After a change of all policies, the streams of so many circuits are woken at a time.
+const REFRESH_PAGE: usize = 2000;
+/// The shortest time for which a window of calls counts as strained.
+const STRAIN_TIME: Duration = Duration::from_secs(2);
+/// The memory of a circuit of a stream: its entries in the stream, in its feed and in the monitor.
+const WATCHED_BYTES: usize = 100;
+/// The memory of a feed, without the text of its name.
+const FEED_BYTES: usize = 400;
 
 pub(super) type StreamId = u64;
 
 /// All watched circuits and their streams.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Feeds {
-    circuits: HashMap<CircuitName, Feed>,
+    circuits: HashMap<Arc<CircuitName>, Feed>,
     streams: HashMap<StreamId, Watcher>,
-    /// The streams of each client, the newest at the end.
-    instances: HashMap<String, Vec<StreamId>>,
-    /// The circuits of large fleets that wait for a picked success before they open.
-    waiting: HashSet<CircuitName>,
+    clients: Clients,
+    shares: Shares,
+    /// For `circuits`, and for the circuits of `streams`.
+    memory: Reservation,
+    /// The circuits of large fleets that wait for a picked success before they open, and whether
+    /// their shares are raised for that.
+    waiting: HashMap<CircuitName, bool>,
+    /// The strained windows of calls, and when to check them again. See [`call_window`].
+    strained: HashMap<CircuitName, Instant>,
+    /// The streams and indexes whose views have a suspension. It ends without an event.
+    suspended: HashSet<(StreamId, usize)>,
+    /// The circuits whose feeds have got a view since the last tick.
+    with_view: HashSet<Arc<CircuitName>>,
+    /// Counts the changes of all circuits. A stream marks its own circuits when it sees another.
+    epoch: u32,
+    /// The streams that are not woken for the last epoch yet.
+    unrefreshed: Vec<StreamId>,
     next_id: StreamId,
     /// The marks include the events up to this revision.
     position: u64,
     has_quorum: bool,
-}
-
-/// A watched circuit.
-#[derive(Debug)]
-struct Feed {
-    /// With the index of the circuit in each stream.
-    streams: HashMap<StreamId, usize>,
-    context: Context,
-    /// The last view and when it was built, until it may have changed.
-    view: Option<(Arc<View>, Instant)>,
-    /// The calls that are reported to this node.
-    calls: Rate,
-    /// The consecutive failures after the last event. `None`: there was no event yet.
-    run: Option<u32>,
-    /// The streams whose views have a suspension. It ends without an event.
-    suspended: HashSet<StreamId>,
-}
-
-/// What new events mean for the streams of a circuit.
-#[derive(Default)]
-struct News {
-    changes_view: bool,
-    /// The sessions that have begun a pause.
-    stopped: HashSet<u128>,
-    /// Whether the circuit of a large fleet has a run of failures.
-    has_run: bool,
-}
-
-/// The part of a stream that events change.
-#[derive(Debug)]
-struct Watcher {
-    /// A client has two streams while it replaces one.
-    instance: String,
-    /// The last sessions of the client, as far as this node knows them. The newest is at the end.
-    sessions: Vec<u128>,
-    circuits: Vec<Wanted>,
-    /// Indexes of the circuits whose views may have changed.
-    marked: BTreeSet<usize>,
-    has_defaults: bool,
-    /// What the client was told last.
-    max_share: f64,
-    wake: Arc<Notify>,
 }
 
 /// What a stream has to send.
@@ -98,233 +85,149 @@ pub(super) struct Changes {
     pub(super) needs_defaults: bool,
 }
 
-/// When streams send a changed view.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Deliver {
-    Now,
-    WithHeartbeat,
-}
-
-impl Watcher {
-    fn mark(&mut self, index: usize, when: Deliver) {
-        self.marked.insert(index);
-        if when == Deliver::Now {
-            self.wake.notify_one();
-        }
-    }
-
-    /// Keeps the current and the previous session: a client obeys the suspensions of both.
-    fn on_session(&mut self, session: u128) {
-        if !self.sessions.contains(&session) {
-            self.sessions.drain(..self.sessions.len().saturating_sub(1));
-            self.sessions.push(session);
-        }
-    }
-}
-
-impl Feed {
-    fn new() -> Self {
-        Self {
-            streams: HashMap::new(),
-            context: Context {
-                changed_at: Some(0),
-                ..Context::default()
-            },
-            view: None,
-            calls: Rate::new(Duration::from_millis(1500), Instant::now()),
-            run: None,
-            suspended: HashSet::new(),
-        }
-    }
-
-    fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
-        self.mark_each(streams, |_| Some(when));
-    }
-
-    /// Marks the streams for which `when` returns a time.
-    fn mark_each(
-        &mut self,
-        streams: &mut HashMap<StreamId, Watcher>,
-        when: impl Fn(&Watcher) -> Option<Deliver>,
-    ) {
-        self.view = None;
-        for (id, index) in &self.streams {
-            if let Some(watcher) = streams.get_mut(id)
-                && let Some(when) = when(watcher)
-            {
-                watcher.mark(*index, when);
-            }
-        }
-    }
-
-    /// Marks the streams of stopped clients, and those that can belong to one. In a large fleet,
-    /// the latter can be thousands, and a stopped client has its view from its report.
-    fn mark_stopped(&mut self, streams: &mut HashMap<StreamId, Watcher>, stopped: &HashSet<u128>) {
-        let unknown = self
-            .context
-            .sampling
-            .map_or(Deliver::Now, |_| Deliver::WithHeartbeat);
-        self.mark_each(streams, |watcher| match watcher.sessions.as_slice() {
-            [] => Some(unknown),
-            sessions => sessions
-                .iter()
-                .any(|id| stopped.contains(id))
-                .then_some(Deliver::Now),
-        });
-    }
-
-    /// Begins or ends sampling after a stream has come or gone.
-    fn update_size(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
-        let instances = self
-            .streams
-            .keys()
-            .filter_map(|id| Some(&streams.get(id)?.instance));
-        let is_large = self.streams.len() > 3 * SMALL_FLEET
-            || (self.streams.len() > SMALL_FLEET && instances.collect::<HashSet<_>>().len() > SMALL_FLEET);
-        if is_large != self.context.sampling.is_some() {
-            self.context.sampling = is_large.then_some(Sampling::ALL);
-            self.mark(streams, Deliver::Now);
-        }
-    }
-
-    /// `has_fleet_rules`: whether the replicated state has the stopped clients.
-    fn on_event(&mut self, event: &Event, has_fleet_rules: bool, news: &mut News) {
-        let had_run = self.run.replace(event.failure_count) != Some(0);
-        if event.is_report() {
-            let is_large = self.context.sampling.is_some();
-            news.changes_view |= !is_large && (had_run || event.failure_count > 0);
-            news.has_run = is_large && event.failure_count > 0;
-            return;
-        }
-        match (event.kind, event.subkind) {
-            (EventKind::ProbeGranted | EventKind::ProbeExpired, _) => return,
-            (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
-            (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
-                let details = event.details.iter();
-                return news.stopped.extend(details.flat_map(|details| &details.suspects));
-            }
-            (_, Some(EventSubkind::ReporterSuspect)) => {
-                self.context.suspicion = Some(Arc::new(event.clone()))
-            }
-            (_, Some(EventSubkind::ModeChanged)) => self.context.suspicion = None,
-            _ => {}
-        }
-        self.context.changed_at = Some(event.revision);
-        news.changes_view = true;
-    }
-
-    fn view(&mut self, replica: &Replica, wanted: &Wanted, now: Instant) -> Arc<View> {
-        if let Some((view, built_at)) = &self.view
-            && ((wanted.has(view) && !view.has_stopped_clients) || now < *built_at + VIEW_LIFETIME)
-        {
-            return view.clone();
-        }
-        let view = Arc::new(view::build(replica, &wanted.name, &self.context));
-        self.view = (self.streams.len() > 1).then(|| (view.clone(), now));
-        view
-    }
+fn feed_bytes(name: &CircuitName) -> usize {
+    FEED_BYTES + name.scope.as_ref().map_or(0, |scope| scope.len()) + name.identifier.len()
 }
 
 impl Feeds {
-    /// Adds a stream, with all its circuits marked. An empty `instance` equals no other.
+    pub(super) fn new(memory: &MemoryLimit) -> Self {
+        Self {
+            circuits: HashMap::new(),
+            streams: HashMap::new(),
+            clients: Clients::default(),
+            shares: Shares::new(),
+            memory: memory.nothing(),
+            waiting: HashMap::new(),
+            strained: HashMap::new(),
+            suspended: HashSet::new(),
+            with_view: HashSet::new(),
+            epoch: 0,
+            unrefreshed: Vec::new(),
+            next_id: 0,
+            position: 0,
+            has_quorum: false,
+        }
+    }
+
+    /// Adds a stream, with all its circuits marked. Also returns their shared names.
+    ///
+    /// # Errors
+    /// [`MemoryFull`]. Nothing is added then.
     pub(super) fn add(
         &mut self,
         replica: &Replica,
-        instance: &str,
+        client: ClientId,
         sessions: Vec<u128>,
-        mut circuits: Vec<Wanted>,
+        mut wanted: Vec<Wanted>,
         wake: Arc<Notify>,
-    ) -> StreamId {
+    ) -> Result<(StreamId, Vec<Arc<CircuitName>>), MemoryFull> {
+        // A feed knows one index of each stream.
+        let mut distinct = HashSet::with_capacity(wanted.len());
+        wanted.retain(|wanted| distinct.insert(wanted.name.clone()));
+        let unwatched = wanted
+            .iter()
+            .filter(|wanted| !self.circuits.contains_key(&wanted.name));
+        let new_feeds: usize = unwatched.map(|wanted| feed_bytes(&wanted.name)).sum();
+        self.memory.grow(wanted.len() * WATCHED_BYTES + new_feeds)?;
+
         self.read_events(replica);
         let id = self.next_id;
         self.next_id += 1;
-        for wanted in &mut circuits {
-            wanted.seen.get_or_insert(self.position);
-        }
-        let names: Vec<_> = circuits.iter().map(|wanted| wanted.name.clone()).collect();
-        let instance = if instance.is_empty() {
-            format!("stream {id}")
-        } else {
-            instance.to_owned()
+        let watch = |wanted: &Wanted| Watched {
+            name: match self.circuits.get_key_value(&wanted.name) {
+                Some((shared, _)) => shared.clone(),
+                None => Arc::new(wanted.name.clone()),
+            },
+            known: wanted.known.or_seen_at(self.position),
         };
-        self.instances.entry(instance.clone()).or_default().push(id);
+        let circuits: Box<[_]> = wanted.iter().map(watch).collect();
+        let names: Vec<_> = circuits.iter().map(|watched| watched.name.clone()).collect();
+        if !circuits.is_empty() {
+            self.clients.add_stream(client, id);
+        }
         self.streams.insert(
             id,
             Watcher {
-                instance,
+                client,
                 sessions,
-                marked: (0..circuits.len()).collect(),
-                has_defaults: circuits.iter().any(Wanted::has_any_view),
+                marks: Marks::all(circuits.len()),
+                epoch: self.epoch,
+                has_defaults: wanted.iter().any(|wanted| wanted.has_any_view),
                 circuits,
                 max_share: 1.0,
                 wake,
             },
         );
-        for (index, name) in names.into_iter().enumerate() {
-            let feed = self.circuits.entry(name).or_insert_with(Feed::new);
+        for (index, name) in names.iter().enumerate() {
+            let feed = self.circuits.entry(name.clone()).or_default();
             feed.streams.insert(id, index);
-            feed.update_size(&mut self.streams);
+            if !feed.is_large {
+                feed.update_size(&mut self.streams, self.shares.syncing(name));
+            }
         }
-        id
+        Ok((id, names))
     }
 
     pub(super) fn remove(&mut self, id: StreamId) {
         let Some(watcher) = self.streams.remove(&id) else {
             return;
         };
-        if let Some(ids) = self.instances.get_mut(&watcher.instance) {
-            ids.retain(|other| *other != id);
-            if ids.is_empty() {
-                self.instances.remove(&watcher.instance);
-            }
-        }
-        for wanted in watcher.circuits {
-            let Some(feed) = self.circuits.get_mut(&wanted.name) else {
+        self.clients.remove_stream(watcher.client, id);
+        let mut freed = watcher.circuits.len() * WATCHED_BYTES;
+        for Watched { name, .. } in &watcher.circuits {
+            let Some(feed) = self.circuits.get_mut(name) else {
                 continue;
             };
-            feed.streams.remove(&id);
-            feed.suspended.remove(&id);
-            feed.update_size(&mut self.streams);
+            feed.remove_stream(id);
             if feed.streams.is_empty() {
-                self.circuits.remove(&wanted.name);
+                self.circuits.remove(name);
+                freed += feed_bytes(name);
+            } else if feed.is_large {
+                feed.update_size(&mut self.streams, self.shares.syncing(name));
             }
         }
+        self.memory.shrink(freed);
+    }
+
+    pub(super) fn crowd(&self) -> Crowd {
+        self.clients.crowd(self.streams.len())
+    }
+
+    /// The limit for all shares during a flood of picks.
+    pub(super) fn flood_share(&self) -> f64 {
+        self.shares.flood_share
     }
 
     /// Marks the circuits of new events.
     pub(super) fn read_events(&mut self, replica: &Replica) {
         let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));
-        let (mut changed, mut all) = (HashMap::<_, News>::new(), false);
+        let mut changed = HashMap::<_, News>::new();
+        let (mut has_new_policies, mut has_lost_events) = (false, false);
         while self.position < newest && !self.streams.is_empty() {
             let page = replica.read(|machine| machine.events_after(self.position, EVENT_PAGE));
             // A snapshot or a large entry has replaced the events.
             let Some(page) = page.ok().filter(|page| !page.is_empty()) else {
-                all = true;
+                has_lost_events = true;
                 break;
             };
             for event in &page {
                 self.position = event.revision;
-                all |= event.changes_all_policies();
+                has_new_policies |= event.changes_all_policies();
                 if let Some(name) = &event.name
                     && let Some(feed) = self.circuits.get_mut(name)
                 {
-                    feed.on_event(
-                        event,
-                        level.has_fleet_rules(),
-                        changed.entry(name.clone()).or_default(),
-                    );
+                    let news = changed.entry(name.clone()).or_default();
+                    feed.on_event(event, self.epoch, level.has_fleet_rules(), news);
                 }
             }
         }
         self.position = self.position.max(newest);
-        if all {
-            for feed in self.circuits.values_mut() {
-                (feed.view, feed.run) = (None, None);
-            }
-            for watcher in self.streams.values_mut() {
-                (watcher.marked, watcher.has_defaults) = ((0..watcher.circuits.len()).collect(), false);
-                watcher.wake.notify_one();
-            }
+        if has_new_policies || has_lost_events {
+            self.epoch = self.epoch.wrapping_add(1);
+            self.forget_views();
+            self.unrefreshed = self.streams.keys().copied().collect();
+            // A lost event can be an opening.
+            self.refresh(if has_lost_events { usize::MAX } else { REFRESH_PAGE });
         }
         for (name, news) in changed {
             let Some(feed) = self.circuits.get_mut(&name) else {
@@ -335,34 +238,72 @@ impl Feeds {
             } else if !news.stopped.is_empty() {
                 feed.mark_stopped(&mut self.streams, &news.stopped);
             }
+            if feed.has_call_window
+                && !self.strained.contains_key(&name)
+                && replica.read(|machine| call_window::is_strained(machine, &name))
+            {
+                self.strain(&name);
+            }
             if news.has_run && replica.read(|machine| machine.waits_since(&name)).is_some() {
-                self.waiting.insert(name);
+                self.waiting.entry(name).or_default();
             }
         }
     }
 
-    /// Whether [`Feeds::check_waiting`] has work.
-    pub(super) fn has_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+    /// Wakes streams that have not seen the last epoch, until they have so many circuits together.
+    /// If all were woken at once, reports would wait behind them.
+    fn refresh(&mut self, mut circuits: usize) {
+        while circuits > 0
+            && let Some(id) = self.unrefreshed.pop()
+        {
+            if let Some(watcher) = self
+                .streams
+                .get(&id)
+                .filter(|watcher| watcher.epoch != self.epoch)
+            {
+                circuits = circuits.saturating_sub(watcher.circuits.len().max(VIEW_PAGE));
+                watcher.wake.notify_one();
+            }
+        }
+    }
+
+    fn strain(&mut self, name: &CircuitName) {
+        if let Some(feed) = self.circuits.get_mut(name) {
+            self.strained.insert(name.clone(), Instant::now() + STRAIN_TIME);
+            feed.mark_reporting(&mut self.streams);
+        }
+    }
+
+    fn forget_views(&mut self) {
+        for name in self.with_view.drain() {
+            if let Some(feed) = self.circuits.get_mut(&name) {
+                feed.view = None;
+            }
+        }
+    }
+
+    /// Whether [`Feeds::fast_tick`] has work.
+    pub(super) fn needs_fast_tick(&self) -> bool {
+        !self.waiting.is_empty() || !self.unrefreshed.is_empty()
     }
 
     /// Raises the shares of the circuits that have waited for a picked success for too long, and
-    /// lowers them afterwards.
-    pub(super) fn check_waiting(&mut self, replica: &Replica) {
-        let now = replica.now();
-        self.waiting.retain(|name| {
+    /// lowers them afterwards. Wakes the next streams after a change of all policies.
+    pub(super) fn fast_tick(&mut self, replica: &Replica) {
+        self.refresh(REFRESH_PAGE);
+        self.waiting.retain(|name, is_raised| {
             let Some(feed) = self.circuits.get_mut(name) else {
                 return false;
             };
-            let since = replica.read(|machine| machine.waits_since(name));
-            let raises = since.is_some_and(|since| since.ms_until(now) >= RAISE_SHARE_AFTER_MS);
-            if std::mem::replace(&mut feed.context.is_share_raised, raises) != raises {
+            let raises = raises_share(replica, name);
+            if std::mem::replace(is_raised, raises == Some(true)) != *is_raised {
                 feed.mark(&mut self.streams, Deliver::Now);
             }
-            since.is_some()
+            raises.is_some()
         });
     }
 
+    /// Tells all streams of a change at once.
     pub(super) fn set_quorum(&mut self, has_quorum: bool) {
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum {
             self.streams
@@ -382,25 +323,50 @@ impl Feeds {
         let Some(watcher) = self.streams.get_mut(&id).filter(|_| self.has_quorum) else {
             return Changes::default();
         };
-        let mut views = Vec::new();
-        for index in std::iter::from_fn(|| watcher.marked.pop_first()).take(VIEW_PAGE) {
-            let wanted = &mut watcher.circuits[index];
-            if let Some(feed) = self.circuits.get_mut(&wanted.name) {
-                let view = feed.view(replica, wanted, now);
-                views.extend(wanted.take(&view, replica, &watcher.sessions, with_status));
-                if wanted.has_suspension {
-                    feed.suspended.insert(id);
-                } else {
-                    feed.suspended.remove(&id);
+        if std::mem::replace(&mut watcher.epoch, self.epoch) != self.epoch {
+            (watcher.marks, watcher.has_defaults) = (Marks::all(watcher.circuits.len()), false);
+        }
+        let (mut views, mut bytes, mut strained) = (Vec::new(), 0, Vec::new());
+        for index in std::iter::from_fn(|| watcher.marks.pop_first()).take(VIEW_PAGE) {
+            let Watched { name, known } = &mut watcher.circuits[index];
+            let Some(feed) = self.circuits.get_mut(name) else {
+                continue;
+            };
+            let view = feed.view.clone().filter(|view| can_share(view, known, now));
+            let view = view.unwrap_or_else(|| {
+                let context = Context {
+                    sampling: feed.is_large.then(|| self.shares.sampling(name)),
+                    is_share_raised: self.waiting.get(&**name) == Some(&true),
+                    is_strained: self.strained.contains_key(&**name),
+                    suspicion: feed.suspicion.clone(),
+                    changed_at: Some(feed.changed_at),
+                };
+                let view = Arc::new(view::build(replica, name, &context));
+                if view.is_strained && !context.is_strained {
+                    strained.push(name.clone());
                 }
+                let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
+                (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
+                view
+            });
+            let message = known.take(name, &view, replica, &watcher.sessions, with_status);
+            if known.has_suspension {
+                self.suspended.insert((id, index));
+            }
+            bytes += message.as_ref().map_or(0, |message| message.encoded_len());
+            views.extend(message);
+            if bytes >= VIEW_PAGE_BYTES {
+                break;
             }
         }
-        Changes {
+        let changes = Changes {
             views,
-            complete_at: watcher.marked.is_empty().then_some(self.position),
+            complete_at: watcher.marks.is_empty().then_some(self.position),
             has_quorum: true,
             needs_defaults: with_status && !std::mem::replace(&mut watcher.has_defaults, true),
-        }
+        };
+        strained.iter().for_each(|name| self.strain(name));
+        changes
     }
 
     pub(super) fn on_max_share(&mut self, id: StreamId, max_share: f64) {
@@ -409,38 +375,55 @@ impl Feeds {
         }
     }
 
-    /// Adds a report to the rates, and returns the calls that it stands for. `max_share`: that of
-    /// the response.
+    /// Adds a report to the rates, and counts its client. `max_share`: that of the response.
     pub(super) fn count_calls(
         &mut self,
+        replica: &Replica,
         instance: &str,
         batch: &ReportBatch,
         max_share: f64,
         now: Instant,
-    ) -> f64 {
-        let ids = self.instances.get(instance).map_or(&[][..], Vec::as_slice);
-        let ids = &ids[ids.len().saturating_sub(MAX_STREAMS_OF_CLIENT)..];
-        let mut all = 0.0;
+    ) {
+        let client = ClientId::of_report(instance, batch);
+        // A process that ends after one batch sends no regular reports, and needs no pace.
+        let is_regular = batch.is_deciding && batch.session.is_none_or(|session| session.sequence > 1);
+        let regular = client.filter(|_| is_regular);
+        regular.inspect(|client| self.clients.on_report(*client, now));
+        let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
         for item in &batch.items {
-            let mut calls = item.summary.sample().calls as f64;
-            if let Some(feed) = self.circuits.get_mut(&item.name) {
+            let name = &item.name;
+            let feed = self.circuits.get_mut(name);
+            let stream = feed.as_ref().and_then(|feed| {
                 let watched = |id| self.streams.get(id).zip(feed.streams.get(id));
-                if let Some((watcher, index)) = ids.iter().rev().find_map(watched)
-                    && let Some((share, factor)) = watcher.circuits[*index].picks
-                {
-                    calls = sampling::estimated_calls(item, share.min(watcher.max_share), factor);
-                    // Sending the new share costs less than the reports until the next heartbeat.
-                    if feed
-                        .context
-                        .sampling
-                        .is_some_and(|sampling| 2.0 * sampling.share < share)
-                    {
-                        watcher.wake.notify_one();
-                    }
-                }
-                feed.calls.add(calls, now);
+                ids.iter().rev().find_map(watched)
+            });
+            let picks = stream.and_then(|(watcher, index)| watcher.circuits[*index].known.picks());
+            let is_large = feed.as_ref().is_some_and(|feed| feed.is_large);
+            let is_picked = is_large || (stream.is_none() && batch.is_deciding);
+            if !is_picked || !(self.shares.has(name) || is_registered(replica, name)) {
+                continue;
             }
-            all += calls;
+            let reported = Reported {
+                calls: match (stream, picks) {
+                    (Some((watcher, _)), Some((share, factor))) => {
+                        sampling::estimated_calls(item, share.min(watcher.max_share), factor)
+                    }
+                    _ => sampling::stated_calls(item, self.shares.sampling(name).share.min(max_share)),
+                },
+                has_picks: sampling::has_picks(item),
+                streams: feed.as_ref().map_or(0, |feed| feed.streams.len()),
+                syncing: regular.filter(|_| stream.is_none()),
+            };
+            let has_changed = self.shares.count(name, &reported, now);
+            // Sending the new share costs less than the reports until the next heartbeat.
+            if let Some(((watcher, _), (share, _))) = stream.zip(picks)
+                && 2.0 * self.shares.sampling(name).share < share
+            {
+                watcher.wake.notify_one();
+            }
+            if let Some(feed) = feed.filter(|_| has_changed) {
+                on_new_load(feed, name, &self.shares, &mut self.streams);
+            }
         }
         for id in ids {
             if let Some(watcher) = self.streams.get_mut(id) {
@@ -448,65 +431,93 @@ impl Feeds {
                 batch.session.inspect(|session| watcher.on_session(session.id));
             }
         }
-        all
     }
 
-    /// Adapts the shares to the rates of calls, looks for suspensions that have ended, and frees
-    /// the views.
-    ///
-    /// `is_stalled`: clients wait for answers, and report fewer calls than they make. Higher shares
-    /// would flood this node when it recovers.
-    pub(super) fn tick(&mut self, now: Instant, is_stalled: bool) {
-        let sampled = self
-            .circuits
-            .values()
-            .filter(|feed| feed.context.sampling.is_some());
-        let wanted = sampled.map(|feed| feed.calls.at(now).min(wanted_picks(feed.streams.len())));
-        let limit = sampling::fair_limit(wanted.collect());
-        for feed in self.circuits.values_mut() {
-            feed.view = None;
-            for id in &feed.suspended {
-                if let Some((watcher, index)) = self.streams.get_mut(id).zip(feed.streams.get(id)) {
-                    watcher.mark(*index, Deliver::WithHeartbeat);
-                }
+    /// Adapts the shares to the rates of calls, looks for suspensions and strains that have ended,
+    /// and frees the views. `keep`: how long a client without a stream counts after a report.
+    /// `is_stalled`: see [`Shares::tick`].
+    pub(super) fn tick(&mut self, replica: &Replica, keep: Duration, is_stalled: bool, now: Instant) {
+        self.forget_views();
+        for (id, index) in self.suspended.drain() {
+            if let Some(watcher) = self.streams.get_mut(&id) {
+                watcher.mark(index, Deliver::WithHeartbeat);
             }
-            let picks = wanted_picks(feed.streams.len()).min(limit);
-            if let Some(sampling) = feed
-                .context
-                .sampling
-                .filter(|sampling| is_stalled && sampling.share < 1.0)
-            {
-                feed.calls
-                    .add((picks / sampling.share - feed.calls.at(now)).max(0.0), now);
+        }
+        self.strained.retain(|name, until| {
+            let Some(feed) = self.circuits.get_mut(name) else {
+                return false;
+            };
+            if now < *until {
+                return true;
             }
-            if feed
-                .context
-                .sampling
-                .as_mut()
-                .is_some_and(|sampling| sampling.update(feed.calls.at(now), picks))
-            {
-                feed.mark(&mut self.streams, Deliver::WithHeartbeat);
+            *until = now + STRAIN_TIME;
+            let is_strained = replica.read(|machine| call_window::is_strained(machine, name));
+            if !is_strained {
+                feed.mark_reporting(&mut self.streams);
+            }
+            is_strained
+        });
+        self.clients.expire(keep, now);
+        for name in self.shares.tick(self.crowd().syncing, keep, is_stalled, now) {
+            if let Some(feed) = self.circuits.get_mut(&name) {
+                on_new_load(feed, &name, &self.shares, &mut self.streams);
             }
         }
     }
 
     pub(super) fn is_large(&self, name: &CircuitName) -> bool {
-        self.circuits
-            .get(name)
-            .is_some_and(|feed| feed.context.sampling.is_some())
+        match self.circuits.get(name) {
+            Some(feed) => feed.is_large,
+            None => feed::are_many(self.shares.syncing(name)),
+        }
     }
 
     /// A client without a stream always picks: nobody can ask it for its next success.
-    pub(super) fn context_without_stream(&self, name: &CircuitName) -> Context {
-        let context = self
-            .circuits
-            .get(name)
-            .map(|feed| feed.context.clone())
-            .unwrap_or_default();
+    pub(super) fn context_without_stream(&self, replica: &Replica, name: &CircuitName) -> Context {
+        let sampling = self.shares.sampling(name);
         Context {
-            sampling: context.sampling.or(Some(Sampling::ALL)),
+            sampling: Some(sampling),
+            is_share_raised: sampling.share < 1.0 && raises_share(replica, name) == Some(true),
+            is_strained: self.strained.contains_key(name),
+            suspicion: self.circuits.get(name).and_then(|feed| feed.suspicion.clone()),
             changed_at: None,
-            ..context
         }
     }
+}
+
+/// Whether a view that was built for another stream is good for this one.
+fn can_share(view: &View, known: &Known, now: Instant) -> bool {
+    (known.has(view) && !view.has_stopped_clients) || now < view.built_at + VIEW_LIFETIME
+}
+
+/// Notes that a feed keeps its view. False: too many do.
+fn keep_view(with_view: &mut HashSet<Arc<CircuitName>>, name: &Arc<CircuitName>) -> bool {
+    if with_view.len() >= MAX_SHARED_VIEWS {
+        return with_view.contains(name);
+    }
+    with_view.insert(name.clone());
+    true
+}
+
+/// The share or the clients without a stream of a watched circuit have changed.
+fn on_new_load(
+    feed: &mut Feed,
+    name: &CircuitName,
+    shares: &Shares,
+    streams: &mut HashMap<StreamId, Watcher>,
+) {
+    feed.update_size(streams, shares.syncing(name));
+    if feed.is_large {
+        feed.mark(streams, Deliver::WithHeartbeat);
+    }
+}
+
+/// Whether a circuit has waited for a picked success for too long. `None`: it does not wait.
+fn raises_share(replica: &Replica, name: &CircuitName) -> Option<bool> {
+    let since = replica.read(|machine| machine.waits_since(name))?;
+    Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)
+}
+
+fn is_registered(replica: &Replica, name: &CircuitName) -> bool {
+    replica.read(|machine| machine.available(name, machine.time()).is_some())
 }

@@ -7,12 +7,18 @@
 //!
 //! Nothing here is replicated: each node paces its own clients.
 
+mod call_window;
+mod clients;
+mod feed;
 mod feeds;
+mod memory;
 mod pace;
 mod report_queue;
 mod sampling;
+mod shares;
 mod stream;
 mod view;
+mod watcher;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +34,8 @@ use brama_proto::v1;
 use brama_raft::{Replica, TokenId};
 
 use self::feeds::Feeds;
+pub(crate) use self::memory::MemoryFull;
+use self::memory::{MemoryLimit, Reservation};
 use self::pace::Pace;
 use self::report_queue::{Answer, Priority, Report, ReportQueue};
 pub(crate) use self::stream::StreamOptions;
@@ -38,16 +46,17 @@ pub(crate) use self::view::Wanted;
 const SMALL_FLEET: usize = 8;
 /// The time between two updates of the shares.
 const TICK: Duration = Duration::from_millis(250);
-/// The time between two checks of the circuits that wait for a picked success.
-const WAIT_TICK: Duration = Duration::from_millis(20);
+/// The time between two steps of the work that cannot wait for a tick.
+const FAST_TICK: Duration = Duration::from_millis(20);
 
 /// The deciding clients of this node.
 pub(crate) struct Fleet {
     replica: Replica,
-    /// Locked before the state machine.
+    /// Locked before `pace` and the state machine.
     feeds: Mutex<Feeds>,
     pace: Mutex<Pace>,
     reports: ReportQueue,
+    memory: MemoryLimit,
 }
 
 /// What a request says about its batch.
@@ -61,17 +70,21 @@ pub(crate) struct BatchOptions {
 
 impl Fleet {
     /// Also returns the task that the fleet needs. It runs until `stop` is cancelled.
+    /// `max_watch_bytes`: the memory of all streams together.
     pub(crate) fn new(
         replica: Replica,
         quorum: watch::Receiver<bool>,
+        max_watch_bytes: u64,
         stop: CancellationToken,
     ) -> (Arc<Self>, impl Future<Output = ()>) {
         let (reports, propose) = ReportQueue::new(replica.clone());
+        let memory = MemoryLimit::new(max_watch_bytes);
         let fleet = Arc::new(Self {
             replica,
-            feeds: Mutex::default(),
+            feeds: Mutex::new(Feeds::new(&memory)),
             pace: Mutex::new(Pace::new(Instant::now())),
             reports,
+            memory,
         });
         let follow = fleet.clone().follow(quorum);
         let task = async move {
@@ -86,35 +99,45 @@ impl Fleet {
         let mut applied = self.replica.applied();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut had_quorum_at = None;
-        let mut wait_ticks = tokio::time::interval(WAIT_TICK);
-        wait_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut fast_ticks = tokio::time::interval(FAST_TICK);
+        fast_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.feeds.lock().set_quorum(*quorum.borrow_and_update());
         loop {
-            let has_waiting = self.feeds.lock().has_waiting();
+            let needs_fast_tick = self.feeds.lock().needs_fast_tick();
             tokio::select! {
-                Ok(()) = applied.changed() => {
-                    self.feeds.lock().read_events(&self.replica);
-                    continue;
+                Ok(()) = applied.changed() => self.feeds.lock().read_events(&self.replica),
+                Ok(()) = quorum.changed() => {
+                    let has_quorum = *quorum.borrow_and_update();
+                    let mut feeds = self.feeds.lock();
+                    // The first message with a quorum has the views that have changed meanwhile.
+                    feeds.read_events(&self.replica);
+                    feeds.set_quorum(has_quorum);
                 }
-                _ = wait_ticks.tick(), if has_waiting => {
-                    self.feeds.lock().check_waiting(&self.replica);
-                    continue;
-                }
-                Ok(()) = quorum.changed() => {}
+                _ = fast_ticks.tick(), if needs_fast_tick => self.feeds.lock().fast_tick(&self.replica),
                 _ = ticks.tick() => {
-                    let is_stalled = !self.replica.has_quorum() || self.pace.lock().is_slow(Instant::now());
-                    self.feeds.lock().tick(Instant::now(), is_stalled);
+                    let has_quorum = *quorum.borrow();
+                    self.tick(has_quorum);
                 }
             }
-            let has_quorum = *quorum.borrow_and_update();
-            if has_quorum {
-                had_quorum_at = Some(Instant::now());
-            }
-            let grace = self.pace.lock().quorum_grace();
-            self.feeds
-                .lock()
-                .set_quorum(has_quorum || had_quorum_at.is_some_and(|at| at.elapsed() < grace));
         }
+    }
+
+    fn tick(&self, has_quorum: bool) {
+        let now = Instant::now();
+        let (keep, is_slow) = {
+            let pace = self.pace.lock();
+            (pace.syncing_time(), pace.is_slow(now))
+        };
+        self.change_feeds(|feeds| feeds.tick(&self.replica, keep, is_slow || !has_quorum, now));
+    }
+
+    /// Changes the feeds, and passes the new number of clients to the pace.
+    fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
+        let mut feeds = self.feeds.lock();
+        let result = change(&mut feeds);
+        let mut pace = self.pace.lock();
+        (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
+        result
     }
 
     /// Proposes a batch, together with others if it can wait.
@@ -126,14 +149,14 @@ impl Fleet {
     ) -> Answer {
         let began = Instant::now();
         let max_share = self.pace().max_share;
-        let calls = self.feeds.lock().count_calls(instance, &batch, max_share, began);
+        self.change_feeds(|feeds| feeds.count_calls(&self.replica, instance, &batch, max_share, began));
         if !self.replica.read(Machine::feature_level).has_fleet_rules() {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));
         }
         let priority = Priority::of(&batch, options.can_wait);
         let hold = if options.can_wait {
-            self.pace.lock().count_report(&batch, calls, began)
+            self.pace.lock().count_report(&batch, began)
         } else {
             Duration::ZERO
         };
@@ -165,9 +188,14 @@ impl Fleet {
         sessions: &[u128],
         with_status: bool,
     ) -> Option<v1::CircuitView> {
-        let context = self.feeds.lock().context_without_stream(&wanted.name);
+        let context = self
+            .feeds
+            .lock()
+            .context_without_stream(&self.replica, &wanted.name);
         let view = view::build(&self.replica, &wanted.name, &context);
-        wanted.take(&view, &self.replica, sessions, with_status)
+        wanted
+            .known
+            .take(&wanted.name, &view, &self.replica, sessions, with_status)
     }
 
     /// The pace in the response to a `Sync`.
@@ -177,7 +205,20 @@ impl Fleet {
 
     /// The number of streams.
     pub(crate) fn clients(&self) -> usize {
-        self.pace.lock().clients
+        self.pace.lock().crowd.streams
+    }
+
+    /// Counts memory that a stream needs besides its circuits, until the result is dropped.
+    ///
+    /// # Errors
+    /// [`MemoryFull`].
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<Reservation, MemoryFull> {
+        self.memory.reserve(bytes)
+    }
+
+    /// The bytes that count for `limits.max_watch_bytes`.
+    pub(crate) fn watch_bytes(&self) -> u64 {
+        self.memory.used()
     }
 
     /// Whether so many clients use a circuit that only some of their calls are picked.

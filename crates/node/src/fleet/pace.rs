@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use brama_core::command::{ReportBatch, ReportItem};
+use brama_core::command::ReportBatch;
 use brama_proto::v1;
 
 use super::SMALL_FLEET;
-use super::sampling::{NODE_PICKS, Rate};
+use super::clients::Crowd;
+use super::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
 
 /// What a node wants to handle in a second, and the longest interval that it asks for to stay
 /// within that. With more clients, the cost grows in proportion to them.
@@ -34,8 +35,10 @@ const PERMIT_REQUESTS: Budget = Budget {
     max_ms: 5000,
 };
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
-/// Longer than an election.
-const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
+/// For heartbeats and reconnections, so many streams count as at least one client.
+const STREAMS_OF_CLIENT: usize = 8;
+/// A client without a stream counts for this long after its next regular report was due.
+const SYNCING_TIME: Duration = Duration::from_secs(5);
 /// With fewer reports a second, each is proposed at once.
 const MIN_HELD_RATE: f64 = 40.0;
 /// A report is held this long for each client and each report a second, up to [`MAX_HOLD`].
@@ -44,18 +47,18 @@ const MAX_HOLD: Duration = Duration::from_millis(100);
 /// If reports take longer, the interval of regular ones grows in proportion.
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 const MAX_SLOWDOWN: f64 = 4.0;
-/// After a flood of picks, `max_share` applies until heartbeats have brought the new shares.
+/// After a flood of picks, `max_share` applies for this long.
 const FLOOD_TIME: Duration = Duration::from_secs(4);
 
 /// The clients and the load of this node.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// The number of streams.
-    pub(super) clients: usize,
-    /// The reports that can wait, those of them with picked calls, and their calls.
+    pub(super) crowd: Crowd,
+    /// The `max_share` during a flood of picks.
+    pub(super) flood_share: f64,
+    /// The reports that can wait, and those of them with picked calls.
     reports: Rate,
     picks: Rate,
-    calls: Rate,
     flood_until: Instant,
     /// A moving average of the time that reports take.
     latency: Duration,
@@ -65,29 +68,27 @@ impl Pace {
     pub(super) fn new(now: Instant) -> Self {
         let rate = Rate::new(Duration::from_millis(200), now);
         Self {
-            clients: 0,
+            crowd: Crowd::default(),
+            flood_share: 1.0,
             reports: rate,
             picks: rate,
-            calls: rate,
             flood_until: now,
             latency: Duration::ZERO,
         }
     }
 
-    /// Counts a report that can wait, and returns for how long. `calls`: those that it stands for.
-    pub(super) fn count_report(&mut self, batch: &ReportBatch, calls: f64, now: Instant) -> Duration {
+    /// Counts a report that can wait, and returns for how long.
+    pub(super) fn count_report(&mut self, batch: &ReportBatch, now: Instant) -> Duration {
         self.reports.add(1.0, now);
-        self.calls.add(calls, now);
-        let mut picked = batch.items.iter().filter_map(ReportItem::picked);
-        if picked.any(|calls| calls.calls() > 0) {
+        if batch.items.iter().any(sampling::has_picks) {
             self.picks.add(1.0, now);
-            if self.picks.at(now) > 3.0 * NODE_PICKS {
+            if self.picks.at(now) > BUSY_PICKS + QUIET_PICKS {
                 self.flood_until = now + FLOOD_TIME;
             }
         }
         match self.reports.at(now) {
             rate if rate < MIN_HELD_RATE => Duration::ZERO,
-            rate => HOLD_STEP.mul_f64(rate + self.clients as f64).min(MAX_HOLD),
+            rate => HOLD_STEP.mul_f64(rate + self.reporters() as f64).min(MAX_HOLD),
         }
     }
 
@@ -102,42 +103,55 @@ impl Pace {
 
     /// `heartbeat_ms`: what the client wants.
     pub(super) fn message(&self, heartbeat_ms: u32, now: Instant) -> v1::Pace {
-        let slowdown = self.latency.div_duration_f64(SLOW_REPORT).min(MAX_SLOWDOWN);
-        let mut report_ms = self.interval_ms(&REGULAR_REPORTS);
-        if slowdown > 1.0 && report_ms > 0 {
-            report_ms = (f64::from(report_ms.max(1000)) * slowdown) as u32;
-        }
-        // A power of two, so that it rarely changes.
-        let in_flood = || {
-            (NODE_PICKS / self.calls.at(now).max(NODE_PICKS))
-                .log2()
-                .ceil()
-                .exp2()
-        };
         v1::Pace {
-            report_ms,
-            max_share: if now < self.flood_until { in_flood() } else { 1.0 },
-            heartbeat_ms: heartbeat_ms.max(self.interval_ms(&HEARTBEATS)),
-            spread_ms: self.interval_ms(&RECONNECTS),
+            report_ms: self.report_ms(),
+            max_share: if now < self.flood_until {
+                self.flood_share
+            } else {
+                1.0
+            },
+            heartbeat_ms: heartbeat_ms.max(HEARTBEATS.interval_ms(self.watchers())),
+            spread_ms: RECONNECTS.interval_ms(self.watchers()),
         }
     }
 
     pub(super) fn permit_pause_ms(&self) -> u32 {
-        self.interval_ms(&PERMIT_REQUESTS).max(MIN_PERMIT_PAUSE_MS)
+        PERMIT_REQUESTS
+            .interval_ms(self.reporters())
+            .max(MIN_PERMIT_PAUSE_MS)
     }
 
-    /// How long streams do not say that the quorum is lost. Otherwise thousands of clients would
-    /// change their nodes in each election.
-    pub(super) fn quorum_grace(&self) -> Duration {
-        (Duration::from_millis(self.interval_ms(&RECONNECTS).into()) * 10).min(MAX_QUORUM_GRACE)
+    /// How long a client without a stream counts after a report.
+    pub(super) fn syncing_time(&self) -> Duration {
+        SYNCING_TIME + Duration::from_millis(self.report_ms().into())
     }
 
+    fn report_ms(&self) -> u32 {
+        let slowdown = self.latency.div_duration_f64(SLOW_REPORT).min(MAX_SLOWDOWN);
+        match REGULAR_REPORTS.interval_ms(self.reporters()) {
+            ms if slowdown > 1.0 && ms > 0 => (f64::from(ms.max(1000)) * slowdown) as u32,
+            ms => ms,
+        }
+    }
+
+    /// The clients that send reports and ask for permits.
+    fn reporters(&self) -> usize {
+        self.crowd.watching + self.crowd.syncing
+    }
+
+    /// The clients that get heartbeats.
+    fn watchers(&self) -> usize {
+        self.crowd.watching.max(self.crowd.streams / STREAMS_OF_CLIENT)
+    }
+}
+
+impl Budget {
     /// 0 for a small fleet.
-    fn interval_ms(&self, budget: &Budget) -> u32 {
-        if self.clients <= SMALL_FLEET {
+    fn interval_ms(&self, clients: usize) -> u32 {
+        if clients <= SMALL_FLEET {
             return 0;
         }
-        (self.clients * 1000 / budget.per_second).min(budget.max_ms) as u32
+        (clients * 1000 / self.per_second).min(self.max_ms) as u32
     }
 }
 
@@ -150,7 +164,11 @@ mod tests {
         let now = Instant::now();
         let report_ms = |clients, latency_ms| {
             let pace = Pace {
-                clients,
+                crowd: Crowd {
+                    streams: clients,
+                    watching: clients,
+                    syncing: 0,
+                },
                 latency: Duration::from_millis(latency_ms),
                 ..Pace::new(now)
             };

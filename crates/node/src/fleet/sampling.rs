@@ -10,8 +10,16 @@ use tokio::time::Instant;
 
 use brama_core::command::ReportItem;
 
-/// Picked calls a second that a node wants for all circuits together.
-pub(super) const NODE_PICKS: f64 = 160.0;
+/// Picked calls a second that a node wants for all circuits with more calls than they need.
+pub(super) const BUSY_PICKS: f64 = 160.0;
+/// The same for all other circuits.
+pub(super) const QUIET_PICKS: f64 = 320.0;
+/// If the shares of the circuits give more picks a second, a flood limits all shares.
+const MAX_PICKS: f64 = 1000.0;
+/// An item counts for at most this many times the calls that its picks make likely.
+const MAX_LUCK: f64 = 8.0;
+/// An item with more picks has the calls of a long time.
+const MAX_PICKS_OF_ITEM: u64 = 64;
 /// Picked calls a second that each circuit gets, however many circuits there are.
 const MIN_PICKS: f64 = 1.0;
 
@@ -40,13 +48,17 @@ impl Rate {
     pub(super) fn add(&mut self, count: f64, now: Instant) {
         (self.value, self.at) = (self.at(now) + count / self.memory, now.max(self.at));
     }
+
+    pub(super) fn raise_to(&mut self, rate: f64, now: Instant) {
+        (self.value, self.at) = (self.at(now).max(rate), now.max(self.at));
+    }
 }
 
-/// The most picks a second of one circuit, so that all stay within [`NODE_PICKS`]. Rarely called
+/// The most picks a second of one circuit, so that all stay within `budget`. Rarely called
 /// circuits get all that they want.
-pub(super) fn fair_limit(mut wanted: Vec<f64>) -> f64 {
+pub(super) fn fair_limit(mut wanted: Vec<f64>, budget: f64) -> f64 {
     wanted.sort_unstable_by(f64::total_cmp);
-    let mut left = NODE_PICKS;
+    let mut left = budget;
     for (served, picks) in wanted.iter().enumerate() {
         let each = left / (wanted.len() - served) as f64;
         if *picks > each {
@@ -54,7 +66,27 @@ pub(super) fn fair_limit(mut wanted: Vec<f64>) -> f64 {
         }
         left -= picks;
     }
-    NODE_PICKS
+    budget
+}
+
+/// The limit for all shares that keeps their picks within [`MAX_PICKS`]. A power of two, so that it
+/// rarely changes. `circuits`: the calls a second and the share of each.
+pub(super) fn flood_share(circuits: &[(f64, f64)]) -> f64 {
+    let picks = |limit: f64| {
+        circuits
+            .iter()
+            .map(|(calls, share)| calls * share.min(limit))
+            .sum::<f64>()
+    };
+    let mut limit = 1.0;
+    while picks(limit) > MAX_PICKS {
+        limit /= 2.0;
+    }
+    limit
+}
+
+pub(super) fn has_picks(item: &ReportItem) -> bool {
+    item.picked().is_some_and(|picked| picked.calls() > 0)
 }
 
 /// The number of calls for which the picked ones of an item stand. The others are reported much
@@ -67,14 +99,31 @@ pub(super) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64
     }
 }
 
+/// The calls of an item whose client has a share that this node does not know. `share`: the current
+/// one. It limits the result, so that an item with the calls of a long time does little.
+pub(super) fn stated_calls(item: &ReportItem, share: f64) -> f64 {
+    let calls = item.summary.sample().calls as f64;
+    match item.picked() {
+        _ if item.generation == Some(0) => 0.0,
+        Some(picked) => calls.min(MAX_LUCK * (picked.calls().min(MAX_PICKS_OF_ITEM) + 1) as f64 / share),
+        None => calls,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn busy_circuits_share_what_rare_ones_leave() {
-        assert_eq!(fair_limit(vec![100.0, 3.0]), NODE_PICKS);
-        assert_eq!(fair_limit([vec![100.0; 10], vec![5.0; 20]].concat()), 6.0);
-        assert_eq!(fair_limit(vec![100.0; 10_000]), MIN_PICKS);
+        assert_eq!(fair_limit(vec![100.0, 3.0], 160.0), 160.0);
+        assert_eq!(fair_limit([vec![100.0; 10], vec![5.0; 20]].concat(), 160.0), 6.0);
+        assert_eq!(fair_limit(vec![100.0; 10_000], 160.0), MIN_PICKS);
+    }
+
+    #[test]
+    fn only_the_number_of_circuits_limits_all_shares() {
+        assert_eq!(flood_share(&[(1e6, 1e-5), (10.0, 1.0)]), 1.0);
+        assert_eq!(flood_share(&vec![(1.0, 1.0); 3000]), 0.25);
     }
 }

@@ -1,24 +1,27 @@
 //! The views of this node, and which of them a client has. [`brama_proto::view`] builds them.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
+
+use tokio::time::Instant;
 
 use brama_core::CircuitName;
 use brama_core::event::Event;
-use brama_core::name::cut;
 use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
 use brama_raft::Replica;
 
-/// No tag of a node is longer.
-const MAX_TAG_BYTES: usize = 64;
+use super::call_window;
 
 /// What a view depends on besides the replicated state.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Context {
     /// `None`: a small fleet.
     pub(super) sampling: Option<Sampling>,
     /// Whether the circuit waits for a picked success, and gets more picks for that.
     pub(super) is_share_raised: bool,
+    /// Whether its window of calls was strained a moment ago. See [`call_window`].
+    pub(super) is_strained: bool,
     /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
     /// has the stopped clients.
     pub(super) suspicion: Option<Arc<Event>>,
@@ -36,48 +39,91 @@ pub(super) struct View {
     unregistered_at: Option<u64>,
     /// Whether the views of single clients can have a suspension.
     pub(super) has_stopped_clients: bool,
+    /// Whether it has rates in a window of calls, and whether that is strained.
+    pub(super) has_call_window: bool,
+    pub(super) is_strained: bool,
+    pub(super) built_at: Instant,
 }
 
-/// What a client has of a circuit. See `WantedCircuit`.
+/// A circuit of a request. See `WantedCircuit`.
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) name: CircuitName,
-    tag: String,
-    pub(super) seen: Option<u64>,
+    pub(super) known: Known,
+    pub(super) has_any_view: bool,
+}
+
+/// What a client has of a circuit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Known {
+    /// `None`: it has no view, or none of a node.
+    tag: Option<NonZeroU64>,
+    /// `u64::MAX`: it never had the circuit.
+    seen: u64,
     /// The `share` and the `failure_factor` of the client.
-    pub(super) picks: Option<(f64, f64)>,
+    picks: Option<(f32, f32)>,
     /// Whether its view has a suspension from the replicated state.
     pub(super) has_suspension: bool,
+}
+
+/// The number that a tag of [`view::tag`] spells.
+fn parse_tag(tag: &str) -> Option<NonZeroU64> {
+    NonZeroU64::new(u64::from_str_radix(tag, 16).ok()?)
 }
 
 impl Wanted {
     pub(crate) fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
         Self {
             name,
-            tag: cut(tag, MAX_TAG_BYTES).to_owned(),
-            seen: (seen > 0).then_some(seen),
-            picks: None,
-            has_suspension: false,
+            known: Known {
+                tag: parse_tag(tag),
+                seen: if seen > 0 { seen } else { u64::MAX },
+                picks: None,
+                has_suspension: false,
+            },
+            has_any_view: !tag.is_empty(),
         }
-    }
-
-    pub(super) fn has_any_view(&self) -> bool {
-        !self.tag.is_empty()
     }
 
     /// Whether the client had the circuit before somebody unregistered it at this revision.
     pub(crate) fn was_unregistered(&self, at: Option<u64>) -> bool {
-        at.zip(self.seen).is_some_and(|(at, seen)| at > seen)
+        self.known.was_unregistered(at)
+    }
+}
+
+impl Known {
+    /// For a stream that begins at this revision: its client learns of later unregistrations.
+    pub(super) fn or_seen_at(self, revision: u64) -> Self {
+        let seen = if self.seen == u64::MAX {
+            revision
+        } else {
+            self.seen
+        };
+        Self { seen, ..self }
+    }
+
+    fn was_unregistered(&self, at: Option<u64>) -> bool {
+        at.is_some_and(|at| at > self.seen)
+    }
+
+    /// The `share` and the `failure_factor` of the client.
+    pub(super) fn picks(&self) -> Option<(f64, f64)> {
+        self.picks.map(|(share, factor)| (share.into(), factor.into()))
     }
 
     pub(super) fn has(&self, view: &View) -> bool {
-        self.tag == view.message.tag
+        self.has_tag(&view.message.tag)
+    }
+
+    fn has_tag(&self, tag: &str) -> bool {
+        self.tag.is_some() && self.tag == parse_tag(tag)
     }
 
     /// The message for the client, unless it has the view. `sessions`: those of the client, as far
     /// as this node knows them.
     pub(super) fn take(
         &mut self,
+        name: &CircuitName,
         view: &View,
         replica: &Replica,
         sessions: &[u128],
@@ -86,16 +132,16 @@ impl Wanted {
         self.picks = view
             .message
             .report
-            .and_then(|report| Some((report.share?, report.failure_factor)));
-        let suspended = view.suspended(replica, &self.name, sessions);
+            .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
+        let suspended = view.suspended(replica, name, sessions);
         self.has_suspension = suspended.is_some();
-        if self.tag == suspended.as_ref().unwrap_or(&view.message).tag {
+        if self.has_tag(&suspended.as_ref().unwrap_or(&view.message).tag) {
             return None;
         }
         let message = suspended.unwrap_or_else(|| view.message.clone());
-        self.tag.clone_from(&message.tag);
+        self.tag = parse_tag(&message.tag);
         if view.status.is_some() {
-            self.seen = Some(message.revision);
+            self.seen = message.revision;
         }
         Some(v1::CircuitView {
             status: view.status.as_ref().filter(|_| with_status).cloned(),
@@ -132,26 +178,29 @@ pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) ->
             sampling
         }
     };
-    let (mut message, cluster, unregistered_at, has_stopped_clients) = replica.read(|machine| {
-        let message = view::of_machine(machine, name, now, context.sampling.map(raise));
-        let is_missing = message.status.is_none();
-        let unregistered_at = machine.unregistered_at(name).filter(|_| is_missing);
-        let cluster = machine.cluster_id().map(|id| id.0);
-        (
+    let (mut built, cluster) = replica.read(|machine| {
+        let mut message = view::of_machine(machine, name, now, context.sampling.map(raise));
+        let has_call_window = message.report.is_some_and(|report| report.every_calls > 0);
+        let is_strained = has_call_window && (context.is_strained || call_window::is_strained(machine, name));
+        if has_call_window && !is_strained {
+            call_window::relax(&mut message, machine, name);
+        }
+        let built = View {
+            unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),
             message,
-            cluster,
-            unregistered_at,
-            machine.has_stopped_clients(name),
-        )
+            status: None,
+            has_stopped_clients: machine.has_stopped_clients(name),
+            has_call_window,
+            is_strained,
+            built_at: Instant::now(),
+        };
+        (built, machine.cluster_id().map(|id| id.0))
     });
+    let message = &mut built.message;
     if let Some(event) = &context.suspicion {
-        message.suspension = view::suspension(event, &message, now);
+        message.suspension = view::suspension(event, message, now);
     }
-    message.tag = view::tag(&message, (cluster, context.changed_at, unregistered_at));
-    View {
-        status: message.status.take(),
-        message,
-        unregistered_at,
-        has_stopped_clients,
-    }
+    message.tag = view::tag(message, (cluster, context.changed_at, built.unregistered_at));
+    built.status = message.status.take();
+    built
 }

@@ -82,6 +82,11 @@ pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet) -> fmt::Resu
         fleet.clients(),
     )?;
     encoder.gauge(
+        "brama_fleet_watch_bytes",
+        "Memory of watched circuits that counts for limits.max_watch_bytes",
+        fleet.watch_bytes(),
+    )?;
+    encoder.gauge(
         "brama_fleet_report_interval_seconds",
         "Shortest interval of regular reports that this node asks for",
         f64::from(fleet.pace().report_ms) / 1000.0,

@@ -2,7 +2,7 @@
 //!
 //! A report costs a lock and a lookup for each item. Everything else happens when somebody asks.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::access::Origin;
 
 /// A reader locks one part at a time, so that reports wait only briefly.
 const SHARDS: usize = 16;
-/// Clients of a node, pairs of a client and a circuit, and circuits of one client.
+/// Clients of a node, pairs of a client and a reported circuit, and such circuits of one client.
 const MAX_CLIENTS: usize = 32_000;
 const MAX_USES: usize = 256_000;
-const MAX_USES_OF_CLIENT: usize = 2000;
+const MAX_USES_OF_CLIENT: usize = 10_000;
 /// The newest sessions of a client that are remembered.
 const MAX_SESSIONS: usize = 4;
 const MAX_REASON_BYTES: usize = 200;
@@ -57,7 +57,10 @@ struct Client {
     token: Box<str>,
     address: Option<IpAddr>,
     is_encrypted: bool,
-    streams: u32,
+    /// The circuits of each stream. The limit for the memory of streams includes them.
+    streams: Vec<WatchedNames>,
+    /// When it last reported more circuits than one client may have.
+    full_at: Option<ClusterTime>,
     contact_at: ClusterTime,
     dropped_outcomes: u64,
     /// With the last batch of each. The newest is last.
@@ -65,15 +68,24 @@ struct Client {
     uses: HashMap<CircuitName, Use>,
 }
 
+/// Sorted, and without duplicates.
+type WatchedNames = Arc<[Arc<CircuitName>]>;
+
 /// The calls of one client through one circuit.
 #[derive(Default)]
 struct Use {
     used_at: ClusterTime,
     /// Calls, failures and rejected calls in the minute of `used_at`, and in the one before.
     minutes: [[u32; 3]; 2],
-    is_watched: bool,
     failed: Option<Box<Failed>>,
 }
+
+/// A circuit that a client only watches.
+static UNUSED: Use = Use {
+    used_at: ClusterTime::from_micros(0),
+    minutes: [[0; 3]; 2],
+    failed: None,
+};
 
 struct Failed {
     total: u64,
@@ -96,6 +108,7 @@ pub(crate) struct ClientQuery {
 pub(crate) struct WatchGuard {
     clients: Clients,
     id: u64,
+    names: WatchedNames,
 }
 
 /// The same on all nodes. It includes the token, so nobody changes the entry of another's client.
@@ -149,7 +162,7 @@ impl Clients {
             .items
             .iter()
             .filter(|item| counts_all || item.summary.failures > 0);
-        shard.use_circuits(id, items.map(|item| (&item.name, item)), now, Use::count);
+        shard.count_items(id, items, now);
     }
 
     /// The last sessions with which a client has reported to this node, the newest at the end.
@@ -163,25 +176,26 @@ impl Clients {
         sessions.iter().map(|session| session.id).collect()
     }
 
-    /// Records a stream of these circuits.
-    pub(crate) fn watch<'a>(
+    /// Records a stream of these circuits, each of which occurs once.
+    pub(crate) fn watch(
         &self,
         origin: &Origin,
         info: &v1::ClientInfo,
-        names: impl Iterator<Item = &'a CircuitName>,
+        mut names: Vec<Arc<CircuitName>>,
         now: ClusterTime,
     ) -> Option<WatchGuard> {
+        names.sort_unstable();
+        let names = WatchedNames::from(names);
         let id = id_of(origin, Some(info), None);
         let mut shard = self.shard(id).lock();
-        let client = shard.contact(id, origin, Some(info), now)?;
-        client.streams += 1;
-        client.uses.values_mut().for_each(|used| used.is_watched = false);
-        shard.use_circuits(id, names.map(|name| (name, ())), now, |used, ()| {
-            used.is_watched = true
-        });
+        shard
+            .contact(id, origin, Some(info), now)?
+            .streams
+            .push(names.clone());
         Some(WatchGuard {
             clients: self.clone(),
             id,
+            names,
         })
     }
 
@@ -193,11 +207,12 @@ impl Clients {
                 shard.clients.len() > MAX_CLIENTS / SHARDS * 3 / 4 || shard.uses > MAX_USES / SHARDS * 3 / 4;
             let keep_ms = if is_crowded { CONNECTED_MS } else { KEEP_MS };
             shard.clients.retain(|_, client| {
-                let is_watching = client.streams > 0;
-                client.uses.retain(|_, used| {
-                    (is_watching && used.is_watched) || used.used_at.ms_until(now) < keep_ms
-                });
-                is_watching || client.contact_at.ms_until(now) < keep_ms
+                let streams = &client.streams;
+                client
+                    .uses
+                    .retain(|name, used| used.used_at.ms_until(now) < keep_ms || is_watched(streams, name));
+                client.full_at.take_if(|at| at.ms_until(now) > CONNECTED_MS);
+                !streams.is_empty() || client.contact_at.ms_until(now) < keep_ms
             });
             shard.uses = shard.clients.values().map(|client| client.uses.len()).sum();
             shard.full_at.take_if(|at| at.ms_until(now) > CONNECTED_MS);
@@ -223,12 +238,14 @@ impl Clients {
             {
                 if !query.by_circuit {
                     let message = client.message(*id, query, now);
+                    response.incomplete |= client.lacks_circuits(query, message.is_some());
                     response
                         .clients
                         .extend(message.map(|message| v1::Client { node_id, ..message }));
                     continue;
                 }
-                for (name, used) in client.uses.iter().filter(|(name, _)| query.includes(name)) {
+                for (name, used) in client.circuits().filter(|(name, _)| query.includes(name)) {
+                    response.incomplete |= client.full_at.is_some();
                     let entry = uses.entry(name.clone()).or_default();
                     entry.clients.push(*id);
                     add_calls(&mut entry.recent, Some(used.recent(now)));
@@ -248,9 +265,14 @@ impl Clients {
 impl Drop for WatchGuard {
     fn drop(&mut self) {
         if let Some(client) = self.clients.shard(self.id).lock().clients.get_mut(&self.id) {
-            client.streams -= 1;
+            client.streams.retain(|names| !Arc::ptr_eq(names, &self.names));
         }
     }
+}
+
+fn is_watched(streams: &[WatchedNames], name: &CircuitName) -> bool {
+    let has_name = |names: &WatchedNames| names.binary_search_by(|other| (**other).cmp(name)).is_ok();
+    streams.iter().any(has_name)
 }
 
 impl ClientQuery {
@@ -265,7 +287,9 @@ impl ClientQuery {
         let is_listed = match self.session {
             Some(id) => client.sessions.iter().any(|session| session.id == id),
             None => {
-                self.name.is_some() || client.streams > 0 || client.contact_at.ms_until(now) < CONNECTED_MS
+                self.name.is_some()
+                    || !client.streams.is_empty()
+                    || client.contact_at.ms_until(now) < CONNECTED_MS
             }
         };
         is_listed
@@ -300,7 +324,8 @@ impl Shard {
                 token: origin.token().into(),
                 address: None,
                 is_encrypted: false,
-                streams: 0,
+                streams: Vec::new(),
+                full_at: None,
                 contact_at: now,
                 dropped_outcomes: 0,
                 sessions: Vec::new(),
@@ -314,23 +339,21 @@ impl Shard {
         Some(client)
     }
 
-    fn use_circuits<'a, T>(
-        &mut self,
-        id: u64,
-        circuits: impl Iterator<Item = (&'a CircuitName, T)>,
-        now: ClusterTime,
-        change: impl Fn(&mut Use, T),
-    ) {
+    fn count_items<'a>(&mut self, id: u64, items: impl Iterator<Item = &'a ReportItem>, now: ClusterTime) {
         let Some(client) = self.clients.get_mut(&id) else {
             return;
         };
-        for (name, value) in circuits {
-            let has_room = self.uses < MAX_USES / SHARDS && client.uses.len() < MAX_USES_OF_CLIENT;
-            let used = match client.uses.get_mut(name) {
+        for item in items {
+            let is_full = client.uses.len() >= MAX_USES_OF_CLIENT;
+            let used = match client.uses.get_mut(&item.name) {
                 Some(used) => used,
-                None if has_room => {
+                None if is_full => {
+                    client.full_at = Some(now);
+                    continue;
+                }
+                None if self.uses < MAX_USES / SHARDS => {
                     self.uses += 1;
-                    client.uses.entry(name.clone()).or_default()
+                    client.uses.entry(item.name.clone()).or_default()
                 }
                 None => {
                     self.full_at = Some(now);
@@ -338,7 +361,7 @@ impl Shard {
                 }
             };
             (used.minutes, used.used_at) = (used.minutes_at(now), used.used_at.max(now));
-            change(used, value);
+            used.count(item);
         }
     }
 }
@@ -359,13 +382,39 @@ impl Client {
         true
     }
 
+    /// The circuits that it reports or watches, each once.
+    fn circuits(&self) -> impl Iterator<Item = (&CircuitName, &Use)> {
+        let mut seen = HashSet::new();
+        let watched = self
+            .streams
+            .iter()
+            .flat_map(|names| names.iter())
+            .map(|name| &**name);
+        let unused = watched.filter(move |name| {
+            !self.uses.contains_key(*name) && (self.streams.len() == 1 || seen.insert(*name))
+        });
+        self.uses.iter().chain(unused.map(|name| (name, &UNUSED)))
+    }
+
+    /// Whether the answer to a query can lack calls of this client. `is_listed`: it has the client.
+    fn lacks_circuits(&self, query: &ClientQuery, is_listed: bool) -> bool {
+        self.full_at.is_some()
+            && query
+                .name
+                .as_ref()
+                .map_or(is_listed, |name| !self.uses.contains_key(name))
+    }
+
     /// `None`: it uses no circuit that the query includes.
     fn message(&self, id: u64, query: &ClientQuery, now: ClusterTime) -> Option<v1::Client> {
-        let named = query.name.as_ref().and_then(|name| self.uses.get_key_value(name));
+        let named = query.name.as_ref().and_then(|name| {
+            let unused = || is_watched(&self.streams, name).then_some(&UNUSED);
+            Some((name, self.uses.get(name).or_else(unused)?))
+        });
         let all = query
             .name
             .is_none()
-            .then(|| self.uses.iter())
+            .then(|| self.circuits())
             .into_iter()
             .flatten();
         let (mut message, mut failed) = (v1::Client::default(), None::<&Failed>);
@@ -383,7 +432,7 @@ impl Client {
         message.id = format!("{id:016x}");
         message.service = self.service.to_string();
         message.encrypted = self.is_encrypted;
-        message.watching = self.streams > 0;
+        message.watching = !self.streams.is_empty();
         message.last_contact_at = Some(convert::timestamp(self.contact_at));
         message.dropped_outcomes = self.dropped_outcomes;
         message.last_failure_at = failed.map(|failed| convert::timestamp(failed.last_at));
@@ -526,7 +575,7 @@ mod tests {
     fn a_client_is_listed_while_it_watches_and_forgotten_later() {
         let clients = Clients::default();
         let name = CircuitName::new(None, "a").unwrap();
-        let stream = clients.watch(&Origin::current(), &info(1), [&name].into_iter(), at(0));
+        let stream = clients.watch(&Origin::current(), &info(1), vec![Arc::new(name)], at(0));
         let listed = || clients.read(&ClientQuery::default(), 1, at(5000)).clients;
         clients.sweep(at(5000));
         assert_eq!(listed()[0].circuits, 1);
@@ -534,6 +583,23 @@ mod tests {
         assert_eq!(listed(), []);
         clients.sweep(at(5000));
         assert!(clients.shards.iter().all(|shard| shard.lock().clients.is_empty()));
+    }
+
+    #[test]
+    fn a_client_has_the_circuits_of_all_its_streams() {
+        let (clients, origin) = (Clients::default(), Origin::current());
+        let watch = |numbers: std::ops::Range<usize>| {
+            let name = |number: usize| Arc::new(CircuitName::new(None, &number.to_string()).unwrap());
+            clients.watch(&origin, &info(1), numbers.map(name).collect(), at(0))
+        };
+        let mut streams = vec![watch(0..1000), watch(1000..2000), watch(1500..2500)];
+        clients.record(&origin, Some(&info(1)), Some(&failure(7, 1)), at(0));
+        for circuits in [2500, 2000, 1000] {
+            clients.sweep(at(5000));
+            let answer = clients.read(&ClientQuery::default(), 1, at(5000));
+            assert_eq!((answer.clients[0].circuits, answer.incomplete), (circuits, false));
+            streams.pop();
+        }
     }
 
     #[test]
@@ -550,6 +616,11 @@ mod tests {
         }
         assert_eq!(read(0).clients[0].circuits as usize, MAX_USES_OF_CLIENT);
         assert!(read(0).incomplete);
+        let of_others = ClientQuery {
+            service: Some("other".to_owned()),
+            ..Default::default()
+        };
+        assert!(!clients.read(&of_others, 1, at(0)).incomplete);
         for instance in 0..MAX_CLIENTS * 5 / 4 {
             clients.record(&origin, Some(&info(instance)), None, at(0));
         }

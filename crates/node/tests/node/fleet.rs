@@ -2,9 +2,14 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod pacing;
+mod streams;
+
 use brama_proto::v1;
 use brama_proto::v1::fleet_client::FleetClient;
+use futures::future::join_all;
 use serde_json::{Value, json};
+use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 
 use crate::common::http::{send, send_json};
@@ -12,20 +17,31 @@ use crate::common::{Subscriber, TestCluster, name, next, within};
 
 const SYNC: &str = "/v1/client/sync";
 
-async fn watch(cluster: &TestCluster, node: usize) -> Streaming<v1::SyncResponse> {
-    let mut client = FleetClient::connect(format!("http://{}", cluster.address(node)))
-        .await
-        .unwrap();
-    let circuits = vec![v1::WantedCircuit {
-        name: Some(name("a")),
+async fn connect(cluster: &TestCluster, node: usize) -> FleetClient<Channel> {
+    let address = format!("http://{}", cluster.address(node));
+    FleetClient::connect(address).await.unwrap()
+}
+
+fn request_of(instance: &str, names: impl IntoIterator<Item = v1::CircuitName>) -> v1::SyncRequest {
+    let wanted = |name| v1::WantedCircuit {
+        name: Some(name),
         ..Default::default()
-    }];
-    client
-        .watch(v1::SyncRequest {
-            circuits,
-            heartbeat_ms: 100,
+    };
+    v1::SyncRequest {
+        client: Some(v1::ClientInfo {
+            instance: instance.to_owned(),
             ..Default::default()
-        })
+        }),
+        circuits: names.into_iter().map(wanted).collect(),
+        heartbeat_ms: 100,
+        ..Default::default()
+    }
+}
+
+async fn watch(cluster: &TestCluster, node: usize) -> Streaming<v1::SyncResponse> {
+    let mut client = connect(cluster, node).await;
+    client
+        .watch(request_of("", [name("a")]))
         .await
         .unwrap()
         .into_inner()
@@ -58,7 +74,7 @@ async fn only_a_small_fleet_is_told_of_a_stray_failure() {
     cluster.fail(1, &name("a")).await;
     assert!(view(&mut first).await.report.unwrap().next_success);
 
-    let _others = futures::future::join_all((0..8).map(|_| watch(&cluster, 0))).await;
+    let _others = join_all((0..8).map(|_| watch(&cluster, 0))).await;
     assert_eq!(view(&mut first).await.report.unwrap().share, Some(1.0));
     cluster.succeed(1, &name("a")).await;
     for _ in 0..5 {
@@ -137,7 +153,7 @@ async fn a_learner_serves_clients_and_forwards_their_reports() {
     let mut stream = watch(&cluster, learner).await;
     while view(&mut stream).await.admit() != v1::Admit::All {}
     let report = json!({"can_wait": true, "items": [{"name": {"identifier": "a"}, "outcomes": ["success"]}]});
-    futures::future::join_all((0..100).map(|_| sync(&cluster, learner, &report))).await;
+    join_all((0..100).map(|_| sync(&cluster, learner, &report))).await;
     assert_eq!(cluster.open(0, &name("a")).await.totals.unwrap().successes, 100);
     assert_eq!(view(&mut stream).await.admit(), v1::Admit::None);
     cluster.stop().await;

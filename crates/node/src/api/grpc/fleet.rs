@@ -25,7 +25,7 @@ use super::report_stream::error_response;
 use super::{MAX_TIMEOUT, open};
 use crate::access::Origin;
 use crate::api::{Api, MAX_CATCH_UP, unexpected};
-use crate::fleet::{BatchOptions, StreamOptions, Wanted};
+use crate::fleet::{BatchOptions, MemoryFull, StreamOptions, Wanted};
 use crate::{access, errors};
 
 const MAX_PERMITS: usize = 16;
@@ -81,14 +81,20 @@ impl Fleet for Api {
 
     async fn watch(&self, request: Request<v1::SyncRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let slot = self.subscriber_slot()?;
+        // A node that is starting lets its callers wait, and thousands come at once.
+        let waiting = self
+            .fleet
+            .reserve(decoded_bytes(request.get_ref()))
+            .map_err(no_memory)?;
         let (mut request, _) = self.open_of_client(request).await?;
+        drop(waiting);
         if !request.items.is_empty() || !request.acquire.is_empty() {
             return Err(errors::invalid(
                 "items",
                 "and acquire must be empty: send them with Sync",
             ));
         }
-        let Circuits { wanted, mut refused } = self.wanted_circuits(&mut request);
+        let Circuits { wanted, refused } = self.wanted_circuits(&mut request);
         let sessions = self.sessions_of(&request);
         let client = request.client.unwrap_or_default();
         let [instance, service, host, version] =
@@ -108,27 +114,24 @@ impl Fleet for Api {
                 ms => ms.clamp(50, 10_000),
             },
             with_status: request.with_status,
+            refused,
         };
-        let names = wanted.iter().map(|(wanted, _)| &wanted.name);
+        let wanted = wanted.into_iter().map(|(wanted, _)| wanted).collect();
+        let (views, names) = self
+            .fleet
+            .watch(instance, sessions, wanted, options)
+            .map_err(no_memory)?;
         let listed = self
             .monitor
             .clients
             .watch(&Origin::current(), &client, names, self.replica.now());
-        let views = self.fleet.watch(
-            instance,
-            sessions,
-            wanted.into_iter().map(|(wanted, _)| wanted).collect(),
-            options,
-        );
         let api = self.clone();
         let messages = futures::stream::unfold(views, async |mut views| Some((views.next().await, views)))
-            .map(move |(mut message, revision)| {
+            .map(move |next| {
                 let _while_streaming = &listed;
+                let (mut message, revision) = next.map_err(no_memory)?;
                 slot.position().set(revision);
                 message.header = api.header(revision);
-                if message.has_quorum {
-                    message.views.append(&mut refused);
-                }
                 Ok(message)
             })
             // A token of its own, because each poll locks it.
@@ -375,6 +378,15 @@ impl Api {
             answer: answer.ok(),
         }
     }
+}
+
+/// About the memory of a request for a stream.
+fn decoded_bytes(request: &v1::SyncRequest) -> usize {
+    request.encoded_len() + request.circuits.capacity() * size_of::<v1::WantedCircuit>()
+}
+
+fn no_memory(full: MemoryFull) -> Status {
+    errors::limit_reached(ErrorReason::TooManySubscribers, full.limit, full.to_string())
 }
 
 fn allowed_name(name: Option<&v1::CircuitName>) -> Result<CircuitName, Status> {

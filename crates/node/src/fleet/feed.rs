@@ -1,0 +1,152 @@
+//! One watched circuit: its streams, and what its events mean for them.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use brama_core::event::{Event, EventKind, EventSubkind};
+
+use super::SMALL_FLEET;
+use super::clients::ClientId;
+use super::feeds::StreamId;
+use super::view::View;
+use super::watcher::{Deliver, Watcher};
+
+/// More streams are a large fleet, whoever has opened them.
+const MAX_SMALL_STREAMS: usize = 8 * SMALL_FLEET;
+
+#[derive(Debug, Default)]
+pub(super) struct Feed {
+    /// With the index of the circuit in each stream.
+    pub(super) streams: HashMap<StreamId, usize>,
+    /// Whether so many clients use the circuit that only some of their calls are picked.
+    pub(super) is_large: bool,
+    /// The revision of the last change.
+    pub(super) changed_at: u64,
+    /// The last `reporter_suspect` event below feature level 8.
+    pub(super) suspicion: Option<Arc<Event>>,
+    /// The last view, until it may have changed.
+    pub(super) view: Option<Arc<View>>,
+    /// Of the last view.
+    pub(super) has_call_window: bool,
+    /// The epoch of the last event, if the circuit had no consecutive failures after it.
+    without_run: Option<u32>,
+}
+
+/// What new events mean for the streams of a circuit.
+#[derive(Default)]
+pub(super) struct News {
+    pub(super) changes_view: bool,
+    /// The sessions that have begun a pause.
+    pub(super) stopped: HashSet<u128>,
+    /// Whether the circuit of a large fleet has a run of failures.
+    pub(super) has_run: bool,
+}
+
+impl Feed {
+    pub(super) fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
+        self.mark_each(streams, |_| Some(when));
+    }
+
+    /// Marks the streams for a change of `report` that thousands of clients need not know at once.
+    pub(super) fn mark_reporting(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
+        let is_few = self.streams.len() <= MAX_SMALL_STREAMS;
+        self.mark(
+            streams,
+            if is_few {
+                Deliver::Now
+            } else {
+                Deliver::WithHeartbeat
+            },
+        );
+    }
+
+    /// Marks the streams for which `when` returns a time.
+    fn mark_each(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        when: impl Fn(&Watcher) -> Option<Deliver>,
+    ) {
+        self.view = None;
+        for (id, index) in &self.streams {
+            if let Some(watcher) = streams.get_mut(id)
+                && let Some(when) = when(watcher)
+            {
+                watcher.mark(*index, when);
+            }
+        }
+    }
+
+    /// Marks the streams of stopped clients, and those that can belong to one. In a large fleet,
+    /// the latter can be thousands, and a stopped client has its view from its report.
+    pub(super) fn mark_stopped(&mut self, streams: &mut HashMap<StreamId, Watcher>, stopped: &HashSet<u128>) {
+        let unknown = if self.is_large {
+            Deliver::WithHeartbeat
+        } else {
+            Deliver::Now
+        };
+        self.mark_each(streams, |watcher| match watcher.sessions.as_slice() {
+            [] => Some(unknown),
+            sessions => sessions
+                .iter()
+                .any(|id| stopped.contains(id))
+                .then_some(Deliver::Now),
+        });
+    }
+
+    pub(super) fn remove_stream(&mut self, id: StreamId) {
+        self.streams.remove(&id);
+        // Otherwise one stream could keep the memory of thousands that have ended.
+        if self.streams.len() < self.streams.capacity() / 3 {
+            self.streams.shrink_to_fit();
+        }
+    }
+
+    /// Begins or ends sampling after a client has come or gone. `syncing`: the clients that report
+    /// the circuit without watching it.
+    pub(super) fn update_size(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        syncing: impl Iterator<Item = ClientId>,
+    ) {
+        let watching = self.streams.keys().filter_map(|id| Some(streams.get(id)?.client));
+        let is_large = self.streams.len() > MAX_SMALL_STREAMS || are_many(watching.chain(syncing));
+        if std::mem::replace(&mut self.is_large, is_large) != is_large {
+            self.mark(streams, Deliver::Now);
+        }
+    }
+
+    /// `has_fleet_rules`: whether the replicated state has the stopped clients.
+    pub(super) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
+        let had_run = self.without_run != Some(epoch);
+        self.without_run = (event.failure_count == 0).then_some(epoch);
+        if event.is_report() {
+            news.changes_view |= !self.is_large && (had_run || event.failure_count > 0);
+            news.has_run = self.is_large && event.failure_count > 0;
+            return;
+        }
+        match (event.kind, event.subkind) {
+            (EventKind::ProbeGranted | EventKind::ProbeExpired, _) => return,
+            (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
+            (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
+                let details = event.details.iter();
+                return news.stopped.extend(details.flat_map(|details| &details.suspects));
+            }
+            (_, Some(EventSubkind::ReporterSuspect)) => self.suspicion = Some(Arc::new(event.clone())),
+            (_, Some(EventSubkind::ModeChanged)) => self.suspicion = None,
+            _ => {}
+        }
+        self.changed_at = event.revision;
+        news.changes_view = true;
+    }
+}
+
+/// Whether these are more clients than a small fleet. A client can occur several times.
+pub(super) fn are_many(mut clients: impl Iterator<Item = ClientId>) -> bool {
+    let mut distinct = Vec::new();
+    clients.any(|client| {
+        if !distinct.contains(&client) {
+            distinct.push(client);
+        }
+        distinct.len() > SMALL_FLEET
+    })
+}
