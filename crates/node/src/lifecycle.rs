@@ -221,7 +221,12 @@ impl Node {
         let (set_quorum, quorum) = watch::channel(false);
         let notifier = EventNotifier::new();
         // It stops with the timers, after the calls in flight.
-        let (fleet, serve_fleet) = Fleet::new(replica.clone(), quorum.clone(), node.stop_timers.clone());
+        let (fleet, serve_fleet) = Fleet::new(
+            replica.clone(),
+            quorum.clone(),
+            config.limits.max_watch_bytes,
+            node.stop_timers.clone(),
+        );
         let checks = Arc::new(Health {
             replica: replica.clone(),
             stopping: node.stop_monitors.clone(),
