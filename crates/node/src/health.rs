@@ -17,6 +17,8 @@ use crate::access;
 /// responded for this long. They are probed twice a second. The value is much longer than any
 /// apply, any snapshot and any pause of a busy machine.
 const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// The time between two looks of [`log_lag`].
+const LAG_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A health check.
 #[derive(Clone, Copy, Debug)]
@@ -165,14 +167,50 @@ impl Health {
     }
 
     fn quorum(&self) -> Option<String> {
-        let quorum = self.replica.has_quorum();
-        (!quorum).then(|| "this node cannot reach a majority of the cluster".into())
+        if !self.replica.reaches_majority() {
+            return Some("this node cannot reach a majority of the cluster".into());
+        }
+        let lag = self.replica.lag();
+        lag.is_behind.then(|| match lag.age {
+            Some(age) => format!("this node is behind the cluster: its state can be {age:.1?} old"),
+            None => "this node has not yet caught up with the cluster".into(),
+        })
     }
 
     fn shutdown(&self) -> Option<String> {
         self.stopping
             .is_cancelled()
             .then(|| "this node is stopping".into())
+    }
+}
+
+/// Logs when the node falls behind, and when it has caught up. Runs until it is dropped.
+pub(crate) async fn log_lag(replica: Replica) {
+    // Without a majority, no node knows its lag. One that has not caught up yet is starting.
+    let is_behind = || {
+        let lag = replica.lag();
+        lag.is_behind && lag.age.is_some() && replica.reaches_majority()
+    };
+    loop {
+        tokio::time::sleep(LAG_INTERVAL).await;
+        if !is_behind() {
+            continue;
+        }
+        // After an election, each node needs a moment to ask the new leader.
+        let since = tokio::time::Instant::now();
+        tokio::time::sleep(LAG_INTERVAL).await;
+        if !is_behind() {
+            continue;
+        }
+        tracing::warn!(
+            disk = %replica.disk_state(),
+            "this node is behind the cluster, and sends its clients to other nodes: check its disk, its load, \
+             and its connection to the leader"
+        );
+        while replica.lag().is_behind {
+            tokio::time::sleep(LAG_INTERVAL).await;
+        }
+        tracing::info!(after = ?since.elapsed(), "this node has caught up with the cluster");
     }
 }
 
@@ -184,7 +222,7 @@ pub(crate) async fn advise_without_majority(replica: Replica, election_timeout: 
     loop {
         tokio::time::sleep(election_timeout).await;
         let now = tokio::time::Instant::now();
-        if replica.has_quorum() || replica.status().members.is_empty() {
+        if replica.reaches_majority() || replica.status().members.is_empty() {
             due = now + patience;
         } else if now >= due {
             due = now + Duration::from_secs(600);

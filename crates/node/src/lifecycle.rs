@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join3};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
-use crate::health::{Health, advise_without_majority};
+use crate::health::{Health, advise_without_majority, log_lag};
 use crate::history::NodeHistory;
 use crate::metrics::{Metrics, Sources};
 use crate::security::{Security, SecurityError};
@@ -124,7 +124,7 @@ pub struct Node {
     /// Closes all client connections, even with calls in flight.
     cut_connections: CancellationToken,
     history: NodeHistory,
-    /// Health checks, and the comparison of the configuration with the replicated settings.
+    /// Health checks, and the tasks of [`Node::spawn_monitor`].
     monitors: TaskTracker,
     server: TaskTracker,
     /// Timers and the event notifier.
@@ -295,8 +295,6 @@ impl Node {
         let monitor = monitor_health(checks, health, set_ready, set_quorum, node.stop_monitors.clone());
         node.monitors
             .spawn(replica.supervise("health", node.stop_monitors.clone(), monitor));
-        node.monitors
-            .spawn(node.stop_monitors.clone().run_until_cancelled_owned(sample));
         let deliver = webhooks::run(
             replica.clone(),
             config.cluster.name.as_str().into(),
@@ -304,17 +302,17 @@ impl Node {
         );
         node.tasks
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
-        let certificates = security.follow_files(node.stop_monitors.clone());
-        node.monitors.spawn(certificates);
-        node.monitors.spawn(history.run(node.stop_monitors.clone()));
+        node.spawn_monitor("monitor", sample);
+        node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
+        node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));
+        node.spawn_monitor("backups", backups);
         let advice = advise_without_majority(replica.clone(), config.raft.election_timeout_max);
-        for task in [backups.boxed(), advice.boxed()] {
-            node.monitors
-                .spawn(node.stop_monitors.clone().run_until_cancelled_owned(task));
-        }
-        let compare = warn_of_ignored_settings(replica, config);
-        node.monitors
-            .spawn(node.stop_monitors.clone().run_until_cancelled_owned(compare));
+        let warnings = join3(
+            advice,
+            log_lag(replica.clone()),
+            warn_of_ignored_settings(replica, config),
+        );
+        node.spawn_monitor("warnings", warnings.map(drop));
         Ok(node)
     }
 
@@ -378,7 +376,7 @@ impl Node {
     }
 
     /// Completes when every health check passes for the first time: the node has recovered its
-    /// state and reaches a majority. Never completes if the node is stopped before.
+    /// state, reaches a majority and is not behind. Never completes if the node is stopped before.
     pub async fn ready(&self) {
         let mut ready = self.ready.clone();
         let is_ready = ready.wait_for(|ready| *ready).await.is_ok();
@@ -395,6 +393,15 @@ impl Node {
     /// Its consensus and state.
     pub fn replica(&self) -> &Replica {
         &self.replica
+    }
+
+    /// Runs a task until the node begins to stop. It may return if it has nothing to do, like
+    /// backups that are turned off. If it panics, the node fails.
+    fn spawn_monitor(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let task = task.then(|()| std::future::pending::<()>()).boxed();
+        let stop = self.stop_monitors.clone();
+        let task = stop.clone().run_until_cancelled_owned(task).map(drop);
+        self.monitors.spawn(self.replica.supervise(name, stop, task));
     }
 
     fn serve(
@@ -466,7 +473,7 @@ async fn monitor_health(
     tokio::select! {
         () = monitor => {}
         () = stop.cancelled() => {}
-        _ = replica.failed() => {}
+        _ = replica.failed() => drop(set_quorum.send(false)),
     }
     set_status(&health, ServingStatus::NotServing).await;
 }

@@ -21,6 +21,9 @@ async fn a_node_fails_with_any_task_that_it_needs() {
     let whole = cluster.node(0);
     let names = whole.replica().supervised_tasks();
     assert!(names.len() > 12, "{names:?}");
+    for name in ["certificates", "backups", "history repair", "monitor"] {
+        assert!(names.contains(&name), "{name} is not in {names:?}");
+    }
     whole.stop(STOP_TIMEOUT).await;
     assert_eq!(whole.replica().failure(), None, "a stopped node has not failed");
     for chunk in names.chunks(4) {

@@ -71,8 +71,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// `normalize` finds circuits with similar names, `quorum` says whether this node can reach a
-    /// majority, and `end_streams` ends all streams.
+    /// `normalize` finds circuits with similar names, `quorum` follows
+    /// [`Replica::has_quorum`], and `end_streams` ends all streams.
     #[allow(clippy::too_many_arguments, reason = "each is another part of the node")]
     pub(crate) fn new(
         replica: Replica,
@@ -137,6 +137,7 @@ impl Api {
     fn header(&self, revision: u64) -> Option<v1::ResponseHeader> {
         Some(v1::ResponseHeader {
             cluster_time: Some(convert::timestamp(self.replica.now())),
+            stale: (!self.replica.has_quorum()).then_some(true),
             ..self.report_header(revision)
         })
     }
@@ -149,6 +150,7 @@ impl Api {
             node_id: self.replica.node_id(),
             revision,
             cluster_time: None,
+            stale: None,
         }
     }
 

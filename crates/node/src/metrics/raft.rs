@@ -9,6 +9,7 @@ use super::encoder::Encoder;
 pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica) -> fmt::Result {
     let status = replica.status();
     let figures = replica.stats();
+    let (reaches_majority, lag) = (replica.reaches_majority(), replica.lag());
     let leads = replica.leadership().borrow().term.is_some();
     encoder.gauge(
         "brama_raft_is_leader",
@@ -18,12 +19,23 @@ pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica) -> fmt::Result
     encoder.gauge(
         "brama_raft_has_leader",
         "Whether this node knows the leader",
-        status.leader_id.is_some() && status.has_quorum,
+        status.leader_id.is_some() && reaches_majority,
     )?;
     encoder.gauge(
         "brama_raft_has_quorum",
         "Whether this node can reach a majority",
-        status.has_quorum,
+        reaches_majority,
+    )?;
+    encoder.gauge(
+        "brama_raft_is_behind",
+        "Whether this node reaches a majority, but sends clients away because its state is too old",
+        reaches_majority && lag.is_behind,
+    )?;
+    encoder.gauges(
+        "brama_raft_lag_seconds",
+        "The state of this node has everything that was committed this long ago; up to 0.5 if it keeps up",
+        [],
+        lag.age.map(|age| ([""; 0], age)),
     )?;
     encoder.gauge("brama_raft_term", "Current term of this node", status.term)?;
     encoder.counter(

@@ -68,7 +68,7 @@ async fn a_node_without_a_majority_serves_local_reads_only() {
         assert_eq!(answer.sequence, expected);
     }
 
-    // Local reads succeed.
+    // Local reads succeed, and say that they can be out of date.
     let asked = v1::AvailableRequest {
         name: known(),
         consistency: None,
@@ -87,6 +87,7 @@ async fn a_node_without_a_majority_serves_local_reads_only() {
     };
     let listed = client.list(with_timeout(asked)).await.unwrap().into_inner();
     assert_eq!(listed.circuits.len(), 1, "the rejected write has changed nothing");
+    assert_eq!(listed.header.unwrap().stale, Some(true));
     let status = cluster.cluster(lone).status(v1::ClusterStatusRequest {}).await;
     assert!(!status.unwrap().into_inner().has_quorum);
 

@@ -565,6 +565,10 @@ pub struct ResponseHeader {
     /// clock of the client. Absent in responses to reports.
     #[prost(message, optional, tag = "4")]
     pub cluster_time: ::core::option::Option<::prost_types::Timestamp>,
+    /// True while the node is behind or reaches no majority, and otherwise absent. A local read can
+    /// then be out of date: use another node. Absent in responses to reports.
+    #[prost(bool, optional, tag = "5")]
+    pub stale: ::core::option::Option<bool>,
 }
 /// A token, without its secret text.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3012,7 +3016,8 @@ pub mod subscribe_response {
 pub struct Progress {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    /// Whether the node is in contact with a leader that has a majority.
+    /// Whether the node is in contact with a leader that has a majority, and is at most 2 seconds
+    /// behind it. False: other nodes can have newer events.
     #[prost(bool, tag = "2")]
     pub has_quorum: bool,
     #[prost(message, optional, tag = "3")]
@@ -3786,7 +3791,8 @@ pub struct ClusterStatusResponse {
     pub term: u64,
     #[prost(uint64, optional, tag = "5")]
     pub leader_id: ::core::option::Option<u64>,
-    /// Whether the node is in contact with a leader that has a majority.
+    /// Whether the node is in contact with a leader that has a majority, and is at most 2 seconds
+    /// behind it.
     #[prost(bool, tag = "6")]
     pub has_quorum: bool,
     /// The newest log index on disk, committed, applied, in the newest snapshot, and purged.

@@ -1,10 +1,12 @@
-//! Whether this node is connected to a majority.
+//! Whether this node is connected to a majority, and keeps up with it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::lag::LagTracker;
 
 /// What this node knows about the majority. Cheap to clone.
 ///
@@ -16,15 +18,17 @@ pub(crate) struct Quorum {
     patience: Duration,
     leader_has_it: Arc<AtomicBool>,
     heard: Arc<Mutex<Option<Instant>>>,
+    lag: Arc<Mutex<LagTracker>>,
 }
 
 impl Quorum {
-    /// `timeout` is how long a contact counts: the longest election timeout.
+    /// `patience` is how long a contact counts: the longest election timeout.
     pub(crate) fn new(patience: Duration) -> Self {
         Self {
             patience,
             leader_has_it: Arc::default(),
             heard: Arc::default(),
+            lag: Arc::new(Mutex::new(LagTracker::new(patience))),
         }
     }
 
@@ -41,6 +45,11 @@ impl Quorum {
     /// On a follower: call when a message from a leader with a majority arrives.
     pub(crate) fn heard_leader(&self) {
         *self.heard.lock() = Some(Instant::now());
+    }
+
+    /// What the leader has said about the committed log.
+    pub(crate) fn lag(&self) -> MutexGuard<'_, LagTracker> {
+        self.lag.lock()
     }
 
     /// Whether this node is connected to a majority.

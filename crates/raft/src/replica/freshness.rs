@@ -1,0 +1,92 @@
+//! Whether clients can rely on the state of this node. [`crate::consensus::lag`] has the rule.
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use brama_proto::internal as pb;
+use pb::forward_request::Request;
+use pb::forward_response::Response;
+
+use super::Replica;
+use crate::consensus::lag::{Lag, MAX_AGE, PROBE_EVERY};
+use crate::consensus::leader::KnownLeader;
+use crate::consensus::read_index::ReadIndex;
+use crate::network::peers::ChannelKind;
+
+/// The pause after a request without a read index.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+impl Replica {
+    /// Whether clients can rely on the local state: this node reaches a majority, is not behind
+    /// (see [`Replica::lag`]), and has not failed.
+    pub fn has_quorum(&self) -> bool {
+        self.reaches_majority() && !self.lag().is_behind && self.failure().is_none()
+    }
+
+    /// Whether this node leads a majority, or follows a leader that does. Becomes false at the
+    /// latest one (longest) election timeout after the contact was lost.
+    pub fn reaches_majority(&self) -> bool {
+        self.parts.quorum.has_it()
+    }
+
+    /// How old the local state can be. A node is behind if it may lack what was committed more than
+    /// 2 seconds ago, or lacks an entry and has no space for it. The time also runs while consensus
+    /// is stuck.
+    pub fn lag(&self) -> Lag {
+        let applied = self.parts.state.applied().borrow().index;
+        let accepts_entries = self.disk_state().keeps_up();
+        let mut tracker = self.parts.quorum.lag();
+        tracker.update(applied, accepts_entries, Instant::now())
+    }
+
+    /// Asks for the read index until the node stops. A new leader is asked at once.
+    pub(super) async fn measure_lag(self) {
+        let mut leader = self.parts.leader.subscribe();
+        let measure = async {
+            loop {
+                let known = leader.borrow_and_update().clone();
+                tokio::select! {
+                    biased;
+                    Ok(()) = leader.changed() => {}
+                    () = self.probe_and_pause(known) => {}
+                }
+            }
+        };
+        self.parts.node.stop.run_until_cancelled(measure).await;
+    }
+
+    async fn probe_and_pause(&self, leader: KnownLeader) {
+        let asked_at = Instant::now();
+        let pause = match tokio::time::timeout(MAX_AGE, self.ask_for_read_index(leader)).await {
+            Ok(Some(index)) => {
+                self.parts.quorum.lag().record(asked_at, index);
+                // The result must not depend on how often others ask for it.
+                self.lag();
+                PROBE_EVERY.saturating_sub(asked_at.elapsed())
+            }
+            Ok(None) | Err(_) => RETRY_PAUSE,
+        };
+        tokio::time::sleep(pause).await;
+    }
+
+    /// Uses the connection of heartbeats. In the forwarder, the request would wait behind commands,
+    /// and a cluster that commits slowly would make all followers look behind.
+    async fn ask_for_read_index(&self, leader: KnownLeader) -> ReadIndex {
+        let (id, member) = leader?;
+        if id == self.node_id() {
+            return self.parts.proposer.read_index.get().await;
+        }
+        let client = self.parts.peers.client(id, &member, ChannelKind::Heartbeat);
+        // The leader answers only while the stream is open, so `sender` lives to the end.
+        let (sender, requests) = mpsc::channel(1);
+        let request = Some(Request::ReadIndex(true));
+        sender.try_send(pb::ForwardRequest { id: 1, request }).ok()?;
+        let responses = client.ok()?.forward(ReceiverStream::new(requests)).await.ok()?;
+        match responses.into_inner().message().await.ok()??.response? {
+            Response::ReadIndex(index) => Some(index),
+            _ => None,
+        }
+    }
+}
