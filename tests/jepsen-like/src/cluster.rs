@@ -75,6 +75,7 @@ pub struct Cluster {
     /// By position; empty if the data is in the folder. After `nodes`, so that the nodes are killed
     /// before their disks are removed.
     disks: Vec<Disk>,
+    disk_mib: Option<u32>,
     /// By position, like `disks`.
     lossy: Vec<LossyMount>,
     /// Reserves the ports of the nodes, if they run on loopback.
@@ -131,6 +132,7 @@ impl Cluster {
         let mut cluster = Self {
             nodes: Vec::new(),
             disks: Vec::new(),
+            disk_mib: options.disk_mib,
             lossy: Vec::new(),
             ports: Vec::new(),
             folder,
@@ -148,13 +150,6 @@ impl Cluster {
             cluster.define(id, env.map(|(_, env)| env.clone()).unwrap_or_default())?;
         }
         let origin = Origin::members(cluster.specs());
-        if let Some(mib) = options.disk_mib {
-            for node in &cluster.nodes {
-                let image = node.spec.folder.join("disk.image");
-                let disk = tokio::task::block_in_place(|| Disk::make(&image, &node.data_dir(), mib))?;
-                cluster.disks.push(disk);
-            }
-        }
         if let Some(mib) = options.lossy_mib {
             for node in &cluster.nodes {
                 cluster.lossy.push(LossyMount::new(&node.data_dir(), mib)?);
@@ -415,6 +410,11 @@ impl Cluster {
                 node(spec)
             }
         };
+        if let Some(mib) = self.disk_mib {
+            let image = node.spec.folder.join("disk.image");
+            let disk = tokio::task::block_in_place(|| Disk::make(&image, &node.data_dir(), mib))?;
+            self.disks.push(disk);
+        }
         self.nodes.push(node);
         Ok(())
     }

@@ -25,6 +25,7 @@
 
 pub mod check;
 pub mod circuits;
+mod claims;
 pub mod cluster;
 pub mod controls;
 pub mod disk;

@@ -193,6 +193,12 @@ impl Run {
             let circuits = self.circuits.clone();
             views.spawn(view_watcher::watch(node.clone(), circuits, working.clone()));
         }
+        let mut claimed = JoinSet::new();
+        claimed.spawn(crate::claims::record(
+            self.cluster.connect()?,
+            *clock,
+            working.clone(),
+        ));
         let mut first = self.client(0, &history)?;
         first
             .set_global_expiry()
@@ -343,6 +349,9 @@ impl Run {
         findings.merge(delivered);
         findings.merge(observed.findings);
         findings.merge(check::all(&evidence));
+        let claims = claimed.join_all().await.concat();
+        let max_age = check::freshness::max_age();
+        findings.merge(check::freshness::check(&evidence.events, &claims, max_age));
         // With a short log, events can be missing. The line above reports that.
         if evidence.events.keys().next_back() == Some(&(evidence.events.len() as u64)) {
             findings.merge(check::views::check(&evidence, &views.join_all().await.concat()));

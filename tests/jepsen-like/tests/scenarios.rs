@@ -47,6 +47,7 @@ tests! {
     a_leader_hands_over_on_sigterm: "sigterm",
     nodes_are_replaced_and_one_without_its_data_is_rejected: "membership",
     a_node_survives_a_full_disk: "full-disk --seconds 1 --seed 1",
+    clients_leave_a_node_that_is_behind: "behind --short --clients 10",
     acknowledged_reports_survive_power_cuts: "power --times 2 --singles 1 --seed 1",
     acknowledged_reports_survive_disks_that_tear_unsynced_writes:
         "lossy-power --times 4 --singles 1 --stride 7 --seed 1",

@@ -24,11 +24,13 @@
 //!   exactly what the events say.
 //! - `synced` finds the exact revisions of batches of `Fleet.Sync`, for the checks above.
 //! - [`views`] (G7): the views of `Fleet.Watch` show what the events say, and miss no change.
+//! - [`freshness`] (G16): a node with `has_quorum` has all but the newest events.
 //! - [`figures`]: how many operations ran, and whether each kind succeeded during a fault.
 
 mod bulk;
 mod effects;
 pub mod figures;
+pub mod freshness;
 mod levels;
 mod lifetimes;
 mod linear;

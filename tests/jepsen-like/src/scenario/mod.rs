@@ -10,12 +10,13 @@
 //! programs that use the same toolkit.
 //!
 //! The help of `brama-faults` lists all scenarios. The documentation of each module names the
-//! guarantees that it tests (G1 to G15, see `docs/correctness.md`).
+//! guarantees that it tests (G1 to G16, see `docs/correctness.md`).
 
 mod requirement;
 
 // The scenarios. They are declared here and not by the macro below, because rustfmt formats only
 // modules that it can see.
+mod behind;
 mod busy;
 mod churn;
 mod clocks;
@@ -139,6 +140,7 @@ scenarios! {
     Upgrade(upgrade) needs OldRelease,
     Revocation(revocation) needs Hosts,
     FullDisk(full_disk) needs Disks,
+    Behind(behind) needs DisksAndHosts,
     Power(power) needs Disks,
     Starved(starved) needs ControlGroups,
     LossyPower(lossy_power) needs LossyDisks,

@@ -17,6 +17,8 @@ pub enum Requirement {
     Hosts,
     /// Root, for images of file systems.
     Disks,
+    /// Both of these.
+    DisksAndHosts,
     /// Root and `/dev/fuse`.
     LossyDisks,
     /// Root, for limits of CPU time.
@@ -45,6 +47,7 @@ impl Requirement {
                 possible(Disk::is_impossible())?;
                 Disk::make(&mount.with_extension("image"), &mount, 32)?.proves_itself()
             }
+            Self::DisksAndHosts => Self::Hosts.check().and_then(|()| Self::Disks.check()),
             Self::LossyDisks => {
                 possible(LossyMount::is_impossible())?;
                 LossyMount::new(&mount, 16)?.proves_itself()
