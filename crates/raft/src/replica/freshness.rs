@@ -32,11 +32,11 @@ impl Replica {
     }
 
     /// How old the local state can be. A node is behind if it may lack what was committed more than
-    /// 2 seconds ago, or lacks an entry and has no space for it. The time also runs while consensus
-    /// is stuck.
+    /// 2 seconds ago, or lacks an entry that its disk cannot take. The time also runs while
+    /// consensus is stuck.
     pub fn lag(&self) -> Lag {
         let applied = self.parts.state.applied().borrow().index;
-        let accepts_entries = self.disk_state().keeps_up();
+        let accepts_entries = self.disk_state().serves() || self.parts.log.has_capacity();
         let mut tracker = self.parts.quorum.lag();
         tracker.update(applied, accepts_entries, Instant::now())
     }
