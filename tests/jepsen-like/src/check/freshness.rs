@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn a_claim_without_an_old_event_is_found() {
-        let events = BTreeMap::from([(7, SeenEvent::new(Default::default(), 1000))]);
+        let events = BTreeMap::from([(7, SeenEvent::new(brama_proto::v1::Event::default(), 1000))]);
         let found = |asked, revision| {
             let node = 1;
             check(

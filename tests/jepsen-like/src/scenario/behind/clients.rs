@@ -78,7 +78,7 @@ impl Watchers {
         let began = Instant::now();
         let has_state = |circuit: &Circuit| circuit.known_state() == Some(state);
         let obey = async || {
-            // A client starts its tasks in the runtime in which it is used, and connects from there.
+            // A client starts its tasks in the runtime that uses it, and connects from there.
             let _on_host = self.host.enter();
             self.circuits.iter().all(has_state)
         };

@@ -39,6 +39,9 @@ pub struct Arguments {
     /// Only one cause for each role
     #[arg(long)]
     short: bool,
+    /// Only this cause
+    #[arg(long)]
+    cause: Option<Cause>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +51,7 @@ enum Role {
     Learner,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Cause {
     FullDisk,
     HungDisk,
@@ -72,13 +75,16 @@ const STEPS: [(Role, Cause); 10] = [
     (Role::Leader, Cause::FullDisk),
 ];
 
-pub(super) async fn run(Arguments { clients, short }: Arguments) -> Result<Findings> {
+pub(super) async fn run(arguments: Arguments) -> Result<Findings> {
+    let Arguments { clients, short, .. } = arguments;
+    let mut chosen = STEPS[..if short { 3 } else { STEPS.len() }].to_vec();
+    chosen.retain(|(_, cause)| arguments.cause.is_none_or(|only| only == *cause));
     let hosts = Arc::new(Hosts::make(NODES as u64)?);
     // With the short log, a node that was behind needs a snapshot.
     let mut setup = Setup::plain(2)
         .disks(128)
         .set("limits", "min_free_bytes", 16 * 1024 * 1024)
-        .short_log(300, 100);
+        .short_log(50, 20);
     (setup.nodes.hosts, setup.nodes.proxies) = (Some(hosts.clone()), true);
     let mut cluster = setup.start().await?;
     cluster.join_as_learner().await?;
@@ -86,7 +92,7 @@ pub(super) async fn run(Arguments { clients, short }: Arguments) -> Result<Findi
     let mut findings = Findings::default();
     let steps = async {
         let _stop = stop.drop_guard_ref();
-        for (role, cause) in STEPS.into_iter().take(if short { 3 } else { STEPS.len() }) {
+        for (role, cause) in chosen {
             cluster.wait_until_ready().await?;
             let step = Step::new(&cluster, &host, role, cause).await?;
             if let Err(error) = step.play(clients, &mut findings).await? {
@@ -94,7 +100,7 @@ pub(super) async fn run(Arguments { clients, short }: Arguments) -> Result<Findi
                 return Ok(());
             }
         }
-        if !short {
+        if !short && arguments.cause.is_none_or(|only| only == Cause::FullDisk) {
             fill_all_disks(&cluster, &mut findings).await?;
         }
         cluster.wait_until_ready().await
