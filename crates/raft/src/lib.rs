@@ -36,6 +36,7 @@ mod supervision;
 mod time;
 pub mod types;
 
+pub use consensus::lag::Lag;
 pub use consensus::token_check::TokenId;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
 pub use membership::old_members::running_members;

@@ -1,5 +1,6 @@
 //! The node's view of consensus.
 
+mod freshness;
 mod old_names;
 mod peer_history;
 mod start;
@@ -366,12 +367,6 @@ impl Replica {
     /// Time until cluster time `at`, by this node's clock. Zero if it has passed.
     pub fn until(&self, at: ClusterTime) -> Duration {
         at.since(self.parts.clock.now())
-    }
-
-    /// Whether this node leads a majority, or follows a leader that does. Becomes false at the
-    /// latest one (longest) election timeout after the contact was lost.
-    pub fn has_quorum(&self) -> bool {
-        self.parts.quorum.has_it()
     }
 
     /// The state of this node's disk. Updated several times a second.

@@ -197,10 +197,12 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
     parts.spawn("linearizable reads", reads);
     parts.spawn_consensus_tasks();
     parts.spawn_monitors();
-    Ok(Replica {
+    let replica = Replica {
         parts: Arc::new(parts),
         token: None,
-    })
+    };
+    replica.parts.spawn("lag", replica.clone().measure_lag());
+    Ok(replica)
 }
 
 impl Parts {
