@@ -43,7 +43,7 @@ pub(crate) async fn report(node: &Node) -> Infallible {
         let status = match (was_ready, node.replica().has_quorum()) {
             (false, _) => "waiting for a majority of the cluster",
             (true, true) => "serving",
-            (true, false) => "no majority: serving only local reads",
+            (true, false) => "no majority, or behind: serving only local reads",
         };
         if std::mem::replace(&mut reported_status, status) != status {
             message.push(NotifyState::Status(status));

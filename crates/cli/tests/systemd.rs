@@ -36,7 +36,7 @@ fn a_node_reports_readiness_status_liveness_and_its_stop() {
     manager.wait_for("STATUS=serving");
 
     drop(second);
-    manager.wait_for("STATUS=no majority: serving only local reads");
+    manager.wait_for("STATUS=no majority, or behind: serving only local reads");
     manager.wait_for("WATCHDOG=1");
 
     send_signal(&first.0, "TERM");

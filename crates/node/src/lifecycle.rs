@@ -31,6 +31,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use brama_core::FeatureLevel;
 use brama_core::command::Bootstrap;
+use brama_core::limits::Limits;
 use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
 
 use crate::DESCRIPTORS;
@@ -503,8 +504,17 @@ async fn warn_of_ignored_settings(replica: Replica, config: Config) {
              use `brama configure` to change them"
         );
     }
-    if limits != config.limits.cluster {
-        tracing::warn!("ignoring [limits] of this node's configuration: the cluster was created with others");
+    let (configured, built_in) = (config.limits.cluster.named(), Limits::default().named());
+    for (((name, limit), (_, configured)), (_, built_in)) in
+        limits.named().into_iter().zip(configured).zip(built_in)
+    {
+        // A limit that an admin has raised needs no line in the configuration.
+        if limit < configured || (limit != configured && configured != built_in) {
+            tracing::warn!(
+                "ignoring [limits] of this node's configuration: {name} of the cluster is {limit}, not \
+                 {configured}; use `brama cluster limits` to change it"
+            );
+        }
     }
 }
 

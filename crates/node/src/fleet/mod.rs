@@ -23,6 +23,7 @@ mod watcher;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -102,16 +103,25 @@ impl Fleet {
         let mut fast_ticks = tokio::time::interval(FAST_TICK);
         fast_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.feeds.lock().set_quorum(*quorum.borrow_and_update());
+        // When the streams learn that the quorum is lost.
+        let mut lost_at = None;
         loop {
             let needs_fast_tick = self.feeds.lock().needs_fast_tick();
             tokio::select! {
                 Ok(()) = applied.changed() => self.feeds.lock().read_events(&self.replica),
                 Ok(()) = quorum.changed() => {
                     let has_quorum = *quorum.borrow_and_update();
-                    let mut feeds = self.feeds.lock();
-                    // The first message with a quorum has the views that have changed meanwhile.
-                    feeds.read_events(&self.replica);
-                    feeds.set_quorum(has_quorum);
+                    lost_at = (!has_quorum).then(|| Instant::now() + self.pace.lock().quorum_grace());
+                    if has_quorum {
+                        let mut feeds = self.feeds.lock();
+                        // The first message has the views that have changed meanwhile.
+                        feeds.read_events(&self.replica);
+                        feeds.set_quorum(true);
+                    }
+                }
+                Some(()) = OptionFuture::from(lost_at.map(tokio::time::sleep_until)) => {
+                    lost_at = None;
+                    self.feeds.lock().set_quorum(false);
                 }
                 _ = fast_ticks.tick(), if needs_fast_tick => self.feeds.lock().fast_tick(&self.replica),
                 _ = ticks.tick() => {

@@ -35,6 +35,11 @@ const PERMIT_REQUESTS: Budget = Budget {
     max_ms: 5000,
 };
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
+/// So many clients learn at once that their node has no quorum.
+const CLIENTS_WITHOUT_GRACE: usize = 100;
+/// Each further client delays that by this time, up to a time that is longer than an election.
+const GRACE_PER_CLIENT: Duration = Duration::from_millis(10);
+const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
 /// For heartbeats and reconnections, so many streams count as at least one client.
 const STREAMS_OF_CLIENT: usize = 8;
 /// A client without a stream counts for this long after its next regular report was due.
@@ -121,6 +126,13 @@ impl Pace {
             .max(MIN_PERMIT_PAUSE_MS)
     }
 
+    /// How long streams do not say that the quorum is lost. Otherwise thousands of clients would
+    /// change their nodes in each election, and whenever a crowded node is a little late.
+    pub(super) fn quorum_grace(&self) -> Duration {
+        let crowd = self.watchers().saturating_sub(CLIENTS_WITHOUT_GRACE);
+        (GRACE_PER_CLIENT * crowd as u32).min(MAX_QUORUM_GRACE)
+    }
+
     /// How long a client without a stream counts after a report.
     pub(super) fn syncing_time(&self) -> Duration {
         SYNCING_TIME + Duration::from_millis(self.report_ms().into())
@@ -158,6 +170,16 @@ impl Budget {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_crowded_node_delays_the_news_of_a_lost_quorum() {
+        let grace_ms = |clients| {
+            let mut pace = Pace::new(Instant::now());
+            (pace.crowd.streams, pace.crowd.watching) = (clients, clients);
+            pace.quorum_grace().as_millis()
+        };
+        assert_eq!([0, 100, 200, 5000].map(grace_ms), [0, 0, 1000, 5000]);
+    }
 
     #[test]
     fn regular_reports_slow_down_with_clients_and_with_load() {

@@ -64,8 +64,9 @@ impl Monitor {
                     monitor.clients.sweep(monitor.replica.now());
                 }
             });
-            if let Err(error) = work.await {
-                tracing::debug!(%error, "cannot sample the traffic");
+            // Any other error means that the runtime is ending.
+            if let Err(Ok(panic)) = work.await.map_err(tokio::task::JoinError::try_into_panic) {
+                std::panic::resume_unwind(panic);
             }
         }
     }

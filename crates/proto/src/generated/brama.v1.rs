@@ -3174,7 +3174,7 @@ pub enum EventType {
     TokenCreated = 24,
     /// token_revoked: see `token`
     TokenRevoked = 25,
-    /// cluster_changed: an administrator changes members or leadership. The reason says how.
+    /// cluster_changed: an administrator changes members, leadership or limits. See `reason`.
     ClusterChanged = 26,
 }
 impl EventType {

@@ -72,6 +72,8 @@ impl Fleet for Api {
             self.session_warning(revision.and(session)),
             self.policy_warning(&circuits.ignored),
         ];
+        // Before the views, so that they are at least as new as this says.
+        let has_quorum = self.replica.has_quorum();
         let mut views = circuits.refused;
         views.extend(
             circuits
@@ -81,7 +83,7 @@ impl Fleet for Api {
         );
         Ok(Response::new(v1::SyncResponse {
             header: self.header(revision.unwrap_or_else(|| self.replica.read(Machine::revision))),
-            has_quorum: *self.quorum.borrow() || self.replica.has_quorum(),
+            has_quorum,
             pace: Some(self.fleet.pace()),
             views,
             results,
