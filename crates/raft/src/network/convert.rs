@@ -90,11 +90,15 @@ pub(crate) fn append_to_pb(
     leader_has_quorum: bool,
     acknowledged: Vec<pb::Acknowledged>,
 ) -> pb::AppendRequest {
+    // On several threads, a stream of an earlier term can read the commit of a later one
+    // (openraft#2245). A follower would take it as the commit of the entries of the earlier term.
+    let term = request.vote.leader_id.term;
+    let leader_commit = request.leader_commit.filter(|id| id.leader_id.term <= term);
     pb::AppendRequest {
         vote: Some(vote_to_pb(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_pb),
         entries: request.entries.into_iter().map(entry_to_pb).collect(),
-        leader_commit: request.leader_commit.as_ref().map(log_id_to_pb),
+        leader_commit: leader_commit.as_ref().map(log_id_to_pb),
         leader_has_quorum,
         acknowledged,
     }
@@ -176,6 +180,23 @@ mod tests {
         append_from_pb(batch(vec![level, 0, 0])).unwrap();
         let error = append_from_pb(batch(vec![level + 1, 0, 0])).unwrap_err();
         assert!(matches!(error, AppendError::Newer { index: 0, .. }), "{error}");
+    }
+
+    #[test]
+    fn a_leader_does_not_send_the_commit_of_a_later_term() {
+        let sent = |term| {
+            let request = AppendRequest {
+                vote: Vote {
+                    leader_id: LeaderId::new(5, 1),
+                    committed: true,
+                },
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: Some(log_id_from_pair(term, 9)),
+            };
+            append_to_pb(request, true, Vec::new()).leader_commit.is_some()
+        };
+        assert_eq!([4, 5, 6].map(sent), [true, true, false]);
     }
 
     #[test]
