@@ -5,6 +5,7 @@
 //! [`forwarded_requests`] executes them. [`peers`] holds the connections, and [`credentials`]
 //! identifies the nodes. [`history_service`] lets nodes copy history from each other.
 
+mod append_timeout;
 pub(crate) mod convert;
 pub(crate) mod credentials;
 pub(crate) mod forwarded_requests;
@@ -17,3 +18,4 @@ pub(crate) mod peers;
 pub(crate) mod raft_network;
 pub(crate) mod rejection;
 mod response_order;
+mod revocable;

@@ -106,8 +106,7 @@ impl Peers {
         member: &Member,
         kind: ChannelKind,
     ) -> Result<Client, tonic::transport::Error> {
-        let route = self.routes.lock().get(&id).cloned();
-        let channel = self.channel(route.as_ref().unwrap_or(&member.peer_address), kind, Some(id))?;
+        let channel = self.channel(self.key(id, member, kind))?;
         let credentials = PeerCredentials::new(self.me, id, member.incarnation, self.cluster.clone());
         Ok(PeerClient::with_interceptor(channel, credentials)
             .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
@@ -123,9 +122,7 @@ impl Peers {
         id: u64,
         member: &Member,
     ) -> Result<PeerHistoryClient, tonic::transport::Error> {
-        let route = self.routes.lock().get(&id).cloned();
-        let address = route.as_ref().unwrap_or(&member.peer_address);
-        let channel = self.channel(address, ChannelKind::History, Some(id))?;
+        let channel = self.channel(self.key(id, member, ChannelKind::History))?;
         let credentials = PeerCredentials::new(self.me, id, member.incarnation, self.cluster.clone());
         Ok(HistoryClient::with_interceptor(channel, credentials)
             .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES))
@@ -139,25 +136,32 @@ impl Peers {
         &self,
         address: &str,
     ) -> Result<PeerClient<Channel>, tonic::transport::Error> {
-        Ok(PeerClient::new(self.channel(
-            address,
-            ChannelKind::Forward,
-            None,
-        )?))
+        let key = (address.to_owned(), ChannelKind::Forward, None);
+        Ok(PeerClient::new(self.channel(key)?))
     }
 
-    fn channel(
-        &self,
-        address: &str,
-        kind: ChannelKind,
-        node: Option<u64>,
-    ) -> Result<Channel, tonic::transport::Error> {
-        let node = node.filter(|_| self.environment.authenticates_nodes());
-        let key = (address.to_owned(), kind, node);
+    /// The next client of this kind gets a new connection. The old one closes when its streams end.
+    pub(crate) fn forget_channel(&self, id: u64, member: &Member, kind: ChannelKind) {
+        let key = self.key(id, member, kind);
+        self.channels.lock().remove(&key);
+    }
+
+    fn key(&self, id: u64, member: &Member, kind: ChannelKind) -> ChannelKey {
+        let route = self.routes.lock().get(&id).cloned();
+        let address = route.unwrap_or_else(|| member.peer_address.clone());
+        (
+            address,
+            kind,
+            self.environment.authenticates_nodes().then_some(id),
+        )
+    }
+
+    fn channel(&self, key: ChannelKey) -> Result<Channel, tonic::transport::Error> {
         let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
+        let (address, _, node) = &key;
         // Without keepalive, a connection to a node that vanished would block its requests for
         // minutes.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
@@ -170,7 +174,7 @@ impl Peers {
             .initial_stream_window_size(4 * 1024 * 1024)
             .initial_connection_window_size(8 * 1024 * 1024);
         let channel = match node {
-            Some(node) => self.environment.connect_to(node, endpoint),
+            Some(node) => self.environment.connect_to(*node, endpoint),
             None => self.environment.connect(endpoint),
         };
         channels.insert(key, channel.clone());

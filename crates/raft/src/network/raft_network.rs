@@ -19,16 +19,17 @@ use openraft::raft::{
 };
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::CancellationToken;
 
 use brama_proto::internal as pb;
 
+use super::append_timeout::{self, AppendTimeout, PendingRequests};
 use super::convert::{
     append_result_from_pb, append_to_pb, log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb,
 };
 use super::peer_log::Subject;
 use super::peers::{ChannelKind, Client, Peers};
 use super::response_order::ResponseOrder;
+use super::revocable::revocable;
 use crate::consensus::quorum::Quorum;
 use crate::consistency::log_loss::AcknowledgedIndexes;
 use crate::environment::Environment;
@@ -58,6 +59,7 @@ impl Network {
             id,
             member: member.clone(),
             kind,
+            timeout: AppendTimeout::new(append_timeout::SHORTEST),
             peers: self.peers.clone(),
             acknowledged: self.acknowledged.clone(),
             quorum: self.quorum.clone(),
@@ -88,6 +90,7 @@ pub(crate) struct Connection {
     id: u64,
     member: Member,
     kind: ChannelKind,
+    timeout: AppendTimeout,
     peers: Peers,
     acknowledged: AcknowledgedIndexes,
     quorum: Quorum,
@@ -133,6 +136,18 @@ impl Connection {
                 self.id
             );
         }
+    }
+
+    /// Call when a stream had no response for `waited`. Requests that nobody reads use up the
+    /// flow-control window of their connection, so the next stream gets a new one.
+    fn on_stalled(&self, waited: Duration) {
+        tracing::warn!(
+            node = self.id,
+            address = self.member.peer_address,
+            ?waited,
+            "a node does not acknowledge log entries; sending them again on a new connection. Check its disk and its network"
+        );
+        self.peers.forget_channel(self.id, &self.member, self.kind);
     }
 
     /// The response, or an error after `timeout`, which is before openraft gives up.
@@ -198,11 +213,12 @@ impl NetStreamAppend<TypeConfig> for Connection {
                     futures::future::ready(!is_left_behind)
                 });
             let input = futures::stream::once(futures::future::ready(first)).chain(input);
+            let pending = PendingRequests::default();
+            let sent = pending.clone();
+            let input = input.inspect(move |request| sent.on_request(request));
             // The connection can keep `input` after the last response. It would then take requests
-            // away from the next stream, and the follower would miss them until the next write.
-            let ended = CancellationToken::new();
-            let input = input.take_until(ended.clone().cancelled_owned());
-            let end_on_drop = ended.drop_guard();
+            // away from the next stream, or hold a lock of openraft that the next stream needs.
+            let (input, end_on_drop) = revocable(input);
             let mut client = self.client(self.kind)?;
             let quorum = self.quorum.clone();
             // Sent once per stream. Each heartbeat has its own stream.
@@ -210,7 +226,9 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let requests = input.map(move |request| {
                 append_to_pb(request, quorum.leader_has_it(), std::mem::take(&mut acknowledged))
             });
-            let opened = self.request(option.hard_ttl(), client.append(requests)).await;
+            // On a slow link, the new stream waits behind the data of the one that has timed out.
+            let timeout = self.timeout.raised().unwrap_or(option.hard_ttl());
+            let opened = self.request(timeout, client.append(requests)).await;
             self.peers
                 .log
                 .reachability(self.id, &self.member, opened.as_ref().err());
@@ -225,6 +243,9 @@ impl NetStreamAppend<TypeConfig> for Connection {
                     Err(error)
                 }
             });
+            let results = this
+                .timeout
+                .limit(results, pending, |waited| this.on_stalled(waited));
             let results = results.filter(move |result| {
                 let _owned_by_results = &end_on_drop;
                 futures::future::ready(
