@@ -232,11 +232,20 @@ impl Peer for PeerService {
                 .fail(format!("the leader's snapshot cannot be read: {error}"));
             return Err(Status::failed_precondition(error.to_string()));
         }
+        let last_index = meta.last_log_id.map_or(0, |last| last.index);
         let response = self
             .raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await
             .map_err(internal)?;
+        // openraft skips a snapshot of entries that it knows as committed, and responds before they
+        // are durable. After a crash, this node would lack entries that it had acknowledged. The
+        // timeout of the leader ends the wait.
+        if response.vote == vote {
+            let durable = self.log.wait_until_durable(last_index);
+            let durable = self.node.stop.run_until_cancelled(durable).await;
+            durable.ok_or_else(|| Status::unavailable("the node is stopping"))?;
+        }
         Ok(Response::new(pb::SnapshotResponse {
             vote: Some(vote_to_pb(&response.vote)),
         }))

@@ -8,4 +8,5 @@ mod common;
 mod consistency;
 mod disk;
 mod restored;
+mod stalls;
 mod upgrade;

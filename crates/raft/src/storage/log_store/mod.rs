@@ -305,6 +305,13 @@ impl LogHandle {
         self.shared.cache.lock().durable().saturating_sub(1)
     }
 
+    /// Returns when the entries up to `index` are durable, or purged because a snapshot has them.
+    pub(crate) async fn wait_until_durable(&self, index: u64) {
+        while self.durable_index() < index {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
     /// The newest durable vote.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.shared.cache.lock().vote
