@@ -1,7 +1,7 @@
 //! Tests G1, G3 and G7: a cluster of the previous release is upgraded under load. One node after
 //! the other gets the new build. Two nodes then go back to the old build, and forward again. When
-//! all nodes run the new build, the feature level is raised, and all nodes restart with encryption,
-//! which their clients do not have yet.
+//! all nodes run the new build, the feature level is raised if that build has a newer one, and all
+//! nodes restart with encryption, which their clients do not have yet.
 //!
 //! | module | content |
 //! | --- | --- |
@@ -43,8 +43,10 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 const OUT_OF_SERVICE: &str = "out-of-service.txt";
 /// Limits the size of snapshots that the builds send to each other.
 const KEPT_EVENTS: i64 = 20_000;
-/// The entries between snapshots, and those that the log keeps.
-const LOG_ENTRIES: i64 = 1000 / SLOWDOWN.cast_signed();
+/// The entries between snapshots.
+const SNAPSHOT_EVERY: i64 = 300 / SLOWDOWN.cast_signed();
+/// The entries that the log keeps. A node that needs a snapshot stays down for more than these.
+const KEPT_ENTRIES: i64 = 750 / SLOWDOWN.cast_signed();
 
 /// Upgrade a cluster from the previous release under load, half way back, and forward again
 #[derive(Args, Debug)]
@@ -102,7 +104,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<Findings> {
     let mut setup = Setup::random(CIRCUITS, options.seed.seed)
         // A planned change of the leader needs no election.
         .elections_after(2)
-        .short_log(LOG_ENTRIES, LOG_ENTRIES)
+        .short_log(SNAPSHOT_EVERY, KEPT_ENTRIES)
         .set("limits", "max_events", KEPT_EVENTS);
     setup.nodes.binary = Some(options.old_binary.clone());
     let cluster = setup
@@ -150,9 +152,15 @@ impl Upgrade<'_> {
         progress::step("all nodes run the old release");
         self.continue_load(cluster, self.options.seconds).await?;
 
-        let can_upgrade = self.operator.can_upgrade().await?;
+        let has_command = self.operator.can_upgrade().await?;
+        let mut can_upgrade = has_command;
         for (number, step) in STEPS.iter().enumerate() {
             self.replace(cluster, step).await?;
+            if number == 0 {
+                // A release can have the level of the one before it.
+                let new = self.positions(|build| build == Build::New)[0];
+                can_upgrade &= cluster.status(new).await?.newest_feature_level > level;
+            }
             let is_first_mix = number < 2;
             let mixed = self.options.mixed_minutes.filter(|_| is_first_mix);
             self.continue_load(
@@ -167,6 +175,8 @@ impl Upgrade<'_> {
         if can_upgrade {
             refusals.prepare_for_level_2().await;
             self.raise(cluster).await?;
+        }
+        if has_command {
             self.restart_all(cluster).await?;
         } else {
             self.findings
@@ -272,7 +282,7 @@ impl Upgrade<'_> {
     /// Restarts each node, so that it reads data of both levels. With `security.mode = "migrate"`,
     /// the other nodes and all clients still connect without encryption.
     async fn restart_all(&mut self, cluster: &TestCluster) -> Result<()> {
-        progress::step("all nodes are restarted at the new level, with encryption");
+        progress::step("all nodes are restarted, with encryption");
         let folder = cluster.processes.folder().join("certificates");
         let certificates = Certificates::of_cluster(CLUSTER_NAME, folder);
         for position in 0..cluster.connections.len() {
