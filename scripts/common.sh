@@ -2,6 +2,8 @@
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 PATH=$PATH:/usr/sbin
+# The commit of the newest release.
+last_release=0e911e4
 
 # `debug_cargo COMMAND ARGUMENT..`: Cargo for the debug build that all scripts share.
 #
@@ -74,7 +76,7 @@ python_environment() {
 # `unpack_clients NAME FOLDER PATH..`: puts these paths of the newest release into an empty FOLDER.
 # RELEASE names another commit. Without that history, it records NAME as skipped and returns 1.
 unpack_clients() {
-  local release=${RELEASE:-0e911e4}
+  local release=${RELEASE:-$last_release}
   if ! git rev-parse --quiet --verify "$release^{commit}" &> /dev/null; then
     skip "$1" "this copy has no history up to $release (git fetch --unshallow gets it)"
     return 1
