@@ -8,6 +8,10 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
     vec![
         Command::Bootstrap(Box::new(Bootstrap {
             feature_level: level,
+            limits: Limits {
+                max_sessions: 100_000,
+                ..Limits::default()
+            },
             ..Bootstrap::default()
         })),
         Command::SetLimits(Box::new(SetLimits {

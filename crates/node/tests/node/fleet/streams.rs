@@ -139,7 +139,7 @@ async fn a_new_global_policy_reaches_all_streams_before_their_heartbeats() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crowded_node_says_at_once_that_it_has_no_quorum() {
+async fn a_crowded_node_says_after_a_grace_period_that_it_has_no_quorum() {
     let mut cluster = TestCluster::start().await;
     let mut client = connect(&cluster, 0).await;
     let mut streams = Vec::new();
@@ -148,17 +148,16 @@ async fn a_crowded_node_says_at_once_that_it_has_no_quorum() {
     }
     let stream = streams[0].get_mut();
     while !next(stream).await.unwrap().has_quorum {}
+    let stopped_at = std::time::Instant::now();
     for node in [1, 2] {
         cluster.stop_node(node).await;
     }
-    within("the loss of the quorum", async {
-        while cluster.node(0).replica().has_quorum() {
-            sleep(Duration::from_millis(10)).await;
-        }
+    within("the stream says so", async {
+        while next(stream).await.unwrap().has_quorum {}
     })
     .await;
-    let told = async { while next(stream).await.unwrap().has_quorum {} };
-    timeout(Duration::from_secs(3), told).await.unwrap();
+    // 10 ms for each client above 100.
+    assert!(stopped_at.elapsed() >= Duration::from_secs(3));
     drop(streams);
     cluster.stop().await;
 }
