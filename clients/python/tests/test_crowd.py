@@ -14,7 +14,8 @@ from conformance.proxy import Proxy
 def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
     cluster = Cluster(owner, nodes=1)
     for number in range(110):
-        body = {"client": {"instance": str(number)}, "heartbeat_ms": 10_000}
+        circuits = [{"name": {"identifier": "other"}}]
+        body = {"client": {"instance": str(number)}, "circuits": circuits, "heartbeat_ms": 10_000}
         stream = owner.enter_context(
             closing(cluster.send(cluster.ports[0], "POST", "/v1/client/watch", body))
         )

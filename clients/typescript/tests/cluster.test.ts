@@ -149,7 +149,11 @@ describe("with a cluster", { concurrency: 3 }, () => {
 
 test("a client spares a crowded node", async (t) => {
   const crowded = await Cluster.start();
-  const body = (instance: number): object => ({ client: { instance: `${instance}` }, heartbeat_ms: 10_000 });
+  const body = (instance: number): object => ({
+    client: { instance: `${instance}` },
+    circuits: [{ name: { identifier: "other" } }],
+    heartbeat_ms: 10_000,
+  });
   for (let number = 0; number < 110; number++) {
     const stream = await crowded.send("/v1/client/watch", body(number));
     t.after(() => stream.destroy());
