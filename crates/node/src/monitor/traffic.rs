@@ -4,6 +4,7 @@
 //! cost of a sample is bounded at any rate of reports, and all nodes get the same figures.
 
 use std::collections::{HashMap, VecDeque};
+use std::time::{Duration, Instant};
 
 use brama_core::event::{Event, EventKind};
 use brama_core::machine::CircuitHealth;
@@ -24,14 +25,15 @@ const MAX_EVENTS: u64 = 16_384;
 /// Events or circuits that are read while the state machine waits.
 const CHUNK: usize = 512;
 /// After so long without a majority, the node applies calls of unknown times. It skips them.
-const MAX_OUTAGE_MS: u64 = 10_000;
+const MAX_OUTAGE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(crate) struct Traffic {
     circuits: HashMap<CircuitName, Series>,
     /// The revision of the last sample.
     revision: u64,
-    lost_quorum_at: Option<ClusterTime>,
+    /// Not in cluster time, which jumps from 0 when a new cluster has its first entry.
+    lost_quorum_at: Option<Instant>,
     /// The last step in which a circuit had no room.
     full_in: Option<u64>,
 }
@@ -90,10 +92,9 @@ impl Traffic {
             return;
         }
         let (now, revision) = (replica.now(), replica.read(Machine::revision));
-        let is_late = self
-            .lost_quorum_at
-            .is_some_and(|at| at.ms_until(now) > MAX_OUTAGE_MS);
-        self.lost_quorum_at = (!replica.has_quorum()).then(|| self.lost_quorum_at.unwrap_or(now));
+        let is_late = self.lost_quorum_at.is_some_and(|at| at.elapsed() > MAX_OUTAGE);
+        self.lost_quorum_at =
+            (!replica.has_quorum()).then(|| self.lost_quorum_at.unwrap_or_else(Instant::now));
         // At the start, the event log can have reports of the last moments.
         let last = std::mem::replace(&mut self.revision, revision);
         if last != revision {
