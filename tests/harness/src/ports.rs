@@ -7,7 +7,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 /// The first port. The last one is below the default ports (7401), and below those of
 /// `brama dev --free-ports` (from 10,000), which knows nothing of the reservations.
@@ -33,7 +33,11 @@ impl Port {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, FIRST + random as u16));
             attempts += 1;
             let reserved = UdpSocket::bind(address).and_then(|reservation| {
-                TcpListener::bind(address)?;
+                // A child that another thread starts has a copy of the trial until its `exec`. One
+                // that can be reused and does not listen keeps no node from the port.
+                let trial = tokio::net::TcpSocket::new_v4()?;
+                trial.set_reuseaddr(true)?;
+                trial.bind(address)?;
                 Ok(Self { reservation })
             });
             if reserved.is_ok() || attempts == 1000 {
