@@ -40,6 +40,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".brama.v1.Event.policy_change")
         .boxed(".brama.v1.Event.incident")
         .boxed(".brama.v1.Circuit.incident")
+        .boxed(".brama.v1.Event.shedding")
+        .boxed(".brama.v1.Circuit.shedding")
         .server_mod_attribute("brama.v1", "#[cfg(feature = \"server\")]")
         .type_attribute("brama.v1.AccessRole", "#[non_exhaustive]")
         .type_attribute("brama.v1.Admit", "#[non_exhaustive]")

@@ -1,7 +1,7 @@
 //! Brama in simulated time: the real state machine and the real views, between models of the
 //! [clients](client) and of the [nodes](node). The models follow docs/protocol.md.
 //!
-//! The policy is the default one, with the expiry of the scenario.
+//! The policy gets the expiry of the scenario.
 
 mod client;
 mod node;
@@ -9,6 +9,7 @@ mod node;
 use brama_core::command::{Bootstrap, Caller, IfExists, PermitId, Register, ReportBatch};
 use brama_core::event::{EventKind, EventSubkind};
 use brama_core::limits::MAX_FIRE;
+use brama_core::machine::CircuitHealth;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::reply::{Admission, Answer, Reply};
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata};
@@ -40,11 +41,19 @@ pub struct Decisions {
     pub probes: u32,
     /// The pauses of stopped clients.
     pub pauses: u32,
+    /// How often an adaptive circuit has begun to shed calls.
+    pub sheddings: u32,
+    /// All events of shedding.
+    pub shedding_events: u32,
+    /// The changes of the admitted share.
+    pub shares: u32,
+    /// The batches that clients have reported.
+    pub reports: u32,
 }
 
 /// Runs a scenario on a cluster of this feature level.
-pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel) -> (World, Decisions) {
-    let (world, fleet) = simulation::run(scenario, seed, |clock| Fleet::start(level, clock));
+pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy) -> (World, Decisions) {
+    let (world, fleet) = simulation::run(scenario, seed, |clock| Fleet::start(level, policy, clock));
     (world, fleet.decisions)
 }
 
@@ -57,6 +66,8 @@ enum Event {
     Release(usize),
     /// The answer to a report arrives at a client.
     Reported(usize),
+    /// A call of a client and a generation passes `slow_call_duration`.
+    Slow(usize, u64),
     Acquire(Request),
     Acquired(Request, Option<Admission>),
     /// The views of a node arrive at its clients.
@@ -75,21 +86,29 @@ struct Fleet {
     revision: u64,
     /// The deadline for which a [`Event::Timer`] is scheduled.
     timer_at: Option<ClusterTime>,
+    /// The admitted share that the clients were told last.
+    share: f64,
     decisions: Decisions,
 }
 
 impl Fleet {
-    fn start(level: FeatureLevel, clock: &mut Clock<Self>) -> Self {
+    fn start(level: FeatureLevel, policy: &Policy, clock: &mut Clock<Self>) -> Self {
         let parameters = clock.world.scenario.parameters.clone();
         let name = CircuitName::new(None, "dependency").expect("a valid name");
         let mut fleet = Self {
             machine: Machine::new(),
             nodes: (0..NODES)
-                .map(|node| Node::new((node..parameters.replicas).step_by(NODES).len()))
+                .map(|node| {
+                    Node::new(
+                        (node..parameters.replicas).step_by(NODES).len(),
+                        policy.adaptive == Some(true),
+                    )
+                })
                 .collect(),
             clients: Vec::new(),
             revision: 0,
             timer_at: None,
+            share: 1.0,
             decisions: Decisions::default(),
             name: name.clone(),
         };
@@ -101,7 +120,7 @@ impl Fleet {
             name,
             policy: Policy {
                 expiry: Some(Expiry::Ms((parameters.expiry * 1000.0) as u64)),
-                ..Policy::default()
+                ..policy.clone()
             },
             metadata: Metadata::new(),
             if_exists: IfExists::Refuse,
@@ -152,8 +171,15 @@ impl Fleet {
                 _ if event.is_report() => has_failures |= event.failure_count > 0,
                 (_, Some(EventSubkind::ReporterSuspect)) => decisions.pauses += 1,
                 (EventKind::ProbeGranted, _) => decisions.probes += 1,
-                (kind, _) => {
+                (kind, subkind) => {
                     changes_view = true;
+                    decisions.sheddings += u32::from(subkind == Some(EventSubkind::SheddingStarted));
+                    decisions.shedding_events += u32::from(
+                        event
+                            .details
+                            .as_ref()
+                            .is_some_and(|details| details.shedding.is_some()),
+                    );
                     decisions.half_openings += u32::from(kind == EventKind::CircuitHalfOpened);
                     decisions.openings +=
                         u32::from(kind == EventKind::CircuitOpened && event.openings_in_a_row == 1);
@@ -161,6 +187,13 @@ impl Fleet {
             }
         }
         self.revision = self.machine.revision();
+        let shedding = self.machine.health(&self.name).and_then(CircuitHealth::shedding);
+        let share = shedding.map_or(1.0, |shedding| shedding.share());
+        if std::mem::replace(&mut self.share, share) != share {
+            self.decisions.shares += 1;
+            self.nodes.iter_mut().for_each(|node| node.sheds = share < 1.0);
+            changes_view = true;
+        }
         for node in 0..NODES {
             if changes_view || (has_failures && self.nodes[node].sampling().is_none()) {
                 self.push(node, clock);
@@ -210,7 +243,7 @@ impl Fleet {
         let (client, time) = (&self.clients[index], cluster_time(now));
         let suspension = self.machine.suspension(&self.name, &[client.session], time);
         let generation = self.machine.available(&self.name, time)?.generation;
-        if suspension.is_none() && generation == client.generation() && !client.is_reporting_often() {
+        if suspension.is_none() && generation == client.generation() && !client.has_suspension {
             return None;
         }
         let mut view = self.view(index % NODES, now);
@@ -266,6 +299,7 @@ impl Guard for Fleet {
             Event::Report(client, batch, can_wait) => {
                 let node = client % NODES;
                 let picks = self.clients[client].picks();
+                self.decisions.reports += 1;
                 match self.nodes[node].hold(client, batch, can_wait, picks, now) {
                     Some(0.0) => self.release(node, clock),
                     Some(delay) => clock.after(delay, Event::Release(node)),
@@ -278,6 +312,7 @@ impl Guard for Fleet {
                 let view = self.answered_view(client, now);
                 self.clients[client].on_reported(view.as_ref(), clock);
             }
+            Event::Slow(client, generation) => self.clients[client].on_slow(generation),
             Event::Acquire(request) => {
                 let (admission, delay) = (self.acquire(request.replica, clock), latency(clock));
                 clock.after(delay, Event::Acquired(request, admission));

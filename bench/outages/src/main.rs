@@ -4,9 +4,11 @@ mod output;
 mod real;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use brama_core::FeatureLevel;
+use brama_core::policy::Policy;
 use brama_outages::fleet;
 use brama_outages::local::Local;
 use brama_outages::scenario::{Parameters, Scenario};
@@ -34,8 +36,11 @@ struct Arguments {
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
     parallel: u16,
     /// Run the state machine of Brama in simulated time, without nodes and clients
-    #[arg(long, conflicts_with = "policy")]
+    #[arg(long, conflicts_with = "flags")]
     simulated: bool,
+    /// The policies of Brama
+    #[arg(long, value_delimiter = ',', default_value = "built-in,adaptive")]
+    policies: Vec<Preset>,
     /// Also print the seconds until a guard has stopped the calls, and until it has recovered
     #[arg(long)]
     times: bool,
@@ -46,7 +51,35 @@ struct Arguments {
     parameters: Parameters,
     /// Flags for `brama configure`
     #[arg(last = true)]
-    policy: Vec<String>,
+    flags: Vec<String>,
+}
+
+/// A policy of Brama.
+#[derive(Clone, Copy, ValueEnum)]
+enum Preset {
+    /// Sets no option
+    BuiltIn,
+    /// Sets `adaptive`
+    Adaptive,
+    /// Also sets `slow_call_duration` to half of the timeout
+    AdaptiveSlow,
+}
+
+impl Preset {
+    fn policy(self, scenario: &Scenario) -> Policy {
+        let slow = Duration::from_secs_f64(scenario.parameters.timeout / 2.0);
+        match self {
+            Self::BuiltIn => Policy::new(),
+            Self::Adaptive => Policy::new().adaptive(true),
+            Self::AdaptiveSlow => Policy::new().adaptive(true).slow_call_duration(slow),
+        }
+    }
+}
+
+fn name(value: &impl ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 fn main() -> anyhow::Result<()> {
@@ -57,31 +90,34 @@ fn main() -> anyhow::Result<()> {
         "the fault must end before --length"
     );
     let scenarios = chosen(&arguments.scenarios, parameters)?;
-    let of_brama = run_brama(&arguments, &scenarios)?;
-    let name = |guard: &Local| Some(guard.to_possible_value()?.get_name().to_owned());
+    let of_policy = |preset: &Preset| run_brama(&arguments, *preset, &scenarios);
+    let of_brama: Vec<_> = arguments
+        .policies
+        .iter()
+        .map(of_policy)
+        .collect::<Result<_, _>>()?;
+    let of_policies = arguments
+        .policies
+        .iter()
+        .map(|preset| format!("Brama {}", name(preset)));
     let mut results = Results {
-        guards: arguments
-            .guards
-            .iter()
-            .filter_map(name)
-            .chain(["Brama".to_owned()])
-            .collect(),
+        guards: arguments.guards.iter().map(name).chain(of_policies).collect(),
+        local_guards: arguments.guards.len(),
         rows: Vec::new(),
     };
-    for (scenario, runs) in scenarios.iter().zip(of_brama) {
+    for (row, scenario) in scenarios.iter().enumerate() {
         let mut scores = vec![Vec::new(); results.guards.len()];
-        for (run, seed) in runs.into_iter().zip(1..) {
-            let scenario = run.scenario.clone();
+        for (run, seed) in (1..=arguments.seeds).enumerate() {
+            let scenario = scenario.clone().for_seed(seed);
             let baseline = Baseline::new(&scenario, seed);
-            let runs = arguments
+            let local = arguments
                 .guards
                 .iter()
-                .map(|guard| guard.run(&scenario, seed))
-                .chain([run]);
-            scores
-                .iter_mut()
-                .zip(runs)
-                .for_each(|(scores, run)| scores.push(baseline.score(&run)));
+                .map(|guard| baseline.score(&guard.run(&scenario, seed)));
+            let shared = of_brama.iter().map(|runs| baseline.score(&runs[row][run]));
+            for (scores, score) in scores.iter_mut().zip(local.chain(shared)) {
+                scores.push(score);
+            }
         }
         results.rows.push((
             scenario.name,
@@ -115,9 +151,13 @@ fn chosen(names: &[String], parameters: &Parameters) -> anyhow::Result<Vec<Scena
 }
 
 /// The runs of each scenario, by seed.
-fn run_brama(arguments: &Arguments, scenarios: &[Scenario]) -> anyhow::Result<Vec<Vec<World>>> {
+fn run_brama(
+    arguments: &Arguments,
+    preset: Preset,
+    scenarios: &[Scenario],
+) -> anyhow::Result<Vec<Vec<World>>> {
     let mut runs: Vec<_> = scenarios.iter().map(|_| Vec::new()).collect();
-    let start = || real::start_cluster(arguments.parameters.expiry, &arguments.policy);
+    let start = || real::start_cluster(arguments.parameters.expiry, &arguments.flags);
     let cluster = (!arguments.simulated).then(start).transpose()?;
     let runtime = tokio::runtime::Runtime::new()?;
     for seed in 1..=arguments.seeds {
@@ -128,16 +168,15 @@ fn run_brama(arguments: &Arguments, scenarios: &[Scenario]) -> anyhow::Result<Ve
         let mut worlds = Vec::new();
         for group in scenarios.chunks(arguments.parallel.into()) {
             let Some(cluster) = &cluster else {
-                worlds.extend(
-                    group
-                        .iter()
-                        .map(|scenario| fleet::run(scenario, seed, FeatureLevel::NEWEST).0),
-                );
+                worlds.extend(group.iter().map(|scenario| {
+                    fleet::run(scenario, seed, FeatureLevel::NEWEST, &preset.policy(scenario)).0
+                }));
                 continue;
             };
             let names: Vec<_> = group.iter().map(|scenario| scenario.name).collect();
-            eprintln!("seed {seed}: {} ...", names.join(", "));
-            worlds.extend(runtime.block_on(real::run(&cluster.endpoints(), group, seed))?);
+            eprintln!("{}, seed {seed}: {} ...", name(&preset), names.join(", "));
+            let policy = |scenario: &Scenario| preset.policy(scenario);
+            worlds.extend(runtime.block_on(real::run(&cluster.endpoints(), group, policy, seed))?);
         }
         runs.iter_mut()
             .zip(worlds)

@@ -8,8 +8,12 @@ use comfy_table::Table;
 use comfy_table::presets::ASCII_MARKDOWN;
 use plotters::prelude::*;
 
-/// The colour of Brama, and those of the other guards.
-const BRAMA: RGBColor = RGBColor(31, 119, 180);
+/// The colours of the policies of Brama, and those of the other guards.
+const BRAMA: [RGBColor; 3] = [
+    RGBColor(140, 190, 230),
+    RGBColor(20, 90, 170),
+    RGBColor(10, 35, 80),
+];
 const OTHERS: [RGBColor; 5] = [
     RGBColor(200, 200, 200),
     RGBColor(230, 159, 0),
@@ -26,8 +30,9 @@ const DECADES: f64 = 5.0;
 
 /// The means of all runs.
 pub(crate) struct Results {
-    /// Brama is the last.
+    /// Those in each process, and then the policies of Brama.
     pub(crate) guards: Vec<String>,
+    pub(crate) local_guards: usize,
     /// Each scenario with the scores of all guards.
     pub(crate) rows: Vec<(&'static str, Vec<Score>)>,
 }
@@ -66,12 +71,9 @@ pub(crate) fn draw(results: &Results, parameters: &Parameters, path: &Path) -> a
     } = parameters;
     let title = format!("{replicas} replicas, {rate} requests a second each, open periods of {expiry} s");
     root.draw(&Text::new(title, (16, 12), font(20)))?;
-    let colour = |guard: usize| {
-        if guard + 1 == guards {
-            BRAMA
-        } else {
-            OTHERS[guard % OTHERS.len()]
-        }
+    let colour = |guard: usize| match guard.checked_sub(results.local_guards) {
+        Some(policy) => BRAMA[policy % BRAMA.len()],
+        None => OTHERS[guard % OTHERS.len()],
     };
     for ((guard, name), x) in results.guards.iter().enumerate().zip((16..).step_by(140)) {
         root.draw(&Rectangle::new([(x, 44), (x + 12, 56)], colour(guard).filled()))?;

@@ -51,6 +51,7 @@ pub(crate) fn start_cluster(expiry: f64, flags: &[String]) -> anyhow::Result<Clu
 pub(crate) async fn run(
     endpoints: &[String],
     scenarios: &[Scenario],
+    policy: impl Fn(&Scenario) -> Policy,
     seed: u64,
 ) -> anyhow::Result<Vec<World>> {
     let replicas = scenarios.first().context("no scenario")?.parameters.replicas;
@@ -63,7 +64,7 @@ pub(crate) async fn run(
         try_join_all(
             circuits
                 .iter()
-                .map(|circuit| circuit.register_with(Policy::default())),
+                .map(|circuit| circuit.register_with(policy(scenario))),
         )
         .await?;
         fleets.push((World::new(scenario.clone(), seed), circuits));

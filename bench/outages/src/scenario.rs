@@ -101,6 +101,8 @@ pub enum Fault {
     Hanging(usize),
     /// This share of the calls of this number of replicas is refused.
     Flaky(usize, f64),
+    /// All calls are refused for this time, and then work for as long.
+    Flapping(f64),
 }
 
 /// How many calls the dependency can answer.
@@ -112,6 +114,9 @@ pub enum Capacity {
     Reduced,
     /// A fifth of the load after the fault, until answers have filled a cache.
     ColdCache,
+    /// Less than the load during the fault. It refuses the other calls at once, and that takes
+    /// capacity too: with twice the calls that it can answer, it answers half as many.
+    Thrashing,
 }
 
 /// One outage.

@@ -44,10 +44,11 @@ enum Step<G: Guard> {
 }
 
 impl<G: Guard> Clock<G> {
-    /// Makes a call.
-    pub fn admit(&mut self, request: Request, ticket: G::Ticket) {
+    /// Makes a call. Returns how long it takes.
+    pub fn admit(&mut self, request: Request, ticket: G::Ticket) -> f64 {
         let answer = self.world.call(&request, self.now);
         self.schedule(self.now + answer.took, Step::End(request, ticket, answer.ending));
+        answer.took
     }
 
     /// Gives the guard an event after this time.

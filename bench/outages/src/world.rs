@@ -15,6 +15,8 @@ const QUICK: f64 = 0.005;
 const SPARE_CAPACITY: f64 = 1.5;
 /// A cold cache is full after the answers to this many seconds of the whole load.
 const WARM_UP: f64 = 8.0;
+/// The time over which a thrashing dependency feels its load.
+const LOAD_MEMORY: f64 = 0.3;
 
 /// A request of a user. Each attempt is one call.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +67,8 @@ pub struct World {
     /// Until when the dependency has work.
     busy_until: f64,
     cached: f64,
+    /// The calls of about the last [`LOAD_MEMORY`], and the time of the last one.
+    recent_calls: (f64, f64),
 }
 
 impl World {
@@ -79,6 +83,7 @@ impl World {
             next_at: 0.0,
             busy_until: 0.0,
             cached: 0.0,
+            recent_calls: (0.0, 0.0),
         }
     }
 
@@ -105,6 +110,7 @@ impl World {
     pub fn call(&mut self, request: &Request, now: f64) -> Answer {
         let answer;
         (answer, self.busy_until) = self.predict(request, now);
+        self.recent_calls = (self.calls_a_second(now) * LOAD_MEMORY + 1.0, now);
         match answer.ending {
             Ending::Success => self.good[(request.at / STEP) as usize] += 1,
             Ending::Chance => {}
@@ -152,6 +158,9 @@ impl World {
             Fault::Flaky(sick, share) if request.replica < sick && luck < share => {
                 return (answer(Ending::Refused, QUICK), busy_until);
             }
+            Fault::Flapping(time) if (now - p.from) % (2.0 * time) < time => {
+                return (answer(Ending::Refused, QUICK), busy_until);
+            }
             Fault::Hanging(sick) if request.replica < sick => {
                 return (answer(Ending::TimedOut, p.timeout), busy_until);
             }
@@ -161,7 +170,12 @@ impl World {
             took += scenario.slowdown;
         }
         let capacity = match scenario.capacity {
-            Capacity::Unlimited => None,
+            Capacity::Thrashing
+                if in_fault && luck > (p.capacity * self.load() / self.calls_a_second(now)).powi(2) =>
+            {
+                return (answer(Ending::Refused, QUICK), busy_until);
+            }
+            Capacity::Unlimited | Capacity::Thrashing => None,
             Capacity::Reduced if in_fault => Some(p.capacity),
             Capacity::ColdCache if now >= p.from => {
                 Some(0.2 + 1.3 * (self.cached / WARM_UP / self.load()).min(1.0))
@@ -182,6 +196,11 @@ impl World {
             true => answer(Ending::Chance, took),
         };
         (answer, busy_until)
+    }
+
+    fn calls_a_second(&self, now: f64) -> f64 {
+        let (calls, at) = self.recent_calls;
+        calls * ((at - now) / LOAD_MEMORY).exp() / LOAD_MEMORY
     }
 
     /// The requests a second of the whole fleet.

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use brama_core::FeatureLevel;
+use brama_core::policy::Policy;
 use brama_outages::fleet::{self, Decisions};
 use brama_outages::local::Local;
 use brama_outages::scenario::{Fault, Parameters, Scenario};
@@ -22,7 +23,7 @@ fn compare_at(level: FeatureLevel, seeds: u64, scenario: &Scenario) -> Compared 
     for seed in 1..=seeds {
         let scenario = scenario.clone().for_seed(seed);
         let baseline = Baseline::new(&scenario, seed);
-        let (run, decided) = fleet::run(&scenario, seed, level);
+        let (run, decided) = fleet::run(&scenario, seed, level, &Policy::new());
         brama.push(baseline.score(&run));
         local.push(baseline.score(&Local::Consecutive.run(&scenario, seed)));
         decisions.push(decided);

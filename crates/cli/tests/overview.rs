@@ -18,7 +18,13 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
     let cluster = DevCluster::start(&["--demo", "--set", "raft.election_timeout_max=5s"]);
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
-        let parts = ["2 closed but failing", "503", "no route to host"];
+        let parts = [
+            "1 shedding, 3 closed but failing",
+            "503",
+            "no route to host",
+            "of the calls (overload",
+            "stopped: checkout-3, storefront-3",
+        ];
         parts.iter().all(|part| shown.contains(part)).then_some(shown)
     });
     let search = cells(&shown, "shop / search").expect("a line");

@@ -21,7 +21,9 @@
 //!
 //! [`counting`] counts outcomes, and [`rules`] applies the rules beyond `max_attempts`.
 //! [`fleet_rules`] and [`probe_rules`] keep one sick client from deciding for all.
+//! [`adaptive_rules`] lets a closed circuit admit only a share of the calls.
 
+mod adaptive_rules;
 pub(crate) mod controls;
 mod counting;
 pub(crate) mod fleet_rules;
@@ -158,6 +160,8 @@ pub(crate) struct Rules<'a> {
     pub(crate) level: FeatureLevel,
     pub(crate) now: ClusterTime,
     pub(crate) draw: Draw,
+    /// Whether `adaptive` decides in place of `max_attempts`. The circuit sets it.
+    pub(crate) adapts: bool,
 }
 
 /// A change of a circuit's state, or only of its generation.
@@ -394,7 +398,7 @@ impl Circuit {
     pub(crate) fn close_manually(&mut self, now: ClusterTime) -> Transition {
         let previous = self.state_name();
         self.openings_in_a_row = 0;
-        if previous != StateName::Closed {
+        if previous != StateName::Closed || self.shedding().is_some() {
             self.enter(State::Closed, now);
         } else {
             self.change_rule_state(|state| state.ramp = None);
@@ -407,7 +411,7 @@ impl Circuit {
 
     /// Whether a manual close has no effect.
     pub(crate) fn is_closed_without_ramp(&self, now: ClusterTime) -> bool {
-        self.state == State::Closed && !self.has_ramp(now)
+        self.state == State::Closed && !self.has_ramp(now) && self.shedding().is_none()
     }
 
     /// Whether a reset has no effect.

@@ -23,6 +23,8 @@ pub struct CircuitCounts {
     pub forced_closed: u64,
     /// Circuits with the mode [`Mode::MetricsOnly`]. They are part of the closed ones.
     pub metrics_only: u64,
+    /// Adaptive circuits that admit only a share of the calls. They are part of the closed ones.
+    pub shedding: u64,
 }
 
 impl CircuitCounts {
@@ -48,6 +50,13 @@ impl CircuitCounts {
             change(&mut self.permits, probes.permits.len() as u64);
         }
         match circuit.mode() {
+            Mode::Normal
+                if circuit
+                    .shedding()
+                    .is_some_and(|shedding| shedding.rejects_calls()) =>
+            {
+                change(&mut self.shedding, 1);
+            }
             Mode::Normal => {}
             Mode::ForcedOpen => change(&mut self.forced_open, 1),
             Mode::ForcedClosed => change(&mut self.forced_closed, 1),

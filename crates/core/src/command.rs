@@ -165,7 +165,26 @@ impl Command {
             | Self::Close { .. }
             | Self::Reset { .. } => FeatureLevel::FIRST,
         };
+        // Older nodes cannot decode the name of this option.
+        let clears_adaptive = self.cleared_options().contains(&AddedOption::Adaptive);
+        let own = if clears_adaptive {
+            FeatureLevel::EIGHTH
+        } else {
+            own
+        };
         self.policy().map_or(own, |policy| own.max(policy.needs()))
+    }
+
+    /// The added options that the command clears.
+    pub(crate) fn cleared_options(&self) -> &[AddedOption] {
+        match self {
+            Self::Configure(configure) => &configure.clear_added,
+            Self::Bulk(bulk) => match &bulk.action {
+                BulkAction::Configure { clear_added, .. } => clear_added,
+                _ => &[],
+            },
+            _ => &[],
+        }
     }
 
     /// The options that the command sets.

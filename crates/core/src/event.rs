@@ -130,6 +130,16 @@ named_enum! {
         TokenRevoked = "token_revoked",
         /// An administrator changes members or leadership of the cluster. The reason says how.
         ClusterChanged = "cluster_changed",
+        /// An adaptive circuit has begun to admit only a share of the calls: see
+        /// [`EventDetails::shedding`]. With a mode, [`EventDetails::shadow`] is set, and clients do
+        /// not obey it. Kind: `Configured`, like the following ones.
+        SheddingStarted = "shedding_started",
+        /// It has stopped the fleet again, or has found another cause. Other changes of the share
+        /// have no event.
+        SheddingChanged = "shedding_changed",
+        /// It has admitted all calls for some seconds, or nobody has called it. A transition ends
+        /// the shedding without this event.
+        SheddingEnded = "shedding_ended",
     }
 }
 
@@ -195,7 +205,8 @@ enum Subject {
 }
 
 impl EventSubkind {
-    /// The feature level that added the subkind. Its number is also the `vocabulary` of clients.
+    /// The feature level that added the subkind. Up to 5, its number is also the `vocabulary` of
+    /// clients.
     pub const fn level(self) -> FeatureLevel {
         self.properties().0
     }
@@ -226,6 +237,9 @@ impl EventSubkind {
             | Self::ShadowReporterSuspect => (FeatureLevel::FOURTH, Subject::Circuit, configured),
             Self::TokenCreated | Self::TokenRevoked | Self::ClusterChanged => {
                 (FeatureLevel::FIFTH, Subject::Administration, configured)
+            }
+            Self::SheddingStarted | Self::SheddingChanged | Self::SheddingEnded => {
+                (FeatureLevel::EIGHTH, Subject::Circuit, configured)
             }
         }
     }

@@ -1,4 +1,5 @@
 //! Incidents: the time from the first opening of a circuit until it closes or is removed.
+//! The shedding of an adaptive circuit is an incident, too.
 //!
 //! An incident follows the state that a circuit has by its policy, also underneath a mode.
 
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::event::{DecidingRule, RuleKind};
+use crate::shedding::Shedding;
 use crate::time::ClusterTime;
 
 /// An incident, as statuses and events have it.
@@ -38,15 +40,18 @@ pub enum Trigger {
     Manual,
     /// The circuit opened below feature level 7. The incident begins with its next opening.
     Unknown,
+    /// The circuit has begun to shed calls like this.
+    Shedding(Shedding),
 }
 
 impl Trigger {
-    /// The name of the rule, `manual` or `unknown`.
+    /// The name of the rule, `manual`, `unknown` or `adaptive`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Rule(rule) => rule.kind.name(),
             Self::Manual => "manual",
             Self::Unknown => "unknown",
+            Self::Shedding(_) => "adaptive",
         }
     }
 
@@ -54,7 +59,7 @@ impl Trigger {
     pub fn rule(&self) -> Option<&DecidingRule> {
         match self {
             Self::Rule(rule) => Some(rule),
-            Self::Manual | Self::Unknown => None,
+            Self::Manual | Self::Unknown | Self::Shedding(_) => None,
         }
     }
 

@@ -44,6 +44,7 @@ mod rules;
 pub mod selector;
 pub mod session;
 mod shared_metadata;
+pub mod shedding;
 pub mod snapshot;
 pub mod state;
 mod tables;

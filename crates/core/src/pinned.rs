@@ -377,6 +377,7 @@ fn report_details() -> ReportDetails {
         results: None,
         consecutive: None,
         shares_events: false,
+        calls_per_pick: 0,
     }
 }
 
@@ -606,7 +607,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             caller: caller(),
             is_restricted: false,
         })),
-        configure(Policy::default(), AddedOption::ALL.to_vec()),
+        configure(Policy::default(), AddedOption::ALL[..16].to_vec()),
         configure(
             Policy {
                 window: Some(Window::Calls(100)),
@@ -1114,6 +1115,7 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         FeatureLevel::SECOND => &EventSubkind::ALL[..2],
         FeatureLevel::THIRD => &EventSubkind::ALL[..4],
         FeatureLevel::FOURTH => &EventSubkind::ALL[..11],
+        _ if level < FeatureLevel::EIGHTH => &EventSubkind::ALL[..14],
         _ => &EventSubkind::ALL,
     };
     let new = subkinds.iter().map(|subkind| Event {

@@ -158,6 +158,10 @@ pub struct Policy {
     /// `max_expiry_ms`.
     #[serde(with = "crate::feature_level::since_3")]
     pub honor_retry_after: Option<bool>,
+    /// Whether the closed circuit [sheds](crate::shedding) calls by the results of the whole fleet,
+    /// instead of opening at `max_attempts`.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub adaptive: Option<bool>,
 }
 
 /// Options that exist only for the whole cluster. Options that are `None` are inherited.

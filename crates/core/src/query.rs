@@ -13,6 +13,7 @@ use crate::mode::{Mode, ModeStatus};
 use crate::policy::EffectivePolicy;
 use crate::selector::Selector;
 use crate::shared_metadata::SharedMetadata;
+use crate::shedding::Shedding;
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -85,15 +86,24 @@ pub struct CircuitStatus {
     /// The slow calls that then failed. They are part of `slow_calls`, not of `totals`.
     #[serde(with = "crate::feature_level::since_7")]
     pub slow_failures: u64,
-    /// Set while the state by the policy is not closed.
+    /// Set while the state by the policy is not closed, and while the circuit sheds calls.
     #[serde(with = "crate::feature_level::since_7")]
     pub incident: Option<Box<Incident>>,
+    /// What an adaptive circuit admits. With a mode: what it would admit.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub shedding: Option<Shedding>,
 }
 
 impl CircuitStatus {
     /// What decides about the calls through the circuit.
     pub fn mode(&self) -> Mode {
         self.mode.as_ref().map_or(Mode::Normal, |status| status.mode)
+    }
+
+    /// The shedding that makes clients reject calls now.
+    pub fn obeyed_shedding(&self) -> Option<Shedding> {
+        self.shedding
+            .filter(|shedding| self.mode.is_none() && shedding.rejects_calls())
     }
 
     /// The state that the circuit has by its policy. With a mode, clients do not obey it.

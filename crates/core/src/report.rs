@@ -78,6 +78,10 @@ pub struct ReportDetails {
     /// Whether the item can share its events with other such items of its log entry.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub shares_events: bool,
+    /// The calls for which each call in `consecutive` stands, in thousandths. The node sets it for
+    /// adaptive circuits. Below 1,000, it stands for itself. Events do not have it.
+    #[serde(with = "crate::feature_level::since_8_or_left_out")]
+    pub calls_per_pick: u32,
 }
 
 /// The outcomes that a report item would have without `slow_call_duration`.

@@ -76,6 +76,8 @@ struct Kind {
     by_registration: bool,
     #[prost(message, optional, tag = "35")]
     incident: Option<IncidentEnd>,
+    #[prost(message, optional, tag = "37")]
+    shedding: Option<()>,
 }
 
 /// The field of a `brama.v1.Incident` that says whether it has ended.
@@ -116,7 +118,7 @@ impl Source {
         match (kind.r#type(), kind.cause()) {
             (_, v1::Cause::Manual) | (v1::EventType::ModeChanged, _) => Self::Operator,
             (v1::EventType::Configured, _) if kind.by_registration => Self::Service,
-            (v1::EventType::Configured, _) => Self::Operator,
+            (v1::EventType::Configured, _) if kind.shedding.is_none() => Self::Operator,
             _ if kind.ends_incident() => Self::Recovery,
             _ => Self::Traffic,
         }

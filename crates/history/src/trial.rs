@@ -77,11 +77,18 @@ impl Trial<'_> {
     /// events say whether the circuit had its current policy in the period.
     ///
     /// # Errors
-    /// If the policy is invalid.
+    /// If the policy is invalid, or adaptive.
     pub fn run(&self, timeline: &Timeline) -> Result<Answer, Refusal> {
         self.validate()?;
         let resolved = |policy| EffectivePolicy::resolve_values(self.current.level, &[policy]);
         let (policy, current) = (resolved(self.policy), resolved(&self.current.policy));
+        if policy.adaptive {
+            return Err(Refusal::invalid(
+                "policy.adaptive",
+                "cannot be tried on past calls: it reacts to how the dependency answers the calls that it admits. \
+                 Try it on live calls with the mode metrics_only, or try another policy with adaptive=false",
+            ));
+        }
         let in_force_since = if policy == current {
             self.current.policy_since(timeline)
         } else {

@@ -35,6 +35,11 @@ pub const RAISE_SHARE_AFTER_MS: u64 = 100;
 const RAISED_SHARE: f64 = 16.0;
 /// The shortest interval of reports that a suspension asks for, in milliseconds.
 const MIN_SUSPENDED_REPORT_MS: u32 = 500;
+/// The length of a ramp that stands for a constant share, in milliseconds.
+const ENDLESS_RAMP_MS: u64 = 30 * 24 * 3600 * 1000;
+/// The ramp in the status of a shedding circuit is renewed this often, in milliseconds. It ends
+/// after two to three times that, so the Rust client of 0.7.0 recovers without a cluster.
+pub const SHEDDING_LEASE_MS: u64 = 4000;
 
 /// What the clients of a circuit pick.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -71,6 +76,16 @@ impl Sampling {
         }
     }
 
+    /// The sampling of an adaptive circuit that admits this share of the calls. It has as many
+    /// picks as with all calls. Failures are picked like successes, and bursts add none.
+    #[must_use]
+    pub fn adaptive(self, admitted: f64) -> Self {
+        Self {
+            share: (self.share / admitted).min(1.0),
+            burst_ms: 0,
+        }
+    }
+
     /// Adapts to the calls and the wanted picks a second. Returns whether it has changed.
     pub fn update(&mut self, calls: f64, picks: f64) -> bool {
         let next = if calls <= picks {
@@ -97,6 +112,11 @@ pub fn wanted_picks(clients: usize) -> f64 {
     (16.0 + clients as f64 / 24.0).min(32.0)
 }
 
+/// `ReportDetails::calls_per_pick` of a client that picks this share.
+pub fn calls_per_pick(share: f64) -> u32 {
+    (1000.0 / share) as u32
+}
+
 /// The view of a circuit, registered or not, without `tag` and `suspension`. A registered one has
 /// its `status`. `sampling`: `None` for a small fleet.
 pub fn of_machine(
@@ -108,7 +128,7 @@ pub fn of_machine(
     let view = match machine.status(name).zip(machine.available(name, now)) {
         Some((status, availability)) => v1::CircuitView {
             reason: availability.reason.as_deref().map(str::to_owned),
-            status: Some((&status).into()),
+            status: Some(status_message(&status, now)),
             ..of_status(&status, now, sampling)
         },
         None => missing(&machine.global_config().1),
@@ -120,10 +140,24 @@ pub fn of_machine(
     }
 }
 
+/// The Rust client of 0.7.0 reads a ramp from the status, and keeps it without a cluster. It gets
+/// one that stays at its minimum until a lease ends.
+fn status_message(status: &CircuitStatus, now: ClusterTime) -> v1::Circuit {
+    let Some(shedding) = status.obeyed_shedding() else {
+        return status.into();
+    };
+    let leases = shedding.since.ms_until(now) / SHEDDING_LEASE_MS + 3;
+    let mut status = status.clone();
+    status.changed_at = shedding.since.plus_ms(leases * SHEDDING_LEASE_MS);
+    status.ramp_ends_at = Some(status.changed_at.plus_ms(1));
+    status.policy.ramp_min = shedding.share();
+    (&status).into()
+}
+
 /// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension` and
 /// `status`. `sampling`: `None` for a small fleet.
 pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Sampling>) -> v1::CircuitView {
-    let policy = &status.policy;
+    let (policy, shedding) = (&status.policy, status.obeyed_shedding());
     let hold_after = |max_attempts| {
         if status.mode.is_none() {
             unless_off(max_attempts)
@@ -154,11 +188,19 @@ pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Samp
             mode: v1::Mode::from(mode.mode).into(),
             remaining_ms: remaining_ms(now, mode.ends_at),
         }),
-        ramp: status.ramp_ends_at.map(|end| v1::ViewRamp {
-            elapsed_ms: status.changed_at.ms_until(now),
-            total_ms: status.changed_at.ms_until(end).max(1),
-            min: policy.ramp_min,
-        }),
+        ramp: match shedding {
+            Some(shedding) => Some(v1::ViewRamp {
+                elapsed_ms: 0,
+                total_ms: ENDLESS_RAMP_MS,
+                min: shedding.share(),
+            }),
+            None => status.ramp_ends_at.map(|end| v1::ViewRamp {
+                elapsed_ms: status.changed_at.ms_until(now),
+                total_ms: status.changed_at.ms_until(end).max(1),
+                min: policy.ramp_min,
+            }),
+        },
+        shedding: shedding.as_ref().map(Into::into),
         hold_after: hold_after(policy.max_attempts),
         slow_ms: policy.slow_call_duration_ms,
         classes: policy
@@ -251,6 +293,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         report,
         offline,
         status,
+        shedding,
     } = view;
     let mut tag = DefaultHasher::new();
     (context, admit, state, generation, reason, hold_after, slow_ms).hash(&mut tag);
@@ -261,6 +304,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         classes.iter().collect::<BTreeMap<_, _>>(),
         report.map(|report| report.encode_to_vec()),
         offline.map(|rules| rules.encode_to_vec()),
+        shedding.as_ref().map(|shedding| shedding.encode_to_vec()),
     )
         .hash(&mut tag);
     if let Some(status) = status {
@@ -281,6 +325,14 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
 /// It holds in all states, because a client can learn of a transition before its stream does.
 fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reporting {
     let policy = &status.policy;
+    let admitted = status.obeyed_shedding().map_or(1.0, |shedding| shedding.share());
+    let sampling = sampling.map(|all| {
+        if policy.adaptive {
+            all.adaptive(admitted)
+        } else {
+            all
+        }
+    });
     let has_count = policy.failure_count_threshold > 0;
     let rates = relevance::has_rate_rules(policy);
     let failures = if sampling.is_some() {
@@ -289,7 +341,7 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
         relevance::failure_matters(policy)
     };
     let counts = status.state == StateName::Closed && status.underlying_state() != StateName::Open;
-    let picks = sampling.filter(|_| relevance::has_run_rules(policy));
+    let picks = sampling.filter(|_| policy.adaptive || relevance::has_run_rules(policy));
     let limit_of = |rule: &ClassRule| {
         if let ClassRule::MaxAttempts(max) = rule {
             unless_off(*max)
@@ -320,7 +372,8 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
         slow_calls: has_count && policy.slow_as_failure,
         retry_after: policy.honor_retry_after,
         share: picks.map(|picks| picks.share),
-        failure_factor: picks.map_or(1.0, |picks| picks.failure_factor(longest_limit)),
+        failure_factor: (picks.filter(|_| !policy.adaptive))
+            .map_or(1.0, |picks| picks.failure_factor(longest_limit)),
         burst_ms: picks.map_or(0, |picks| picks.burst_ms),
         every_ms,
         every_calls,
@@ -341,7 +394,7 @@ fn offline_rules(policy: &EffectivePolicy) -> v1::OfflineRules {
         rate: policy.failure_rate_threshold,
         min_calls,
         window_ms,
-        open_ms: policy.opening_ms(1),
+        open_ms: policy.own_pause_ms(),
     }
 }
 

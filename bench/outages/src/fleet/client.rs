@@ -2,7 +2,7 @@
 
 use brama_core::command::{PermitId, ReportBatch, ReportItem, SessionStamp};
 use brama_core::reply::Admission;
-use brama_core::report::{Outcome, ReportDetails};
+use brama_core::report::{CallResults, Outcome, ReportDetails};
 use brama_core::{CircuitName, Metadata, Summary};
 use brama_proto::v1;
 use rand::Rng;
@@ -15,8 +15,8 @@ use crate::world::Request;
 /// Why a call was admitted.
 #[derive(Clone, Copy)]
 pub(super) enum Ticket {
-    /// By a view of this generation.
-    Ordinary(u64),
+    /// By a view of this generation, at this time.
+    Ordinary(u64, f64),
     /// By a permit of this generation.
     Probe(u64, PermitId),
     /// As the probe of a suspension. It counts in the totals only.
@@ -46,6 +46,8 @@ struct Outcomes {
     /// Of earlier generations, and rejections.
     old: Summary,
     current: Summary,
+    /// The calls of `current` that have ended, and the slow ones.
+    ended: Summary,
     picked: Summary,
     probes: Vec<(u64, PermitId, Summary)>,
 }
@@ -59,9 +61,14 @@ pub(super) struct Client {
 
     generation: u64,
     admit: v1::Admit,
+    share: f64,
+    /// Infinite without `slow_call_duration`.
+    slow: f64,
     hold_after: u32,
     open_period: f64,
     report: v1::Reporting,
+    /// Whether its view has a suspension, which shortens the interval of its reports.
+    pub(super) has_suspension: bool,
 
     outcomes: Outcomes,
     run: Run,
@@ -94,9 +101,12 @@ impl Client {
             pace,
             generation: 0,
             admit: v1::Admit::Missing,
+            share: 1.0,
+            slow: f64::INFINITY,
             hold_after: 0,
             open_period: 0.0,
             report: v1::Reporting::default(),
+            has_suspension: false,
             outcomes: Outcomes::default(),
             run: Run::default(),
             reports_next_success: false,
@@ -122,11 +132,6 @@ impl Client {
         (self.report.share.unwrap_or(1.0), self.report.failure_factor)
     }
 
-    /// Whether a suspension has shortened the interval of its reports.
-    pub(super) fn is_reporting_often(&self) -> bool {
-        self.report.every_ms > 0
-    }
-
     pub(super) fn ask(&mut self, request: Request, clock: &mut Clock<Fleet>) {
         match (self.suspended_until, &mut self.hold, self.admit) {
             (Some(until), ..) if clock.now >= until => {
@@ -134,7 +139,11 @@ impl Client {
                 clock.admit(request, Ticket::OwnProbe);
             }
             (None, Some((waiting, _)), _) => waiting.push(request),
-            (None, None, v1::Admit::All) => clock.admit(request, Ticket::Ordinary(self.generation)),
+            (None, None, v1::Admit::All) if self.share == 1.0 || clock.dice.random_bool(self.share) => {
+                if clock.admit(request, Ticket::Ordinary(self.generation, clock.now)) > self.slow {
+                    clock.after(self.slow, Event::Slow(self.index, self.generation));
+                }
+            }
             (None, None, v1::Admit::Ask) if clock.now >= self.ask_at => {
                 self.ask_at = f64::INFINITY;
                 let delay = latency(clock);
@@ -155,7 +164,7 @@ impl Client {
             Some(Admission {
                 generation, permit, ..
             }) => {
-                let ticket = permit.map_or(Ticket::Ordinary(generation), |(id, _)| {
+                let ticket = permit.map_or(Ticket::Ordinary(generation, clock.now), |(id, _)| {
                     Ticket::Probe(generation, id)
                 });
                 clock.admit(request, ticket);
@@ -174,7 +183,14 @@ impl Client {
             Outcome::Failure
         });
         match ticket {
-            Ticket::Ordinary(generation) if generation == self.generation => self.count(&outcome, clock),
+            Ticket::Ordinary(generation, began) if generation == self.generation => {
+                if clock.now - began <= self.slow {
+                    self.outcomes.current = self.outcomes.current.then(&outcome);
+                }
+                self.count(&outcome, clock);
+            }
+            // It was counted when it became slow.
+            Ticket::Ordinary(_, began) if clock.now - began > self.slow => {}
             Ticket::Probe(generation, permit) => {
                 self.outcomes.probes.push((generation, permit, outcome));
                 self.hurry(Due::Urgent, clock);
@@ -184,16 +200,26 @@ impl Client {
                 self.run = Run::default();
                 self.outcomes.old = self.outcomes.old.then(&outcome);
             }
-            Ticket::Ordinary(_) | Ticket::OwnProbe => self.outcomes.old = self.outcomes.old.then(&outcome),
+            Ticket::Ordinary(..) | Ticket::OwnProbe => self.outcomes.old = self.outcomes.old.then(&outcome),
         }
     }
 
-    /// Counts a call of the current generation.
+    pub(super) fn on_slow(&mut self, generation: u64) {
+        let Outcomes { old, current, .. } = &mut self.outcomes;
+        let summary = if generation == self.generation {
+            current
+        } else {
+            old
+        };
+        summary.slow += 1;
+    }
+
+    /// Counts the end of a call of the current generation.
     fn count(&mut self, outcome: &Summary, clock: &mut Clock<Fleet>) {
         let has_failed = outcome.failures > 0;
         let (share, factor) = self.picks();
         let is_picked = clock.dice.random::<f64>() < share * if has_failed { factor } else { 1.0 };
-        self.outcomes.current = self.outcomes.current.then(outcome);
+        self.outcomes.ended = self.outcomes.ended.then(outcome);
         if is_picked {
             self.outcomes.picked = self.outcomes.picked.then(outcome);
         }
@@ -216,7 +242,10 @@ impl Client {
                 began: if failures == 0 { clock.now } else { began },
             },
         };
-        if self.run.failures >= self.hold_after && self.hold.is_none() && self.suspended_until.is_none() {
+        if (1..=self.run.failures).contains(&self.hold_after)
+            && self.hold.is_none()
+            && self.suspended_until.is_none()
+        {
             if (clock.now - self.run.began) * 1000.0 <= f64::from(self.hold_after * self.report.burst_ms) {
                 self.outcomes.picked = self
                     .outcomes
@@ -261,6 +290,7 @@ impl Client {
         let Outcomes {
             old,
             current,
+            ended,
             picked,
             probes,
         } = std::mem::take(&mut self.outcomes);
@@ -277,16 +307,22 @@ impl Client {
             }
             .boxed(),
         };
-        let mut items = vec![
-            item(0, None, old, None),
-            item(self.generation, None, current, self.report.share.map(|_| picked)),
-        ];
+        let mut newest = item(self.generation, None, current, self.report.share.map(|_| picked));
+        if ended != current {
+            newest.details.get_or_insert_default().results = Some(Box::new(CallResults {
+                summary: ended,
+                ..CallResults::default()
+            }));
+        }
+        let mut items = vec![item(0, None, old, None), newest];
         items.extend(
             probes
                 .into_iter()
                 .map(|(generation, id, outcome)| item(generation, Some(id), outcome, None)),
         );
-        items.retain(|item| item.summary != Summary::default());
+        items.retain(|item| {
+            item.summary != Summary::default() || item.picked().is_some_and(|picked| picked.calls() > 0)
+        });
         if items.is_empty() {
             return self.end_hold(clock);
         }
@@ -320,9 +356,11 @@ impl Client {
 
     /// Takes a view for all clients. The stream of a stopped client would have its own interval.
     pub(super) fn on_pushed(&mut self, view: &v1::CircuitView, clock: &mut Clock<Fleet>) {
-        let every_ms = self.report.every_ms;
+        let (every_ms, is_suspended) = (self.report.every_ms, self.has_suspension);
         self.on_view(view, clock);
-        self.report.every_ms = every_ms;
+        if is_suspended {
+            (self.report.every_ms, self.has_suspension) = (every_ms, true);
+        }
     }
 
     fn on_view(&mut self, view: &v1::CircuitView, clock: &mut Clock<Fleet>) {
@@ -332,6 +370,11 @@ impl Client {
             self.schedule_regular(0.0, clock);
         }
         (self.admit, self.hold_after) = (view.admit(), view.hold_after);
+        self.share = view.shedding.as_ref().map_or(1.0, |shedding| shedding.share);
+        self.slow = Some(view.slow_ms)
+            .filter(|ms| *ms > 0)
+            .map_or(f64::INFINITY, seconds);
+        self.has_suspension = view.suspension.is_some();
         self.open_period = view
             .offline
             .and_then(|rules| rules.open_ms)
@@ -340,6 +383,7 @@ impl Client {
         if is_new {
             let outcomes = &mut self.outcomes;
             outcomes.old = outcomes.old.then(&std::mem::take(&mut outcomes.current));
+            outcomes.ended = Summary::default();
             (outcomes.picked, self.suspended_until, self.run) = (Summary::default(), None, Run::default());
             if self.ask_at.is_finite() {
                 self.ask_at = clock.now + self.pace.spread * clock.dice.random::<f64>();

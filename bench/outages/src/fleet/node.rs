@@ -1,8 +1,8 @@
 //! A model of what a node does besides the state machine: it paces its clients, chooses the share
 //! of picked calls, and holds reports that can wait.
 
-use brama_core::command::{ReportBatch, ReportItem};
-use brama_proto::view::{Sampling, wanted_picks};
+use brama_core::command::ReportBatch;
+use brama_proto::view::{Sampling, calls_per_pick, wanted_picks};
 
 /// Up to this many clients of a node are a small fleet.
 const SMALL_FLEET: usize = 8;
@@ -20,8 +20,11 @@ pub(super) struct Pace {
 
 pub(super) struct Node {
     clients: usize,
+    is_adaptive: bool,
     sampling: Option<Sampling>,
     pub(super) is_share_raised: bool,
+    /// Whether the circuit admits only a share of the calls.
+    pub(super) sheds: bool,
     /// Whether views are on their way to the clients.
     pub(super) is_pushing: bool,
     /// With their clients.
@@ -31,11 +34,13 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn new(clients: usize) -> Self {
+    pub(super) fn new(clients: usize, is_adaptive: bool) -> Self {
         Self {
             clients,
-            sampling: (clients > SMALL_FLEET).then_some(Sampling::ALL),
+            is_adaptive,
+            sampling: (clients > SMALL_FLEET || is_adaptive).then_some(Sampling::ALL),
             is_share_raised: false,
+            sheds: false,
             is_pushing: false,
             held: Vec::new(),
             calls: Rate::new(1.5),
@@ -44,7 +49,11 @@ impl Node {
     }
 
     pub(super) fn pace(&self) -> Pace {
-        let clients = self.sampling.map_or(0.0, |_| self.clients as f64);
+        let clients = if self.clients > SMALL_FLEET {
+            self.clients as f64
+        } else {
+            0.0
+        };
         Pace {
             report: (clients / 50.0).clamp(1.0, 20.0),
             spread: if clients >= 100.0 { clients / 500.0 } else { 0.0 },
@@ -68,18 +77,27 @@ impl Node {
     pub(super) fn hold(
         &mut self,
         client: usize,
-        batch: ReportBatch,
+        mut batch: ReportBatch,
         can_wait: bool,
         (share, factor): (f64, f64),
         now: f64,
     ) -> Option<f64> {
         let mut is_urgent = !can_wait;
-        for picked in batch.items.iter().filter_map(ReportItem::picked) {
-            is_urgent |= picked.failures > 0;
-            self.calls.add(
-                (picked.successes as f64 + picked.failures.min(1) as f64 / factor) / share,
-                now,
-            );
+        for item in &batch.items {
+            is_urgent |= item.picked().is_some_and(|picked| picked.failures > 0);
+            let calls = match item.picked() {
+                _ if self.sheds => (item.summary.calls() + item.summary.rejected) as f64,
+                Some(picked) => (picked.successes as f64 + picked.failures.min(1) as f64 / factor) / share,
+                None => 0.0,
+            };
+            self.calls.add(calls, now);
+        }
+        for details in batch.items.iter_mut().filter_map(|item| item.details.as_mut()) {
+            details.calls_per_pick = if self.is_adaptive {
+                calls_per_pick(share)
+            } else {
+                0
+            };
         }
         self.reports.add(f64::from(can_wait), now);
         self.held.push((client, batch));

@@ -142,6 +142,9 @@ pub(crate) struct PolicyArgs {
     /// Whether a failure with a time to retry after opens the circuit for that time
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     honor_retry_after: Option<bool>,
+    /// Whether to shed calls by the results of the whole fleet, instead of opening for all
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    adaptive: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -205,6 +208,7 @@ impl PolicyArgs {
             ramp_min: self.ramp_min,
             expiry_jitter: self.expiry_jitter,
             honor_retry_after: self.honor_retry_after,
+            adaptive: self.adaptive,
         }
     }
 }

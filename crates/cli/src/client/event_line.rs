@@ -7,7 +7,8 @@ use prost_types::Timestamp;
 use v1::{Cause, EventType, RuleKind};
 
 use super::format::{
-    caller, circuit_name, classes, count, duration, event_time, mode, pad, percent, state, system_time,
+    caller, circuit_name, classes, count, duration, event_time, mode, pad, percent, shedding, state,
+    system_time,
 };
 use super::policy_notes;
 use crate::unicode;
@@ -18,7 +19,10 @@ pub(crate) fn event(event: &v1::Event) -> String {
     let line = format!(
         "{time}  {}  {:<22}  {}",
         pad(&circuit_name(event.name.as_ref()), 24),
-        event_type(event.r#type()),
+        (event.subtype.as_deref()).map_or_else(
+            || event_type(event.r#type()),
+            |name| unicode::escape_text(name).into_owned()
+        ),
         details(event).join(", ")
     );
     line.trim_end().to_owned()
@@ -90,6 +94,7 @@ fn details(event: &v1::Event) -> Vec<String> {
         EventType::TokenCreated | EventType::TokenRevoked => details.extend(event.token.as_ref().map(token)),
         _ => {}
     }
+    details.extend((event.shedding.as_deref()).map(|share| format!("{place}{}", shedding(share))));
     details.extend(
         event
             .policy_change

@@ -228,6 +228,23 @@ pub(super) async fn failing_hosts(connection: &Connection, name: v1::CircuitName
     ))
 }
 
+/// The hosts of the first stopped clients of a circuit. Empty if the nodes do not say.
+pub(super) async fn stopped_hosts(connection: &Connection, name: v1::CircuitName) -> Vec<String> {
+    let request = v1::ListCallersRequest {
+        name: Some(name),
+        limit: MAX_NAMED,
+    };
+    let response = timeout(LOOKUP_TIMEOUT, connection.call(request)).await;
+    let failing = response
+        .into_iter()
+        .flatten()
+        .flat_map(|response| response.failing);
+    failing
+        .filter(|client| client.suspect)
+        .map(|client| text(&client.host))
+        .collect()
+}
+
 /// The replicas with the sessions that an event suspects, as far as the nodes still know them.
 pub(super) async fn suspects(connection: &Connection, event: &v1::Event) -> Vec<String> {
     let lookups = event.suspects.iter().map(|session| {

@@ -147,8 +147,14 @@ fn since_first_opening(circuit: &v1::Circuit, now: SystemTime) -> String {
 /// The closed state, and how close the circuit is to opening.
 fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: SystemTime) -> String {
     let mut text = state(v1::State::Closed).to_owned();
+    if let Some(shedding) = &circuit.shedding {
+        return format!("{text}, {}", self::shedding(shedding));
+    }
     match (circuit.failure_count, policy.max_attempts) {
         (0, _) => {}
+        (failures, _) if policy.adaptive => {
+            text += &format!(", {} in a row", count(failures.into(), "failure"))
+        }
         (failures, u32::MAX) => text += &format!(", {} in a row", count(failures.into(), "failure")),
         (failures, max) => text += &format!(", {failures} of {max} failures in a row"),
     }
@@ -171,6 +177,22 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
         );
     }
     text
+}
+
+/// "admits 45% of the calls (overload, capacity about 300 calls/s)".
+pub(crate) fn shedding(shedding: &v1::Shedding) -> String {
+    let cause = unicode::escape_text(&shedding.cause);
+    if shedding.share >= 1.0 {
+        return format!("admits all calls again after an {cause}");
+    }
+    let capacity = shedding
+        .capacity
+        .map(|calls| format!(", capacity about {calls} calls/s"));
+    let share = convert::share_text(shedding.share);
+    format!(
+        "admits {share} of the calls ({cause}{})",
+        capacity.unwrap_or_default()
+    )
 }
 
 /// "12 of 120 calls failed, 3 slow".

@@ -1,5 +1,6 @@
 //! The commands about the past: `history`, and `try-policy`.
 
+use std::collections::HashSet;
 use std::io::Write;
 use std::time::Duration;
 
@@ -9,11 +10,13 @@ use prost_types::Timestamp;
 
 use super::args::{NameArg, PolicyArgs, parse_milliseconds};
 use super::connection::Connection;
-use super::event_line;
 use super::format::{self, count, event_time, pad, percent, system_time};
 use super::json::print_json;
 use super::period::PeriodArgs;
+use super::{event_line, fleet};
 use crate::exit::CommandResult;
+
+const MAX_NAMED_HOSTS: usize = 10;
 
 const MINUTE_MS: u64 = 60_000;
 /// Periods that are printed, unless --step sets their length.
@@ -65,11 +68,39 @@ pub(crate) async fn history(args: History) -> CommandResult {
     if args.connection.json {
         return print_json(&response);
     }
+    let mut lines = lines(&args.name.name(), &response);
+    lines.extend(stopped_hosts(&args.connection, &response.events).await);
     let mut out = std::io::stdout().lock();
-    for line in lines(&args.name.name(), &response) {
+    for line in lines {
         writeln!(out, "{line}")?;
     }
     Ok(())
+}
+
+/// Names the clients that were stopped last, as far as the nodes still know them.
+async fn stopped_hosts(connection: &Connection, events: &[v1::Event]) -> Option<String> {
+    let mut known = HashSet::new();
+    let newest_first = events.iter().rev().flat_map(|event| &event.suspects);
+    let sessions: Vec<_> = newest_first.filter(|session| known.insert(*session)).collect();
+    let named = v1::Event {
+        suspects: sessions
+            .iter()
+            .take(MAX_NAMED_HOSTS)
+            .map(|id| (*id).clone())
+            .collect(),
+        ..Default::default()
+    };
+    let mut hosts = fleet::suspects(connection, &named).await;
+    hosts.sort();
+    let others = sessions.len() - hosts.len();
+    let others = (others > 0).then(|| format!(", and {others} more"));
+    (!hosts.is_empty()).then(|| {
+        format!(
+            "stopped hosts: {}{}",
+            hosts.join(", "),
+            others.unwrap_or_default()
+        )
+    })
 }
 
 /// Calls, events and gaps in their order, and a summary.
@@ -115,8 +146,14 @@ fn lines(name: &v1::CircuitName, response: &v1::ReadHistoryResponse) -> Vec<Stri
         });
     let openings = response.events.iter();
     let openings = openings.filter(|event| event.r#type() == v1::EventType::CircuitOpened);
+    let starts_shedding =
+        |event: &&v1::Event| event.subtype() == "shedding_started" && event.shadow.is_none();
+    let shed = match response.events.iter().filter(starts_shedding).count() {
+        0 => String::new(),
+        times => format!(", shed calls {}", count(times as u64, "time")),
+    };
     lines.push(format!(
-        "{name}: {} in {}, opened {}",
+        "{name}: {} in {}, opened {}{shed}",
         calls(&total),
         length(response.from.as_ref(), response.to.as_ref()),
         count(openings.count() as u64, "time")

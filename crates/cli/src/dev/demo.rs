@@ -2,6 +2,7 @@
 //!
 //! Only the dependencies are simulated: a call is a function that returns a result at once.
 
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -24,11 +25,13 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What `brama dev` tells the user about the simulation.
 pub(super) const DESCRIPTION: &str = "\
-Three simulated services call six dependencies:
+Three simulated services call eight dependencies:
 
   payment_api   goes down in 10 seconds, for 90 seconds, and again every 150 seconds
   search        fails 28 % of its calls, which is too few to open its circuit
-  inventory     fails only from the host checkout-2";
+  inventory     fails only from the host checkout-2
+  suggestions   is overloaded, and its adaptive circuit admits what it can answer
+  tax_api       cannot be reached from the zone of storefront-3 and checkout-3, which stop calling it";
 
 struct Service {
     name: &'static str,
@@ -41,7 +44,13 @@ const SERVICES: [Service; 3] = [
     Service {
         name: "storefront",
         replicas: 3,
-        dependencies: &[(SEARCH, 14.0), (INVENTORY, 9.0), (POSTGRES, 30.0)],
+        dependencies: &[
+            (SEARCH, 14.0),
+            (INVENTORY, 9.0),
+            (POSTGRES, 30.0),
+            (SUGGESTIONS, 30.0),
+            (TAX, 5.0),
+        ],
     },
     Service {
         name: "checkout",
@@ -51,6 +60,7 @@ const SERVICES: [Service; 3] = [
             (INVENTORY, 8.0),
             (POSTGRES, 12.0),
             (SHIPPING, 3.0),
+            (TAX, 5.0),
         ],
     },
     Service {
@@ -63,6 +73,8 @@ const SERVICES: [Service; 3] = [
 const PAYMENTS: Dependency = Dependency("payment_api", Fault::Outages);
 const SEARCH: Dependency = Dependency("search", Fault::Share(0.28));
 const INVENTORY: Dependency = Dependency("inventory", Fault::FromHost("checkout-2"));
+const SUGGESTIONS: Dependency = Dependency("suggestions", Fault::Overload(40.0));
+const TAX: Dependency = Dependency("tax_api", Fault::FromZone("-3"));
 const POSTGRES: Dependency = Dependency("postgres", Fault::None);
 const SHIPPING: Dependency = Dependency("shipping", Fault::None);
 const EMAIL: Dependency = Dependency("email", Fault::None);
@@ -80,6 +92,26 @@ enum Fault {
     Share(f64),
     /// All calls of one replica fail.
     FromHost(&'static str),
+    /// All calls of the replicas whose hosts end like this fail.
+    FromZone(&'static str),
+    /// The dependency can answer so many calls a second. With more, it answers fewer.
+    Overload(f64),
+}
+
+/// The calls that the overloaded dependency has got in about the last half second.
+#[derive(Default)]
+struct Load(Cell<(f64, Duration)>);
+
+impl Load {
+    const MEMORY: f64 = 0.5;
+
+    /// Adds a call, and returns the calls a second.
+    fn add(&self, elapsed: Duration) -> f64 {
+        let (calls, at) = self.0.get();
+        let left = calls * (-elapsed.saturating_sub(at).as_secs_f64() / Self::MEMORY).exp();
+        self.0.set((left + 1.0, elapsed.max(at)));
+        left / Self::MEMORY
+    }
 }
 
 impl Fault {
@@ -93,15 +125,20 @@ impl Fault {
                 .failure_rate_threshold(0.5)
                 .minimum_calls(200),
             Self::FromHost(_) => policy.min_reporters(2),
+            Self::FromZone(_) | Self::Overload(_) => policy.adaptive(true),
         }
     }
 
     /// The result of a call from `host`, at the time `elapsed` since the start.
-    fn result(self, host: &str, elapsed: Duration) -> Result<(), &'static str> {
+    fn result(self, host: &str, elapsed: Duration, load: &Load) -> Result<(), &'static str> {
         match self {
             Self::Outages if is_outage(elapsed) => Err("connection refused"),
             Self::Share(share) if rand::random_bool(share) => Err("503 Service Unavailable"),
             Self::FromHost(sick) if host == sick => Err("no route to host"),
+            Self::FromZone(sick) if host.ends_with(sick) => Err("connection reset"),
+            Self::Overload(capacity) if rand::random::<f64>() > (capacity / load.add(elapsed)).powi(2) => {
+                Err("429 Too Many Requests")
+            }
             _ => Ok(()),
         }
     }
@@ -132,8 +169,11 @@ impl Demo {
 
     /// Makes calls until the future is dropped.
     pub(super) async fn run(&self) -> Infallible {
-        let start = Instant::now();
-        let running = self.replicas.iter().map(|replica| Box::pin(replica.run(start)));
+        let (start, load) = (Instant::now(), Load::default());
+        let running = self
+            .replicas
+            .iter()
+            .map(|replica| Box::pin(replica.run(start, &load)));
         select_all(running).await.0
     }
 }
@@ -162,19 +202,21 @@ impl Replica {
         Ok(Self { host, circuits })
     }
 
-    async fn run(&self, start: Instant) -> Infallible {
+    async fn run(&self, start: Instant, load: &Load) -> Infallible {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         loop {
             ticks.tick().await;
             let elapsed = start.elapsed();
             // The customers come in waves.
-            let load = 1.0 + 0.25 * (elapsed.as_secs_f64() / 12.0).sin();
+            let wave = 1.0 + 0.25 * (elapsed.as_secs_f64() / 12.0).sin();
             for (circuit, fault, rate) in &self.circuits {
-                let calls = rate * load * TICK.as_secs_f64() + rand::random::<f64>();
+                let calls = rate * wave * TICK.as_secs_f64() + rand::random::<f64>();
                 for _ in 0..calls as u32 {
                     // The client reports each result and each rejection. Nobody else needs them.
-                    let _ = circuit.call(async { fault.result(&self.host, elapsed) }).await;
+                    let _ = circuit
+                        .call(async { fault.result(&self.host, elapsed, load) })
+                        .await;
                 }
             }
         }

@@ -92,6 +92,7 @@ impl PendingItem {
             retry_after_ms: self.retry_after_ms,
             consecutive: self.picked,
             shares_events: false,
+            calls_per_pick: 0,
         };
         ReportItem {
             name: name.clone(),

@@ -55,6 +55,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         mode: None,
         slow_failures: 0,
         incident: None,
+        shedding: None,
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
+mod adaptive;
 mod calls;
 mod edges;
 mod failover;

@@ -97,10 +97,11 @@ impl Circuit {
             .generation
             .is_some_and(|generation| generation != self.generation)
             && !mutants::active(Mutant::NoGenerationCheck);
-        let mut next_pause = None;
+        let (mut next_pause, mut shedding) = (None, None);
         if let Some(more) = &more {
             self.remember(more, rules.now);
             next_pause = self.follow_client(more, other_generation, reason, rules);
+            shedding = self.count_demand(more, rules);
         }
         let probe = item.permit.filter(|_| reporter.decides);
         let probe_ms = probe.and_then(|permit| self.probe_ms(permit, rules));
@@ -111,6 +112,9 @@ impl Circuit {
         };
         if next_pause.is_some() {
             effect.rules.get_or_insert_default().suspicion = next_pause;
+        }
+        if shedding.is_some() {
+            effect.rules.get_or_insert_default().shedding = shedding;
         }
         if let Some(more) = &more
             && self.extend_opening(more, item.generation, rules)
@@ -325,7 +329,11 @@ impl Summary {
 impl Rules<'_> {
     /// The number of consecutive failures that opens the circuit.
     pub(super) fn max_attempts(&self) -> u64 {
-        let max = self.policy.max_attempts;
+        let max = if self.adapts {
+            u32::MAX
+        } else {
+            self.policy.max_attempts
+        };
         if !self.level.has_rules() {
             return u64::from(max);
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Circuit;
-use crate::event::{Cause, Event};
+use crate::event::{Cause, Event, EventSubkind};
 use crate::incident::{Incident, OngoingIncident, Trigger};
 use crate::state::StateName;
 
@@ -25,25 +25,33 @@ impl Circuit {
         self.totals.failures.saturating_add(slow)
     }
 
-    /// Returns the incident that begins or ends with the event of a transition or of the removal.
+    /// Returns the incident that begins or ends with the event of a transition, of shedding, or of
+    /// the removal.
     /// `failures`: those of the report that caused the event, with the run that they continue.
     pub(crate) fn follow_incident(&mut self, event: &Event, failures: u64) -> Option<Incident> {
         let details = event.details.as_deref();
         let shadow = details.and_then(|details| details.shadow);
         let new_state = shadow.map_or(event.new_state, |shadow| Some(shadow.new_state));
-        match (self.incident(), new_state) {
-            (Some(incident), Some(StateName::Closed) | None) => {
+        let shedding = details.and_then(|details| details.shedding.as_deref());
+        let is_impaired = match event.subkind {
+            Some(EventSubkind::SheddingStarted | EventSubkind::SheddingChanged) => true,
+            _ if new_state == Some(StateName::HalfOpen) => return None,
+            _ => new_state == Some(StateName::Open),
+        };
+        match (self.incident(), is_impaired) {
+            (Some(incident), false) => {
                 self.change_controls(|controls| controls.incident = None);
                 Some(Incident {
                     ended_at: Some(event.time),
                     ..incident
                 })
             }
-            (None, Some(StateName::Open)) => {
-                let trigger = match details.and_then(|details| details.rule.as_deref()) {
-                    Some(rule) => Trigger::Rule(rule.clone()),
-                    None if event.cause == Cause::Manual => Trigger::Manual,
-                    None => Trigger::Unknown,
+            (None, true) => {
+                let trigger = match (details.and_then(|details| details.rule.as_deref()), shedding) {
+                    (Some(rule), _) => Trigger::Rule(rule.clone()),
+                    (None, Some(shedding)) => Trigger::Shedding(*shedding),
+                    (None, None) if event.cause == Cause::Manual => Trigger::Manual,
+                    (None, None) => Trigger::Unknown,
                 };
                 let incident = Incident {
                     id: event.revision,

@@ -30,6 +30,8 @@ pub(super) struct RuleInput<'a> {
     pub(super) results: Option<Box<Calls<'a>>>,
     /// See [`ReportDetails::consecutive`](crate::report::ReportDetails).
     consecutive: Option<&'a Summary>,
+    /// See [`ReportDetails::calls_per_pick`](crate::report::ReportDetails).
+    pub(super) calls_per_pick: u64,
     retry_after_ms: Option<u64>,
     pub(super) reporter: Reporter,
     pub(super) has_reason: bool,
@@ -134,6 +136,7 @@ impl<'a> RuleInput<'a> {
             consecutive: details
                 .and_then(|details| details.consecutive.as_ref())
                 .filter(|_| level.has_fleet_protocol()),
+            calls_per_pick: details.map_or(0, |details| details.calls_per_pick.into()),
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
             reporter,
             has_reason: item.reason.is_some(),

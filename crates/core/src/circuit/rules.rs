@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::adaptive_rules::SheddingChange;
 use super::counting::{EnoughReporters, Run, saturating_u32};
 use super::rule_input::{RuleInput, longest_expiry};
 use super::{Circuit, Rules, Transition};
@@ -25,12 +26,14 @@ pub(crate) struct RuleEffect {
     pub(crate) ignores_failures: bool,
     /// The rule that opened the circuit.
     pub(crate) opened_by: Option<Decision>,
-    /// Why the circuit opened, if the item does not say it.
+    /// Why the circuit opened or sheds calls, if the item does not say it.
     pub(crate) reason: Option<Arc<str>>,
     /// Clients that begin a pause.
     pub(crate) suspicion: Option<Suspicion>,
     /// A `retry_after` has extended the open period.
     pub(crate) is_extended: bool,
+    /// What `adaptive` has decided.
+    pub(crate) shedding: Option<SheddingChange>,
 }
 
 /// A rule that holds.
@@ -103,6 +106,8 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
+        let rules = self.with_adaptation(rules);
+        let own_run = rules.policy.adaptive.then(|| self.own_run(input.reporter.id));
         let has_grace = self.continue_grace(rules);
         let state = self.rule_state.get_or_insert_default();
         state.end_ramp_at(rules.now);
@@ -146,6 +151,9 @@ impl Circuit {
         if let Some(stop) = of_fleet.and_then(|fleet| fleet.stop) {
             self.stop_unless_others_are(input.reporter.id, stop, effect);
         }
+        if let Some(own_run) = own_run {
+            self.apply_adaptive(input, own_run, reason, rules, effect);
+        }
         if rules.rule_set.window.is_none() {
             self.change_rule_state(|_| {});
         }
@@ -154,7 +162,12 @@ impl Circuit {
 
     /// Stops a client by its own run. An item has one suspicion, so one that names other clients
     /// goes first: the next failure of this client stops it.
-    fn stop_unless_others_are(&mut self, client: u128, stop: Stop, effect: &mut Option<Box<RuleEffect>>) {
+    pub(super) fn stop_unless_others_are(
+        &mut self,
+        client: u128,
+        stop: Stop,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) {
         let earlier = effect.as_ref().and_then(|effect| effect.suspicion.as_ref());
         if earlier.is_none_or(|earlier| earlier.decision.reporters == [client])
             && let Some(suspicion) = self.stop_client(client, stop)
@@ -177,6 +190,8 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
+        let rules = self.with_adaptation(rules);
+        self.check_adaptive(rules, effect);
         self.rule_state.as_mut()?.check_at = OptionalTime::NONE;
         if self.continue_grace(rules) {
             return None;

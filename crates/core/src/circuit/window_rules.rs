@@ -372,6 +372,8 @@ fn window_rule(kind: RuleKind, figures: &WindowFigures, rules: Rules<'_>) -> Opt
         ),
         RuleKind::FailureRate => (figures.failures + slow, policy.failure_rate_threshold),
         _ if policy.slow_call_duration_ms == 0 => return None,
+        // An adaptive circuit sheds slow calls. The built-in threshold must not open it.
+        _ if policy.adaptive && policy.slow_call_rate_threshold >= 1.0 => return None,
         _ => (figures.slow, policy.slow_call_rate_threshold),
     };
     let is_rate = kind != RuleKind::FailureCount;

@@ -12,6 +12,7 @@ use crate::mode::Mode;
 use crate::named_enum::named_enum;
 use crate::policy::PolicyChange;
 use crate::report::{ReportDetails, Summary};
+use crate::shedding::Shedding;
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -66,6 +67,9 @@ pub struct EventDetails {
     /// The incident that begins or ends with the event.
     #[serde(with = "crate::feature_level::since_7")]
     pub incident: Option<Box<Incident>>,
+    /// `SheddingStarted`, `SheddingChanged` and `SheddingEnded`: the shedding after the event.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub shedding: Option<Box<Shedding>>,
 }
 
 /// A change of a circuit's mode.

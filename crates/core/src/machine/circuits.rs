@@ -142,6 +142,7 @@ impl Machine {
                 random: self.random,
                 circuit: id,
             },
+            adapts: false,
         };
         let result = self.change(id, |circuit, events| change(circuit, rules, events));
         self.resolver = Some(resolver);

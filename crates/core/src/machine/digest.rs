@@ -272,6 +272,9 @@ impl Digest {
         }
         if let Some(fleet) = fleet {
             self.words(fleet.digest_words());
+            if let Some(adaptive) = &fleet.adaptive {
+                self.words(adaptive.digest_words());
+            }
         }
         if let Some(shares) = shares {
             self.words([shares.calls.digest_word(), shares.results.digest_word()]);

@@ -8,6 +8,7 @@ use crate::incident::Incident;
 use crate::mode::Mode;
 use crate::report::Totals;
 use crate::selector::Selector;
+use crate::shedding::Shedding;
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -34,6 +35,28 @@ impl<'a> CircuitHealth<'a> {
     /// The incident that lasts.
     pub fn incident(self) -> Option<Incident> {
         self.0.incident()
+    }
+
+    /// What it admits, if it is adaptive and sheds calls. With a mode: what it would admit.
+    pub fn shedding(self) -> Option<Shedding> {
+        self.0.shedding()
+    }
+
+    /// The share of the calls that its shedding lets clients admit: more than 0, and at most 1.
+    pub fn admitted_share(self) -> f64 {
+        let obeyed = self.shedding().filter(|_| self.mode() == Mode::Normal);
+        obeyed.map_or(1.0, |shedding| shedding.share())
+    }
+
+    /// Whether it has been adaptive at its last report.
+    pub fn is_adaptive(self) -> bool {
+        self.0.fleet().is_some_and(|fleet| fleet.adaptive.is_some())
+    }
+
+    /// The number of its stopped clients. It includes those that have left in the last minute.
+    pub fn stopped_clients(self) -> usize {
+        let fleet = self.0.fleet().filter(|_| self.mode() == Mode::Normal);
+        fleet.map_or(0, |fleet| fleet.stops.len())
     }
 
     /// The calls since it was registered, without the slow ones.

@@ -79,6 +79,7 @@ impl Machine {
             slow_failures: rule_state.map_or(0, |state| state.slow_failures),
             mode: circuit.mode_status().map(Box::new),
             incident: circuit.incident().map(Box::new),
+            shedding: circuit.shedding().filter(|_| policy.adaptive),
             policy,
         }
     }

@@ -142,6 +142,7 @@ impl Machine {
                 level,
                 now,
                 draw: Draw { random, circuit: id },
+                adapts: false,
             };
             let before = CircuitView::of(circuit);
             let extended = level

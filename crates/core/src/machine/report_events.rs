@@ -30,7 +30,8 @@ pub(super) fn record_report(
 ) {
     let first_transition = effect.transitions[0];
     // The events of outcomes have the state in which the outcomes were counted.
-    let view = if first_transition.is_some() { before } else { after };
+    let is_new_generation = first_transition.is_some() || before.generation != after.generation;
+    let view = if is_new_generation { before } else { after };
     let failure_count = match first_transition {
         Some(opened) if opened.kind == EventKind::CircuitOpened => opened.failure_count,
         Some(_) => before.failure_count,
@@ -152,6 +153,32 @@ pub(super) fn record_decisions(
         };
         events.record(event, Some(circuit));
     }
+    let state = circuit.state_name();
+    let shadow = (circuit.mode() != Mode::Normal).then_some(ShadowStates {
+        previous_state: state,
+        new_state: state,
+    });
+    // An opening takes over the incident of the shedding.
+    if let Some(found) = found.filter(|_| state == StateName::Closed)
+        && let Some(change) = found.shedding
+    {
+        let details = EventDetails {
+            shadow,
+            shedding: Some(Box::new(change.shedding)),
+            ..EventDetails::default()
+        };
+        let cause = match change.subkind {
+            EventSubkind::SheddingEnded => Cause::Expiry,
+            _ => Cause::Threshold,
+        };
+        let event = Event {
+            subkind: Some(change.subkind),
+            reason: found.reason.clone(),
+            details: details.boxed(),
+            ..circuit.event(EventKind::Configured, cause)
+        };
+        events.record_change(event, circuit, failures);
+    }
     for transition in transitions.iter().flatten() {
         let by_rule = transition.kind == EventKind::CircuitOpened && transition.cause == Cause::Threshold;
         let found = found.filter(|_| by_rule);
@@ -165,12 +192,7 @@ pub(super) fn record_decisions(
         events.record_change(event, circuit, failures);
     }
     let suspicion = found.and_then(|found| found.suspicion.as_ref());
-    if let Some(suspicion) = suspicion.filter(|_| circuit.state_name() == StateName::Closed) {
-        let state = circuit.state_name();
-        let shadow = (circuit.mode() != Mode::Normal).then_some(ShadowStates {
-            previous_state: state,
-            new_state: state,
-        });
+    if let Some(suspicion) = suspicion.filter(|_| state == StateName::Closed) {
         let details = EventDetails {
             shadow,
             ..decision_details(&suspicion.decision)
@@ -216,7 +238,7 @@ fn report_details(
     if let Some(report) = &mut report {
         // The same without a sample.
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
-        report.order = Order::default();
+        (report.order, report.calls_per_pick) = (Order::default(), 0);
         report.consecutive.take_if(|_| !level.has_fleet_protocol());
         report.shares_events &= level.has_fleet_protocol();
         report.results.take_if(|_| !level.has_call_results());

@@ -68,6 +68,11 @@ pub(super) fn batches(level: FeatureLevel) -> Vec<Batch> {
         })),
         ..ReportDetails::default()
     };
+    let weighted = ReportDetails {
+        consecutive: Some(Summary::of_all([Outcome::Success; 4])),
+        calls_per_pick: 25_000,
+        ..ReportDetails::default()
+    };
     let mut rejected = successes("doubts", 0);
     rejected.summary.rejected = 2;
     let classes = Policy::new().class("timeout", ClassRule::MaxAttempts(3));
@@ -108,6 +113,12 @@ pub(super) fn batches(level: FeatureLevel) -> Vec<Batch> {
         ),
         (1400, report(1, vec![with(of_class, failures("wait", 1))])),
         (1400, report(2, vec![with(with_results, failures("shares", 2))])),
+        (1400, register("adaptive", Policy::new().adaptive(true))),
+        (1400, report(0, vec![successes("adaptive", 100)])),
+        (1500, report(1, vec![with(weighted, successes("adaptive", 100))])),
+        (1600, report(0, vec![failures("adaptive", 4)])),
+        (1600, report(1, vec![failures("adaptive", 4)])),
+        (1600, report(2, vec![failures("adaptive", 4)])),
     ];
     let batch = |(ms, command)| Batch {
         time: TIME.plus_ms(ms),
@@ -134,6 +145,7 @@ fn the_pinned_state_has_every_part() {
         ("wait", "stopped: {300: Stop {"),
         ("lifted", "lifted: {300: Stop {"),
         ("wait", "runs: [(Some("),
+        ("adaptive", "phase: Stopped { before: None, last: Some(Period {"),
         ("shares", "calls: Shares([Share {"),
         ("shares", "results: Shares([Share {"),
     ];

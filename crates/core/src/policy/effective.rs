@@ -9,6 +9,7 @@ use super::{
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
+use crate::shedding::MAX_PAUSE_MS;
 use crate::state::StateName;
 
 /// The effective value of every option.
@@ -83,6 +84,9 @@ pub struct EffectivePolicy {
     /// See [`Policy::honor_retry_after`].
     #[serde(with = "stored::honor_retry_after")]
     pub honor_retry_after: bool,
+    /// See [`Policy::adaptive`].
+    #[serde(with = "stored::adaptive")]
+    pub adaptive: bool,
     /// The [added](AddedOption) options that are set on the circuit itself, in their order.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub own_added: Vec<AddedOption>,
@@ -143,6 +147,13 @@ impl EffectivePolicy {
             max_expiry_ms,
             ..Self::or_built_in(policy)
         }
+    }
+
+    /// The longest time between two probes of a client that decides alone, in milliseconds. `None`:
+    /// it does not probe.
+    pub fn own_pause_ms(&self) -> Option<u64> {
+        let of_adaptive = self.adaptive.then_some(MAX_PAUSE_MS);
+        self.opening_ms(1).into_iter().chain(of_adaptive).min()
     }
 
     /// The length of the n-th open period in a row, in milliseconds. `n` starts at 1. `None`: only

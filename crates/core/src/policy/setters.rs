@@ -103,7 +103,8 @@ mod tests {
             .ramp_duration(Duration::from_secs(20))
             .ramp_min(0.2)
             .expiry_jitter(0.3)
-            .honor_retry_after(true);
+            .honor_retry_after(true)
+            .adaptive(true);
         let classes = [
             (Name::new("timeout"), ClassRule::MaxAttempts(3)),
             (Name::new("404"), ClassRule::Ignored),
@@ -134,6 +135,7 @@ mod tests {
             ramp_min: Some(0.2),
             expiry_jitter: Some(0.3),
             honor_retry_after: Some(true),
+            adaptive: Some(true),
         };
         assert_eq!(set, expected);
         assert_eq!(Policy::new().expiry(Expiry::Never).expiry, Some(Expiry::Never));

@@ -71,6 +71,8 @@ options! {
             expiry_jitter: f64 = 0.0;
         HonorRetryAfter, honor_retry_after(bool), Kind::Switch, THIRD,
             honor_retry_after: bool = false;
+        Adaptive, adaptive(bool), Kind::Switch, EIGHTH,
+            adaptive: bool = false;
     }
 }
 

@@ -43,7 +43,7 @@ impl EffectivePolicy {
                     .push("slow_as_failure needs slow_call_duration: without it, no call is slow".to_owned());
             }
         }
-        if !failure_matters(self) && !has_rates {
+        if !failure_matters(self) && !has_rates && !self.adaptive {
             warnings.push(
                 "max_attempts is off and no other rule is set: failures never open the circuit".to_owned(),
             );

@@ -15,6 +15,7 @@ pub(crate) use self::doubts::Doubts;
 pub(crate) use self::own_runs::OwnRuns;
 pub(crate) use self::stops::{Stop, Stops};
 use crate::limits::SESSION_IDLE_MS;
+use crate::rules::adaptive::Adaptive;
 use crate::time::{ClusterTime, OptionalTime};
 
 /// The most clients of a circuit that have a run of their own, and the most that are stopped.
@@ -44,6 +45,8 @@ pub(crate) struct Fleet {
     pub(crate) wait: Option<Wait>,
     pub(crate) grace: Option<Grace>,
     pub(crate) doubts: Doubts,
+    /// Only with the option `adaptive`.
+    pub(crate) adaptive: Option<Box<Adaptive>>,
 }
 
 /// A run of failures has reached its limit, and the circuit waits for the outcomes of others.
@@ -81,7 +84,9 @@ impl Fleet {
     pub(crate) fn due_at(&self) -> Option<ClusterTime> {
         // A wait never ends before the grace period.
         let of_grace = self.grace.map(|grace| grace.ends_at);
-        of_grace.or(self.wait.map(|wait| wait.ends_at))
+        let of_runs = of_grace.or(self.wait.map(|wait| wait.ends_at));
+        let of_adaptive = self.adaptive.as_ref().and_then(|adaptive| adaptive.due_at());
+        of_runs.into_iter().chain(of_adaptive).min()
     }
 
     /// Forgets the clients that have left.
@@ -103,17 +108,22 @@ impl Fleet {
         first.truncate(FIRST_TO_FAIL);
         let stopped = confirmed.into_iter().chain(first).map(|(client, _)| client);
         self.doubts.on_outage(stopped.chain(self.own_runs.longest()));
-        self.end_generation();
+        self.end_state();
     }
 
     /// The circuit has closed, or was reset.
     pub(crate) fn on_closed(&mut self) {
         self.doubts = Doubts::default();
+        self.end_state();
+    }
+
+    fn end_state(&mut self) {
+        self.adaptive.as_mut().and_then(|adaptive| adaptive.end_episode());
         self.end_generation();
     }
 
     /// Clients end their runs and suspensions when they see another generation.
-    fn end_generation(&mut self) {
+    pub(crate) fn end_generation(&mut self) {
         self.own_runs = OwnRuns::default();
         self.stops = Stops::default();
         self.witnesses.clear();

@@ -1,5 +1,6 @@
 //! What the rules of a policy count and remember.
 
+pub(crate) mod adaptive;
 pub(crate) mod classes;
 pub(crate) mod fleet;
 pub(crate) mod jitter;

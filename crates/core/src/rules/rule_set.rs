@@ -21,7 +21,7 @@ impl RuleSet {
         let needs_window = policy.failure_count_threshold > 0 || has_rate_rules(policy);
         let has_several_runs = policy.min_reporters > 1 || !policy.classes.is_empty();
         Self {
-            is_empty: !needs_window && !has_several_runs && !policy.honor_retry_after,
+            is_empty: !needs_window && !has_several_runs && !policy.honor_retry_after && !policy.adaptive,
             window: needs_window.then(|| WindowOptions::of(policy)),
             has_several_runs,
         }

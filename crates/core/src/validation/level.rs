@@ -3,6 +3,7 @@
 use crate::bulk::BulkAction;
 use crate::command::Command;
 use crate::feature_level::FeatureLevel;
+use crate::policy::AddedOption;
 use crate::reply::Refusal;
 
 impl Command {
@@ -42,6 +43,7 @@ impl Command {
             return option.path.to_owned();
         }
         match self {
+            _ if self.cleared_options().contains(&AddedOption::Adaptive) => "clear".to_owned(),
             Self::Bootstrap(first) if first.global_defaults.needs() < needed => "first_token".to_owned(),
             Self::Configure(configure) if configure.global.needs() < needed => "if_revision".to_owned(),
             Self::Bootstrap(_) | Self::Configure(_) => "global.configured_inactive_threshold_ms".to_owned(),

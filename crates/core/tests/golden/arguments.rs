@@ -108,6 +108,7 @@ impl<'a> Arguments<'a> {
             results: None,
             consecutive: self.text("picked").map(|text| Summary::of_all(outcomes(text))),
             shares_events: false,
+            calls_per_pick: 0,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }
@@ -162,6 +163,7 @@ impl<'a> Arguments<'a> {
             ramp_min: self.number("ramp_min")?,
             expiry_jitter: self.number("expiry_jitter")?,
             honor_retry_after: self.number("honor_retry_after")?,
+            adaptive: self.number("adaptive")?,
         })
     }
 

@@ -39,6 +39,7 @@ scripts! {
     a_mode_or_a_reset_ends_all_stops
     a_rate_holds_without_the_worst_clients
     acquire
+    adaptive
     added_options
     available
     batches

@@ -244,6 +244,9 @@ pub(crate) fn status(circuit: &CircuitStatus) -> String {
     if let Some(status) = &circuit.mode {
         text.push_str(&mode(status));
     }
+    if let Some(current) = &circuit.shedding {
+        let _ = write!(text, "\n  {}", shedding(current));
+    }
     if !circuit.metadata.is_empty() {
         let _ = write!(text, "\n  metadata={}", metadata(&circuit.metadata));
     }
@@ -342,7 +345,7 @@ fn added_options(policy: &EffectivePolicy) -> String {
     format!("\n  {}", shown.join(" "))
 }
 
-fn values_of_added_options(policy: &EffectivePolicy) -> [String; 16] {
+fn values_of_added_options(policy: &EffectivePolicy) -> [String; 17] {
     let or_off = |is_on: bool, value: String| if is_on { value } else { "off".to_owned() };
     let rate = |rate: f64| or_off(rate > 0.0, rate.to_string());
     let optional = |ms| or_off(ms > 0, duration(ms));
@@ -375,6 +378,7 @@ fn values_of_added_options(policy: &EffectivePolicy) -> [String; 16] {
         policy.ramp_min.to_string(),
         policy.expiry_jitter.to_string(),
         policy.honor_retry_after.to_string(),
+        policy.adaptive.to_string(),
     ]
 }
 
@@ -432,8 +436,17 @@ pub(crate) fn event(event: &Event) -> String {
     text
 }
 
+fn shedding(shedding: &brama_core::shedding::Shedding) -> String {
+    let capacity = shedding.capacity.map(|calls| format!(" capacity={calls}"));
+    let (share, cause) = (shedding.share(), shedding.cause.name());
+    format!(
+        "shedding: share={share} cause={cause}{}",
+        capacity.unwrap_or_default()
+    )
+}
+
 fn details(details: &EventDetails) -> Vec<String> {
-    let mut shown = Vec::new();
+    let mut shown: Vec<_> = details.shedding.as_deref().map(shedding).into_iter().collect();
     if let Some(rule) = &details.rule {
         let class = rule
             .class

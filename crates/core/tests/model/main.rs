@@ -82,7 +82,10 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
 }
 
 /// Events of the cluster, and one that is counted by rule.
-const NOT_IN_MODEL: [&str; 5] = [
+const NOT_IN_MODEL: [&str; 8] = [
+    "shedding_started",
+    "shedding_changed",
+    "shedding_ended",
     "cluster_upgraded",
     "cluster_changed",
     "token_created",

@@ -140,6 +140,7 @@ impl Item {
             results: None,
             consecutive: self.picked().map(Summary::of_all),
             shares_events: false,
+            calls_per_pick: 0,
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }
@@ -178,7 +179,7 @@ pub(crate) fn all(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
         policy(),
         (
             vec(select(&PolicyOption::ALL[..]), 0..3),
-            vec(select(&AddedOption::ALL[..]), 0..3),
+            vec(select(&AddedOption::ALL[..AddedOption::Adaptive as usize]), 0..3),
         ),
         global(),
         revision(),

@@ -219,6 +219,8 @@ impl ReferenceModel {
             ramp_min: first!(ramp_min).unwrap_or(0.1),
             expiry_jitter: first!(expiry_jitter).unwrap_or(0.0),
             honor_retry_after: first!(honor_retry_after).unwrap_or(false),
+            // It has no exact answers. `bench/outages` tests it against simulated dependencies.
+            adaptive: false,
             own_added: own.added_options(),
             profile: profiles.first().map(|profile| profile.name.clone()),
             inherited: self.origins(own, profiles),
@@ -271,6 +273,7 @@ impl ReferenceModel {
             mode: None,
             slow_failures: 0,
             incident: None,
+            shedding: None,
         };
         self.circuits.push(Circuit {
             id: self.next_id - 1,

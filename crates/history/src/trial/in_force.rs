@@ -64,7 +64,10 @@ impl CurrentCircuit {
         if !self.is_registered {
             return NEVER;
         }
-        let change = timeline.events.iter().rfind(|event| is_change(event));
+        let change = timeline
+            .events
+            .iter()
+            .rfind(|event| event.shedding.is_none() && is_change(event));
         // What happened in a gap is not known.
         let gap = timeline.gaps.last().map_or(0, |gap| ms(gap.to));
         change.map_or(0, |event| ms_of(event.time)).max(gap)

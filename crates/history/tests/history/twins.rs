@@ -357,6 +357,7 @@ fn item(
         results: (summary.slow > 0).then(|| Box::new(with_limit(None))),
         consecutive: None,
         shares_events: false,
+        calls_per_pick: 0,
     };
     ReportItem {
         name: name(circuit),

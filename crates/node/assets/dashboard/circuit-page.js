@@ -9,7 +9,7 @@ import { keyOf } from "./model.js";
 import { NEVER_OPENS, changeText, effectiveValues } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { ActionButton } from "./rights.js";
-import { classFigures, failures, happened, meaning, windowFigures } from "./state.js";
+import { classFigures, failures, happened, meaning, sheddingOf, windowFigures } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, stillFails, trafficIn } from "./traffic.js";
 import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
 import { html, useEffect, useMemo, useState } from "./ui.js";
@@ -50,7 +50,8 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   /** @type {{ data?: import("./types.js").CallerList, problem?: string }} */
   const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
   const incidents = useEndedIncidents(name, events);
-  const isFailing = stillFails(circuit, traffic, now);
+  const shedding = sheddingOf(circuit, traffic);
+  const isFailing = (shedding !== undefined && !circuit.mode) || stillFails(circuit, traffic, now);
   const start = useStart(circuit, isFailing ? traffic : undefined);
   /** @type {["open" | "close" | "reset" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
@@ -65,7 +66,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   return html`
     <main>
       <div class="title"><h1><${Name} name=${name} /></h1><${Badge} state=${state} isFailing=${isFailing} /></div>
-      <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning(circuit, now)}</p>
+      <p class="meaning">${isFailing && !circuit.mode && !shedding ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, shedding }, now)}</p>
       ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
       <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
       <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>

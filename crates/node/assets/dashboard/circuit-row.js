@@ -2,10 +2,10 @@
 
 import { circuitPage } from "./api.js";
 import { Badge, Name } from "./dialog.js";
-import { ago, clock, percent, rate } from "./format.js";
+import { ago, clock, counted, percent, rate } from "./format.js";
 import { ActionButton } from "./rights.js";
 import { Sparkline } from "./sparkline.js";
-import { failures, next } from "./state.js";
+import { admits, failures, next, sheddingOf } from "./state.js";
 import { failingSince, isFailing, stillFails } from "./traffic.js";
 import { html, useMemo } from "./ui.js";
 
@@ -31,13 +31,14 @@ export const COLUMNS = Object.entries({
 export function Row({ circuit, traffic, isKnown, index, now }) {
   const { name, state } = circuit;
   const [kind, label] = actionFor(circuit);
-  const failing = stillFails(circuit, traffic, now);
+  const shedding = sheddingOf(circuit, traffic);
+  const failing = (shedding !== undefined && !circuit.mode) || stillFails(circuit, traffic, now);
   const { start, reason } = trouble(circuit, failing ? traffic : undefined);
   const recent = traffic?.recent;
   const sparkline = useMemo(() => recent && html`<${Sparkline} calls=${recent} />`, [recent?.to]);
   return html`
     <div role="row" aria-rowindex=${index + 2} class="row" style=${{ top: `calc(var(--row) * ${index})` }}>
-      <span role="cell" class="state"><${Badge} state=${state} isFailing=${failing} /> <small>${next(circuit, now) || note(circuit, failing, traffic)}</small></span>
+      <span role="cell" class="state"><${Badge} state=${state} isFailing=${failing} /> <small>${next(circuit, now) || (shedding && admits(shedding)) || note(circuit, failing, traffic)}</small></span>
       <span role="cell" class="name"><a href=${circuitPage(name)}><${Name} name=${name} /></a></span>
       <span role="cell" class="reason" title=${reason}><bdi>${reason}</bdi></span>
       <span role="cell" class="since">
@@ -82,6 +83,7 @@ function trouble({ state, mode, incident, last_reason: lastReason, changed_at: c
  * @param {Traffic} [traffic]
  */
 function note(circuit, failing, traffic) {
+  if (traffic?.stopped_clients) return `${counted(traffic.stopped_clients, "host")} stopped`;
   if (circuit.failure_count > 0 && !traffic?.failures) return `${failures(circuit)} failed in a row`;
   if (!traffic || !isFailing(traffic)) return "";
   if (!failing) return "has just closed";

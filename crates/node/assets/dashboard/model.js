@@ -127,7 +127,7 @@ export class Model {
     }
     if (circuit && event.revision <= circuit.revision) return false;
     this.set(changed(circuit ?? unknown(event.name), event));
-    return !circuit || event.type === "configured" || event.type === "registration";
+    return !circuit || (event.type === "configured" && !event.shedding) || event.type === "registration";
   }
 
   /**
@@ -228,6 +228,9 @@ function changed(circuit, event) {
     last_reason: event.reason ?? circuit.last_reason,
   };
   if (event.incident) after.incident = event.incident.ended_at ? undefined : event.incident;
+  if (event.shedding) return { ...after, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
+  // A transition ends the shedding.
+  if (event.generation !== circuit.generation) after.shedding = undefined;
   if (event.type === "success") after.last_success_at = event.time;
   if (event.type === "failure") after.last_failure_at = event.time;
   if (event.type === "expiry_changed") after.expires_at = event.expires_at;

@@ -136,6 +136,7 @@ const SUBJECTS = [
   [
     "Most important",
     [
+      ["adaptive", "adaptive", "Sheds calls instead of opening for all", YES_OR_NO],
       ["max_attempts", "max_attempts", "Failures in a row that open the circuit", orOff(COUNT, NEVER_OPENS)],
       ["expiry", "expiry", "How long the circuit stays open", EXPIRY],
     ],

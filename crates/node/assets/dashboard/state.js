@@ -1,6 +1,6 @@
 // Describes the state of a circuit, and its events, in words.
 
-import { clock, counted, number, roughly, visible } from "./format.js";
+import { clock, counted, number, percent, roughly, visible } from "./format.js";
 import { NEVER_OPENS } from "./policy.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -9,6 +9,7 @@ import { NEVER_OPENS } from "./policy.js";
 /** @typedef {import("./types.js").DecidingRule} DecidingRule */
 /** @typedef {import("./types.js").Mode} Mode */
 /** @typedef {import("./types.js").ModeStatus} ModeStatus */
+/** @typedef {import("./types.js").Shedding} Shedding */
 /** @typedef {import("./types.js").State} State */
 
 /** @type {Record<State, string>} */
@@ -39,11 +40,35 @@ export function next({ state, expires_at, mode }, now) {
 }
 
 /**
+ * What a circuit admits. The traffic has the newer share, because most changes have no event.
+ * @param {Circuit} circuit
+ * @param {{ shedding?: Shedding }} [traffic]
+ */
+export function sheddingOf({ shedding }, traffic) {
+  return shedding && traffic?.shedding?.since === shedding.since ? traffic.shedding : shedding;
+}
+
+/**
+ * The share and its cause: `admits 45 %, overload`.
+ * @param {Shedding} shedding
+ */
+export function admits({ share, cause }) {
+  return share < 1 ? `admits ${percent(share)}, ${cause}` : `recovers from an ${cause}`;
+}
+
+/** @param {Shedding} shedding */
+function sheddingMeaning({ share, reason, capacity }) {
+  if (share >= 1) return "All calls pass again. The incident ends if that lasts for some seconds.";
+  const answers = capacity === undefined ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
+  return `${percent(share)} of the calls pass, because ${reason}.${answers}`;
+}
+
+/**
  * The failures in a row, compared with the limit.
  * @param {Circuit} circuit
  */
 export function failures({ failure_count, policy }) {
-  const hasLimit = policy && policy.max_attempts !== NEVER_OPENS;
+  const hasLimit = policy && !policy.adaptive && policy.max_attempts !== NEVER_OPENS;
   // Probes and calls in flight can fail after the limit is reached.
   const isWithin = hasLimit && failure_count <= policy.max_attempts;
   return isWithin ? `${failure_count} of ${policy.max_attempts}` : number(failure_count);
@@ -56,7 +81,9 @@ export function failures({ failure_count, policy }) {
  */
 export function meaning(circuit, now) {
   const { state, expires_at, policy, probes_in_flight, probe_successes, ramp_ends_at: ramp } = circuit;
-  if (circuit.mode) return modeMeaning(circuit.mode, now);
+  const { mode, shedding } = circuit;
+  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it ${admits(shedding)}.` : "");
+  if (shedding) return sheddingMeaning(shedding);
   if (state === "closed") {
     const isRising = ramp && Date.parse(ramp) > now;
     return isRising ? `A rising share of the calls passes, and all of them from ${clock(ramp)} on.` : "All calls pass.";
@@ -128,7 +155,8 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
  * What began an incident: `5 failures in a row`.
  * @param {import("./types.js").Incident} incident
  */
-export function incidentCause({ rule, class: name, figure, window_calls: calls }) {
+export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding }) {
+  if (shedding) return `${shedding.cause}, ${percent(shedding.share)} of the calls admitted at first`;
   if (rule === "manual") return "opened by hand";
   return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
 }
@@ -154,6 +182,12 @@ export function happened(event) {
   const { type, cause, count, failure_count, openings_in_a_row, expires_at, rule, classes, mode } = event;
   const byHand = cause === "manual" ? " by hand" : "";
   if (type in SHADOWS) return `Without the mode: ${happened({ ...event, type: SHADOWS[type] })}`;
+  if (event.shedding) {
+    const { shadow, subtype, shedding } = event;
+    const change = subtype === "shedding_started" ? "Began to shed calls" : "Sheds calls";
+    const text = subtype === "shedding_ended" ? "No longer sheds calls" : `${change}: ${admits(shedding)}`;
+    return shadow ? `Without the mode: ${text}` : text;
+  }
   switch (type) {
     case "mode_changed":
       if (!mode || mode.mode === "normal") return cause === "expiry" ? "The mode ended" : `The mode ended${byHand}`;

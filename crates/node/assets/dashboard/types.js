@@ -59,11 +59,15 @@
  * @property {Record<string, number>} [last_classes]
  * @property {ModeStatus} [mode] Absent: `normal`.
  * @property {Incident} [incident] With a mode, it is about the state underneath.
+ * @property {Shedding} [shedding] With a mode: what the circuit would admit.
+ *
+ * @typedef {{ share: number, cause: string, reason: string, since: string, capacity?: number }} Shedding
  *
  * @typedef {{ name: string, role: string, scopes: string[] }} Token
  *
  * @typedef {{ id: number, started_at: string, ended_at?: string, rule: string, class?: string,
- *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number }} Incident
+ *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number,
+ *   shedding?: Shedding }} Incident
  *
  * @typedef CircuitEvent
  * @property {number} revision
@@ -90,6 +94,8 @@
  * @property {string} [profile]
  * @property {Token} [token]
  * @property {Incident} [incident] The incident that begins or ends with this event.
+ * @property {string} [subtype] The name of an event that has no type of its own.
+ * @property {Shedding} [shedding]
  * @property {string[]} [suspects] Their sessions.
  * @property {boolean} [verified] Whether a node has verified `actor` and `origin`.
  *
@@ -126,6 +132,8 @@
  * @property {number} calls
  * @property {number} failures
  * @property {{ calls: number[], failures: number[], rejected: number[] }} [series] The oldest first.
+ * @property {Shedding} [shedding]
+ * @property {number} [stopped_clients]
  *
  * @typedef {{ header: Header, circuits: CircuitTraffic[], total: number, incomplete: boolean,
  *   step_ms: number }} TrafficList

@@ -45,6 +45,7 @@ pub(super) struct RawDefaults {
     ramp_min: Option<RawRate>,
     expiry_jitter: Option<RawRate>,
     honor_retry_after: Option<bool>,
+    adaptive: Option<bool>,
     inactive_threshold: Option<RawDuration>,
     cleanup_interval: Option<RawDuration>,
     configured_inactive_threshold: Option<RawDuration>,
@@ -145,6 +146,7 @@ impl Validator<'_> {
             ramp_min: rate(raw.ramp_min),
             expiry_jitter: rate(raw.expiry_jitter),
             honor_retry_after: raw.honor_retry_after,
+            adaptive: raw.adaptive,
         };
         let inactive = raw.inactive_threshold.map(|RawDuration(duration)| {
             self.ms(

@@ -107,7 +107,7 @@ const AFTER_POLICY: &[(&str, Kind)] = &[
 /// The prefix of all environment variables.
 pub(super) const PREFIX: &str = "BRAMA_";
 
-/// Variables with this prefix that are not settings of a node. The client commands use them.
+/// Variables with this prefix that are not settings of a node. Clients and commands use them.
 pub(super) const OTHER_VARIABLES: &[&str] = &[
     "BRAMA_CONFIG",
     "BRAMA_ENDPOINTS",
@@ -117,6 +117,10 @@ pub(super) const OTHER_VARIABLES: &[&str] = &[
     "BRAMA_KEY",
     "BRAMA_TOKEN",
     "BRAMA_TOKEN_FILE",
+    "BRAMA_SERVICE",
+    "BRAMA_STANDALONE",
+    "BRAMA_REASONS",
+    "BRAMA_STREAM",
 ];
 
 /// Returns a key with its kind.

@@ -74,6 +74,7 @@ const COMPLETE: &str = r#"
     ramp_min = 0.2
     expiry_jitter = "10%"
     honor_retry_after = true
+    adaptive = true
     inactive_threshold = "1h"
     cleanup_interval = "1s"
     configured_inactive_threshold = "2days"
@@ -240,6 +241,7 @@ fn every_key_of_a_complete_file_is_read_and_listed() {
         ramp_min: Some(0.2),
         expiry_jitter: Some(0.1),
         honor_retry_after: Some(true),
+        adaptive: Some(true),
     };
     assert_eq!(config.defaults.policy, policy);
     let global = GlobalOptions {

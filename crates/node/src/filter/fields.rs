@@ -212,6 +212,7 @@ pub(super) fn sample() -> Event {
                 results: None,
                 consecutive: None,
                 shares_events: false,
+                calls_per_pick: 0,
             })),
             reporters: 2,
             caller: Caller {

@@ -28,6 +28,7 @@ pub(super) struct Feed {
     pub(super) view: Option<Arc<View>>,
     /// Of the last view.
     pub(super) has_call_window: bool,
+    pub(super) is_adaptive: bool,
     /// The epoch of the last event, if the circuit had no consecutive failures after it.
     without_run: Option<u32>,
 }
@@ -43,6 +44,11 @@ pub(super) struct News {
 }
 
 impl Feed {
+    /// Whether only picked calls are reported at once.
+    pub(super) fn picks_calls(&self) -> bool {
+        self.is_large || self.is_adaptive
+    }
+
     pub(super) fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
         self.mark_each(streams, |_| Some(when));
     }
@@ -120,7 +126,7 @@ impl Feed {
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);
         if event.is_report() {
-            news.changes_view |= !self.is_large && (had_run || event.failure_count > 0);
+            news.changes_view |= !self.picks_calls() && (had_run || event.failure_count > 0);
             news.has_run = self.is_large && event.failure_count > 0;
             return;
         }

@@ -14,8 +14,9 @@ use tokio::time::Instant;
 
 use brama_core::CircuitName;
 use brama_core::command::ReportBatch;
+use brama_core::machine::CircuitHealth;
 use brama_proto::v1;
-use brama_proto::view::RAISE_SHARE_AFTER_MS;
+use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
 use brama_raft::Replica;
 
 use super::clients::{ClientId, Clients, Crowd};
@@ -61,6 +62,10 @@ pub(super) struct Feeds {
     waiting: HashMap<CircuitName, bool>,
     /// The strained windows of calls, and when to check them again. See [`call_window`].
     strained: HashMap<CircuitName, Instant>,
+    /// The circuits that shed calls, with the share that their streams were told.
+    shedding: HashMap<CircuitName, f64>,
+    /// When the views of those get their next lease. See [`SHEDDING_LEASE_MS`].
+    renews_at: Instant,
     /// The streams and indexes whose views have a suspension. It ends without an event.
     suspended: HashSet<(StreamId, usize)>,
     /// The circuits whose feeds have got a view since the last tick.
@@ -99,6 +104,8 @@ impl Feeds {
             memory: memory.nothing(),
             waiting: HashMap::new(),
             strained: HashMap::new(),
+            shedding: HashMap::new(),
+            renews_at: Instant::now(),
             suspended: HashSet::new(),
             with_view: HashSet::new(),
             epoch: 0,
@@ -233,7 +240,17 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(&name) else {
                 continue;
             };
-            if news.changes_view {
+            // Most changes of the admitted share have only the events of their reports.
+            let told = self.shedding.get(&name).copied().unwrap_or(1.0);
+            let admitted = if feed.is_adaptive {
+                admitted_share(replica, &name)
+            } else {
+                told
+            };
+            if admitted != told {
+                set_share(&mut self.shedding, &name, admitted);
+            }
+            if news.changes_view || admitted != told {
                 feed.mark(&mut self.streams, Deliver::Now);
             } else if !news.stopped.is_empty() {
                 feed.mark_stopped(&mut self.streams, &news.stopped);
@@ -335,7 +352,8 @@ impl Feeds {
             let view = feed.view.clone().filter(|view| can_share(view, known, now));
             let view = view.unwrap_or_else(|| {
                 let context = Context {
-                    sampling: feed.is_large.then(|| self.shares.sampling(name)),
+                    sampling: self.shares.sampling(name),
+                    is_large: feed.is_large,
                     is_share_raised: self.waiting.get(&**name) == Some(&true),
                     is_strained: self.strained.contains_key(&**name),
                     suspicion: feed.suspicion.clone(),
@@ -347,6 +365,13 @@ impl Feeds {
                 }
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
+                feed.is_adaptive = view.is_adaptive;
+                if view.admitted_share() < 1.0 {
+                    // If the circuit has changed meanwhile, its events still follow.
+                    self.shedding
+                        .entry((**name).clone())
+                        .or_insert(view.admitted_share());
+                }
                 view
             });
             let message = known.take(name, &view, replica, &watcher.sessions, with_status);
@@ -375,12 +400,13 @@ impl Feeds {
         }
     }
 
-    /// Adds a report to the rates, and counts its client. `max_share`: that of the response.
+    /// Adds a report to the rates, counts its client, and sets `calls_per_pick` for adaptive
+    /// circuits. `max_share`: that of the response.
     pub(super) fn count_calls(
         &mut self,
         replica: &Replica,
         instance: &str,
-        batch: &ReportBatch,
+        batch: &mut ReportBatch,
         max_share: f64,
         now: Instant,
     ) {
@@ -390,7 +416,7 @@ impl Feeds {
         let regular = client.filter(|_| is_regular);
         regular.inspect(|client| self.clients.on_report(*client, now));
         let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
-        for item in &batch.items {
+        for item in &mut batch.items {
             let name = &item.name;
             let feed = self.circuits.get_mut(name);
             let stream = feed.as_ref().and_then(|feed| {
@@ -398,17 +424,34 @@ impl Feeds {
                 ids.iter().rev().find_map(watched)
             });
             let picks = stream.and_then(|(watcher, index)| watcher.circuits[*index].known.picks());
-            let is_large = feed.as_ref().is_some_and(|feed| feed.is_large);
-            let is_picked = is_large || (stream.is_none() && batch.is_deciding);
+            let picks_calls = feed.as_ref().is_some_and(|feed| feed.picks_calls());
+            let is_picked = picks_calls || (stream.is_none() && batch.is_deciding);
             if !is_picked || !(self.shares.has(name) || is_registered(replica, name)) {
                 continue;
             }
+            // `None`: the circuit is not adaptive.
+            let admitted = match &feed {
+                Some(feed) => feed
+                    .is_adaptive
+                    .then(|| self.shedding.get(name).copied().unwrap_or(1.0)),
+                None => replica.read(|machine| {
+                    let circuit = machine.health(name).filter(|circuit| circuit.is_adaptive());
+                    circuit.map(CircuitHealth::admitted_share)
+                }),
+            };
+            let current_share =
+                |shares: &Shares| shares.sampling(name).adaptive(admitted.unwrap_or(1.0)).share;
+            let of_stream = stream
+                .zip(picks)
+                .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
+            let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
             let reported = Reported {
-                calls: match (stream, picks) {
-                    (Some((watcher, _)), Some((share, factor))) => {
-                        sampling::estimated_calls(item, share.min(watcher.max_share), factor)
+                calls: match of_stream {
+                    _ if admitted.is_some_and(|admitted| admitted < 1.0) => {
+                        self.shares.wanted_calls(item, now)
                     }
-                    _ => sampling::stated_calls(item, self.shares.sampling(name).share.min(max_share)),
+                    Some((_, factor)) => sampling::estimated_calls(item, share, factor),
+                    None => sampling::stated_calls(item, share),
                 },
                 has_picks: sampling::has_picks(item),
                 streams: feed.as_ref().map_or(0, |feed| feed.streams.len()),
@@ -417,12 +460,15 @@ impl Feeds {
             let has_changed = self.shares.count(name, &reported, now);
             // Sending the new share costs less than the reports until the next heartbeat.
             if let Some(((watcher, _), (share, _))) = stream.zip(picks)
-                && 2.0 * self.shares.sampling(name).share < share
+                && 2.0 * current_share(&self.shares) < share
             {
                 watcher.wake.notify_one();
             }
             if let Some(feed) = feed.filter(|_| has_changed) {
                 on_new_load(feed, name, &self.shares, &mut self.streams);
+            }
+            if let Some(details) = item.details.as_mut().filter(|_| admitted.is_some()) {
+                details.calls_per_pick = calls_per_pick(share);
             }
         }
         for id in ids {
@@ -457,6 +503,17 @@ impl Feeds {
             }
             is_strained
         });
+        if now >= self.renews_at {
+            self.renews_at = now + Duration::from_millis(SHEDDING_LEASE_MS / 2);
+            self.shedding.retain(|name, told| {
+                let Some(feed) = self.circuits.get_mut(name) else {
+                    return false;
+                };
+                feed.mark(&mut self.streams, Deliver::WithHeartbeat);
+                *told = admitted_share(replica, name);
+                *told < 1.0
+            });
+        }
         self.clients.expire(keep, now);
         for name in self.shares.tick(self.crowd().syncing, keep, is_stalled, now) {
             if let Some(feed) = self.circuits.get_mut(&name) {
@@ -476,7 +533,8 @@ impl Feeds {
     pub(super) fn context_without_stream(&self, replica: &Replica, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {
-            sampling: Some(sampling),
+            sampling,
+            is_large: true,
             is_share_raised: sampling.share < 1.0 && raises_share(replica, name) == Some(true),
             is_strained: self.strained.contains_key(name),
             suspicion: self.circuits.get(name).and_then(|feed| feed.suspicion.clone()),
@@ -507,7 +565,7 @@ fn on_new_load(
     streams: &mut HashMap<StreamId, Watcher>,
 ) {
     feed.update_size(streams, shares.syncing(name));
-    if feed.is_large {
+    if feed.picks_calls() {
         feed.mark(streams, Deliver::WithHeartbeat);
     }
 }
@@ -516,6 +574,18 @@ fn on_new_load(
 fn raises_share(replica: &Replica, name: &CircuitName) -> Option<bool> {
     let since = replica.read(|machine| machine.waits_since(name))?;
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)
+}
+
+fn admitted_share(replica: &Replica, name: &CircuitName) -> f64 {
+    replica.read(|machine| machine.health(name).map_or(1.0, CircuitHealth::admitted_share))
+}
+
+fn set_share(shedding: &mut HashMap<CircuitName, f64>, name: &CircuitName, admitted: f64) {
+    if admitted < 1.0 {
+        shedding.insert(name.clone(), admitted);
+    } else {
+        shedding.remove(name);
+    }
 }
 
 fn is_registered(replica: &Replica, name: &CircuitName) -> bool {

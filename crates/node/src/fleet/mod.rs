@@ -159,7 +159,7 @@ impl Fleet {
     ) -> Answer {
         let began = Instant::now();
         let max_share = self.pace().max_share;
-        self.change_feeds(|feeds| feeds.count_calls(&self.replica, instance, &batch, max_share, began));
+        self.change_feeds(|feeds| feeds.count_calls(&self.replica, instance, &mut batch, max_share, began));
         if !self.replica.read(Machine::feature_level).has_fleet_rules() {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));

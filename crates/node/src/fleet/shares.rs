@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use brama_core::CircuitName;
+use brama_core::command::ReportItem;
 use brama_proto::view::{Sampling, wanted_picks};
 
 use super::clients::ClientId;
@@ -95,6 +96,17 @@ impl Shares {
         self.circuits
             .get(name)
             .map_or(Sampling::ALL, |load| load.sampling)
+    }
+
+    /// The calls that the client of an item wanted to make. They count while a circuit sheds calls,
+    /// so that its share of picks is right when all calls pass again. An item with the calls of a
+    /// long time does little.
+    pub(super) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
+        let rate = self
+            .circuits
+            .get(&item.name)
+            .map_or(0.0, |load| load.calls.at(now));
+        (item.summary.calls().saturating_add(item.summary.rejected) as f64).min(2.0 * rate + 100.0)
     }
 
     /// Clients without a stream that report this circuit: all of them, or more than a small fleet.

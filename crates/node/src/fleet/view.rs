@@ -16,8 +16,9 @@ use super::call_window;
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
 pub(super) struct Context {
-    /// `None`: a small fleet.
-    pub(super) sampling: Option<Sampling>,
+    pub(super) sampling: Sampling,
+    /// Whether calls are picked whatever the policy. An adaptive circuit always picks them.
+    pub(super) is_large: bool,
     /// Whether the circuit waits for a picked success, and gets more picks for that.
     pub(super) is_share_raised: bool,
     /// Whether its window of calls was strained a moment ago. See [`call_window`].
@@ -42,6 +43,7 @@ pub(super) struct View {
     /// Whether it has rates in a window of calls, and whether that is strained.
     pub(super) has_call_window: bool,
     pub(super) is_strained: bool,
+    pub(super) is_adaptive: bool,
     pub(super) built_at: Instant,
 }
 
@@ -152,6 +154,14 @@ impl Known {
 }
 
 impl View {
+    /// The share of the calls that its shedding admits.
+    pub(super) fn admitted_share(&self) -> f64 {
+        self.message
+            .shedding
+            .as_ref()
+            .map_or(1.0, |shedding| shedding.share)
+    }
+
     /// The message for the client with these sessions, if it has a suspension.
     fn suspended(&self, replica: &Replica, name: &CircuitName, sessions: &[u128]) -> Option<v1::CircuitView> {
         if !self.has_stopped_clients {
@@ -171,15 +181,18 @@ impl View {
 /// The view by the local state.
 pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) -> View {
     let now = replica.now();
-    let raise = |sampling: Sampling| {
-        if context.is_share_raised {
-            sampling.raised()
-        } else {
-            sampling
-        }
+    let sampling = if context.is_share_raised {
+        context.sampling.raised()
+    } else {
+        context.sampling
     };
     let (mut built, cluster) = replica.read(|machine| {
-        let mut message = view::of_machine(machine, name, now, context.sampling.map(raise));
+        let mut message = view::of_machine(machine, name, now, context.is_large.then_some(sampling));
+        let policy = message.status.as_ref().and_then(|status| status.policy.as_ref());
+        let is_adaptive = policy.is_some_and(|policy| policy.adaptive);
+        if is_adaptive && !context.is_large {
+            message = view::of_machine(machine, name, now, Some(sampling));
+        }
         let has_call_window = message.report.is_some_and(|report| report.every_calls > 0);
         let is_strained = has_call_window && (context.is_strained || call_window::is_strained(machine, name));
         if has_call_window && !is_strained {
@@ -192,6 +205,7 @@ pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) ->
             has_stopped_clients: machine.has_stopped_clients(name),
             has_call_window,
             is_strained,
+            is_adaptive,
             built_at: Instant::now(),
         };
         (built, machine.cluster_id().map(|id| id.0))

@@ -118,6 +118,23 @@ fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64
             ))
         }),
     )?;
+    encoder.gauges(
+        "brama_circuit_admitted_ratio",
+        "Share of the calls that an adaptive circuit admits, or would admit without its mode; only while it sheds",
+        ["scope", "circuit", "cause"],
+        rows().filter_map(|(scope, name, circuit)| {
+            let shedding = circuit.shedding()?;
+            Some(([scope, name, shedding.cause.name()], shedding.share()))
+        }),
+    )?;
+    encoder.gauges(
+        "brama_circuit_stopped_clients",
+        "Clients that have stopped calling because the failures are their own; only if there are any",
+        ["scope", "circuit"],
+        rows()
+            .map(|(scope, name, circuit)| ([scope, name], circuit.stopped_clients()))
+            .filter(|(_, stopped)| *stopped > 0),
+    )?;
     encoder.counters(
         "brama_circuit_calls_total",
         "Calls that were reported since the circuit was registered",

@@ -73,6 +73,7 @@ fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
         forced_open,
         forced_closed,
         metrics_only,
+        shedding,
         ..
     } = values.circuit_counts;
     encoder.gauges(
@@ -90,6 +91,11 @@ fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
             (["forced_closed"], forced_closed),
             (["metrics_only"], metrics_only),
         ],
+    )?;
+    encoder.gauge(
+        "brama_circuits_shedding",
+        "Closed circuits that admit only a share of the calls",
+        shedding,
     )?;
     encoder.gauge(
         "brama_bulk_commands",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use brama_core::ClusterTime;
-use brama_core::incident::Incident;
+use brama_core::incident::{Incident, Trigger};
 use brama_core::mode::Mode;
 use brama_core::name::cut;
 use brama_core::webhook::{Change, Format, Message, Subject};
@@ -96,7 +96,7 @@ fn change_json(source: &Source<'_>, change: &Change) -> Value {
 /// With the fields of `brama.v1.Incident`.
 fn incident_json(incident: &Incident) -> Value {
     let message = brama_proto::v1::Incident::from(incident);
-    json!({
+    let mut json = json!({
         "id": message.id,
         "started_at": time(incident.started_at),
         "ended_at": incident.ended_at.map(time),
@@ -108,7 +108,12 @@ fn incident_json(incident: &Incident) -> Value {
         "reason": message.reason,
         "failures": message.failures,
         "rejected": message.rejected,
-    })
+    });
+    if let Some(shedding) = message.shedding {
+        json["shedding"] =
+            json!({"share": shedding.share, "cause": shedding.cause, "capacity": shedding.capacity});
+    }
+    json
 }
 
 /// One sentence for people.
@@ -121,7 +126,11 @@ fn summary(change: &Change) -> String {
     let mut text = match &change.subject {
         Subject::Incident(incident) => match incident.ended_at {
             None => format!(
-                "Incident: {name} opened at {}: {}",
+                "Incident: {name} {} at {}: {}",
+                match incident.trigger {
+                    Trigger::Shedding(_) => "began to shed calls",
+                    _ => "opened",
+                },
                 second(change.time),
                 convert::trigger_text(&incident.trigger)
             ),

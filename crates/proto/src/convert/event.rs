@@ -20,7 +20,8 @@ use crate::v1;
 
 /// The lowest `vocabulary` that contains the type and the cause of this event.
 pub fn vocabulary_of(event: &Event) -> u32 {
-    event.subkind.map_or(0, |subkind| subkind.level().number())
+    let typed = event.subkind.filter(|subkind| type_of(*subkind).is_some());
+    typed.map_or(0, |subkind| subkind.level().number())
 }
 
 /// Converts an event for clients that do not know its type. They get a type of the first release.
@@ -31,8 +32,9 @@ pub fn event_of_first_types(event: &Event) -> v1::Event {
     }
 }
 
-/// The types of [`EventSubkind::ALL`].
-const SUBKIND_TYPES: [v1::EventType; EventSubkind::ALL.len()] = [
+/// The types of the first of [`EventSubkind::ALL`]. [`v1::EventType`] is released and can get no
+/// further variant, so the others are sent as a `subtype`.
+const SUBKIND_TYPES: [v1::EventType; 14] = [
     v1::EventType::ClusterUpgraded,
     v1::EventType::ExpiryChanged,
     v1::EventType::ReporterSuspect,
@@ -49,17 +51,22 @@ const SUBKIND_TYPES: [v1::EventType; EventSubkind::ALL.len()] = [
     v1::EventType::ClusterChanged,
 ];
 
+fn type_of(subkind: EventSubkind) -> Option<v1::EventType> {
+    SUBKIND_TYPES.get(subkind as usize).copied()
+}
+
 fn event_type(event: &Event) -> v1::EventType {
-    event
-        .subkind
-        .map_or(event.kind.into(), |subkind| SUBKIND_TYPES[subkind as usize])
+    event.subkind.and_then(type_of).unwrap_or(event.kind.into())
 }
 
 /// The kind and subkind of an event that a node sent. `None`: its type is missing or unknown.
 pub fn event_kind(message: &v1::Event) -> Option<(EventKind, Option<EventSubkind>)> {
     let sent = message.r#type();
-    if let Some(at) = SUBKIND_TYPES.iter().position(|each| *each == sent) {
-        let subkind = EventSubkind::ALL[at];
+    let is_sent = |subkind: &EventSubkind| match type_of(*subkind) {
+        Some(own) => own == sent,
+        None => message.subtype.as_deref() == Some(subkind.name()),
+    };
+    if let Some(subkind) = EventSubkind::ALL.into_iter().find(is_sent) {
         return Some((subkind.kind(state_named(message.new_state)), Some(subkind)));
     }
     let mut kinds = EventKind::ALL.into_iter();
@@ -88,6 +95,8 @@ impl From<&Event> for v1::Event {
                 .map(|permit| permit.0.to_be_bytes().to_vec())
                 .unwrap_or_default(),
             openings_in_a_row: event.openings_in_a_row,
+            subtype: (event.subkind.filter(|subkind| type_of(*subkind).is_none()))
+                .map(|subkind| subkind.name().to_owned()),
             ..Self::default()
         };
         if let Some(details) = &event.details {
@@ -114,6 +123,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
         policy_change,
         by_registration,
         incident,
+        shedding,
     } = details;
     message.rule = rule.as_deref().map(Into::into);
     message.summary = summary.as_ref().map(Into::into);
@@ -126,6 +136,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             results,
             consecutive: _,
             shares_events: _,
+            calls_per_pick: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);
@@ -144,6 +155,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
     message.policy_change = policy_change.as_deref().map(|change| Box::new(change.into()));
     message.by_registration = *by_registration;
     message.incident = incident.as_deref().map(|incident| Box::new(incident.into()));
+    message.shedding = shedding.as_deref().map(|shedding| Box::new(shedding.into()));
     message.verified = caller.verified;
     message.token = token.as_deref().map(Into::into);
 }
@@ -159,6 +171,7 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
         results: message.results.as_deref().map(call_results),
         consecutive: None,
         shares_events: false,
+        calls_per_pick: 0,
     };
     let suspects = message.suspects.iter();
     let details = EventDetails {
@@ -187,6 +200,11 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
             .map(Box::new),
         by_registration: message.by_registration,
         incident: message.incident.as_deref().map(super::incident).map(Box::new),
+        shedding: message
+            .shedding
+            .as_deref()
+            .and_then(super::shedding)
+            .map(Box::new),
     };
     (details != EventDetails::default()).then(|| Box::new(details))
 }
@@ -312,7 +330,13 @@ mod tests {
                 ..Event::default()
             };
             let (message, name) = (v1::Event::from(&event), event.type_name().to_uppercase());
-            assert_eq!(message.r#type().as_str_name(), format!("EVENT_TYPE_{name}"));
+            match &message.subtype {
+                Some(subtype) => assert_eq!(
+                    (subtype.to_uppercase(), message.r#type()),
+                    (name.clone(), kind.into())
+                ),
+                None => assert_eq!(message.r#type().as_str_name(), format!("EVENT_TYPE_{name}")),
+            }
             assert_eq!(event_kind(&message), Some((kind, subkind)));
             assert!(vocabulary_of(&event) <= crate::VOCABULARY, "{name}");
         }

@@ -1,8 +1,9 @@
-//! Converts incidents, and says why they began.
+//! Converts incidents and shedding, and says why they began.
 
 use brama_core::Name;
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::incident::{Incident, Trigger};
+use brama_core::shedding::{ALL_CALLS, Shedding, SheddingCause};
 
 use super::{cluster_time, timestamp};
 use crate::v1;
@@ -22,7 +23,44 @@ impl From<&Incident> for v1::Incident {
             reason: incident.reason.as_deref().map(str::to_owned),
             failures: incident.failures,
             rejected: incident.rejected,
+            shedding: match &incident.trigger {
+                Trigger::Shedding(shedding) => Some(shedding.into()),
+                _ => None,
+            },
         }
+    }
+}
+
+impl From<&Shedding> for v1::Shedding {
+    fn from(shedding: &Shedding) -> Self {
+        Self {
+            share: shedding.share(),
+            cause: shedding.cause.name().to_owned(),
+            reason: shedding.cause.reason().to_owned(),
+            since: Some(timestamp(shedding.since)),
+            capacity: shedding.capacity,
+        }
+    }
+}
+
+/// Reads the shedding that a node sent. `None`: only a newer node knows its cause.
+pub fn shedding(message: &v1::Shedding) -> Option<Shedding> {
+    let mut causes = SheddingCause::ALL.into_iter();
+    Some(Shedding {
+        share_ppm: ((message.share * f64::from(ALL_CALLS)).round() as u32).clamp(1, ALL_CALLS),
+        cause: causes.find(|cause| cause.name() == message.cause)?,
+        since: cluster_time(&message.since.unwrap_or_default()),
+        capacity: message.capacity,
+    })
+}
+
+/// A share of calls for people: "0.52%" or "45%". Only 1 is "100%".
+pub fn share_text(share: f64) -> String {
+    match share * 100.0 {
+        percent if percent < 0.01 => "under 0.01%".to_owned(),
+        percent if percent < 1.0 => format!("{percent:.2}%"),
+        percent if percent < 100.0 => format!("{:.0}%", percent.min(99.0)),
+        _ => "100%".to_owned(),
     }
 }
 
@@ -42,7 +80,9 @@ pub fn incident(message: &v1::Incident) -> Incident {
                 calls: message.window_calls,
             }),
             None if message.rule == Trigger::Manual.name() => Trigger::Manual,
-            None => Trigger::Unknown,
+            None => {
+                (message.shedding.as_ref().and_then(shedding)).map_or(Trigger::Unknown, Trigger::Shedding)
+            }
         },
         reason: message.reason.as_deref().map(Into::into),
         failures: message.failures,
@@ -55,6 +95,10 @@ pub fn trigger_text(trigger: &Trigger) -> String {
     let rule = match trigger {
         Trigger::Rule(rule) => rule,
         Trigger::Manual => return "opened manually".to_owned(),
+        Trigger::Shedding(shedding) => {
+            let share = share_text(shedding.share());
+            return format!("{}, {share} of the calls admitted", shedding.cause.name());
+        }
         _ => return "opened before the upgrade".to_owned(),
     };
     let DecidingRule { figure, calls, .. } = rule;

@@ -64,6 +64,7 @@ pub fn policy(message: Option<v1::Policy>) -> Result<Policy, Refusal> {
         ramp_min: message.ramp_min,
         expiry_jitter: message.expiry_jitter,
         honor_retry_after: message.honor_retry_after,
+        adaptive: message.adaptive,
     };
     policy.validate()?;
     Ok(policy)
@@ -165,6 +166,7 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
         ramp_min: message.ramp_min,
         expiry_jitter: message.expiry_jitter,
         honor_retry_after: message.honor_retry_after,
+        adaptive: message.adaptive,
         own_added: added_options_of(&message.own),
         profile: message.profile.map(Name::new),
         inherited: message.inherited.iter().filter_map(inherited_options).collect(),
@@ -316,6 +318,7 @@ impl From<&Policy> for v1::Policy {
             ramp_min: policy.ramp_min,
             expiry_jitter: policy.expiry_jitter,
             honor_retry_after: policy.honor_retry_after,
+            adaptive: policy.adaptive,
         }
     }
 }
@@ -349,6 +352,7 @@ impl From<&EffectivePolicy> for v1::EffectivePolicy {
             ramp_min: policy.ramp_min,
             expiry_jitter: policy.expiry_jitter,
             honor_retry_after: policy.honor_retry_after,
+            adaptive: policy.adaptive,
             profile: policy.profile.as_deref().map(str::to_owned),
             inherited: policy.inherited.iter().map(Into::into).collect(),
             revision: policy.revision,

@@ -70,6 +70,7 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         results: item.results.as_deref().map(call_results),
         consecutive: item.consecutive.as_ref().map(summary_of),
         shares_events: false,
+        calls_per_pick: 0,
     }
     .boxed();
     if let Some(details) = &details {

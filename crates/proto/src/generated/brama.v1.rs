@@ -241,6 +241,10 @@ pub struct Policy {
     /// max_expiry_ms. A later failure that asks for more extends this opening. Built-in: false.
     #[prost(bool, optional, tag = "31")]
     pub honor_retry_after: ::core::option::Option<bool>,
+    /// Whether the closed circuit sheds calls by the results of the whole fleet, instead of opening
+    /// at max_attempts. Built-in: false. Needs feature level 8.
+    #[prost(bool, optional, tag = "36")]
+    pub adaptive: ::core::option::Option<bool>,
 }
 /// Options that exist only for the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -345,6 +349,8 @@ pub struct EffectivePolicy {
     /// A sentence for each rule that can never hold as it is written. The texts can change.
     #[prost(string, repeated, tag = "35")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "36")]
+    pub adaptive: bool,
 }
 /// Options from the same source.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -488,13 +494,36 @@ pub struct Circuit {
     /// The slow calls that then failed. They are part of slow_calls, not of the totals.
     #[prost(uint64, tag = "27")]
     pub slow_failures: u64,
-    /// Set while the circuit is not closed. With a mode, it is about the state underneath. From
-    /// feature level 7 on.
+    /// Set while the circuit is not closed, or sheds calls. With a mode, it is about the state
+    /// underneath. From feature level 7 on.
     #[prost(message, optional, boxed, tag = "28")]
     pub incident: ::core::option::Option<::prost::alloc::boxed::Box<Incident>>,
+    /// What an adaptive circuit admits. With a mode: what it would admit.
+    #[prost(message, optional, boxed, tag = "29")]
+    pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
+}
+/// An adaptive circuit admits only a share of the calls. This lasts until it has admitted all calls
+/// for some seconds, so the share can be 1.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Shedding {
+    /// More than 0, and at most 1.
+    #[prost(double, tag = "1")]
+    pub share: f64,
+    /// Why the share was last reduced: "outage" or "overload".
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
+    /// The cause in words. The text can change.
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+    /// The time of the first reduction.
+    #[prost(message, optional, tag = "4")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The calls a second that the dependency answered when it was last overloaded.
+    #[prost(uint64, optional, tag = "5")]
+    pub capacity: ::core::option::Option<u64>,
 }
 /// The time from the first opening of a circuit until it closes or is removed. A failed probe does
-/// not begin another one.
+/// not begin another one. The shedding of an adaptive circuit is an incident, too.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Incident {
     /// The revision of the event that began it. Unique in the cluster.
@@ -506,7 +535,8 @@ pub struct Incident {
     #[prost(message, optional, tag = "3")]
     pub ended_at: ::core::option::Option<::prost_types::Timestamp>,
     /// What opened the circuit: the name of a RuleKind, such as "max_attempts" or "failure_rate", or
-    /// "manual". "unknown": the circuit opened before the cluster had feature level 7.
+    /// "manual". "unknown": the circuit opened before the cluster had feature level 7. "adaptive":
+    /// see `shedding`.
     #[prost(string, tag = "4")]
     pub rule: ::prost::alloc::string::String,
     /// As in DecidingRule. 0 without a rule.
@@ -527,6 +557,9 @@ pub struct Incident {
     /// The rejected calls that were reported since the start.
     #[prost(uint64, tag = "11")]
     pub rejected: u64,
+    /// The shedding at the start, if that began the incident.
+    #[prost(message, optional, tag = "12")]
+    pub shedding: ::core::option::Option<Shedding>,
 }
 /// How up to date the state must be that a read returns.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2960,6 +2993,19 @@ pub struct Event {
     /// feature level 7 on.
     #[prost(message, optional, boxed, tag = "35")]
     pub incident: ::core::option::Option<::prost::alloc::boxed::Box<Incident>>,
+    /// The name of an event that EventType does not have. Its `type` is configured. Filters and
+    /// `events` of a request use this name.
+    ///
+    /// * shedding_started: an adaptive circuit has begun to admit only a share of the calls.
+    /// * shedding_changed: it has stopped the fleet again, or has found another cause.
+    /// * shedding_ended: it has admitted all calls for some seconds, or nobody has called it.
+    ///
+    /// With a mode, these have `shadow`, and clients do not obey them.
+    #[prost(string, optional, tag = "36")]
+    pub subtype: ::core::option::Option<::prost::alloc::string::String>,
+    /// The shedding after such an event.
+    #[prost(message, optional, boxed, tag = "37")]
+    pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeRequest {
@@ -2969,8 +3015,8 @@ pub struct SubscribeRequest {
     /// Only events of circuits with these scopes. "" means circuits without a scope. Empty: all.
     #[prost(string, repeated, tag = "2")]
     pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Only events with these names: those in the comments of EventType, or state_change, expiry,
-    /// cleanup, connection_registered. Empty: all.
+    /// Only events with these names: those in the comments of EventType, a subtype, or state_change,
+    /// expiry, cleanup, connection_registered. Empty: all.
     #[prost(string, repeated, tag = "3")]
     pub events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only events for which this CEL expression is true, for example
@@ -3105,7 +3151,8 @@ pub struct WatchSynced {
     #[prost(string, tag = "4")]
     pub cluster_id: ::prost::alloc::string::String,
 }
-/// What happened. The comments are the names in filters and on the command line.
+/// What happened. The comments are the names in filters and on the command line. Programs match on
+/// all values, so newer events have a `subtype` instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum EventType {
@@ -7658,6 +7705,12 @@ pub struct CircuitTraffic {
     pub series: ::core::option::Option<TrafficSeries>,
     #[prost(message, optional, tag = "9")]
     pub status: ::core::option::Option<Circuit>,
+    /// As in Circuit. Most changes of the share have no event.
+    #[prost(message, optional, tag = "10")]
+    pub shedding: ::core::option::Option<Shedding>,
+    /// The clients that have stopped calling, because the failures are their own.
+    #[prost(uint32, tag = "11")]
+    pub stopped_clients: u32,
 }
 /// Counts for each of the last 60 steps, oldest first. The last step has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9729,9 +9782,14 @@ pub struct CircuitView {
     /// The name is invalid, the token does not include it, or the registration was refused.
     #[prost(message, optional, tag = "18")]
     pub error: ::core::option::Option<ReportError>,
-    /// See `with_status`. A change of its counts alone sends no new view.
+    /// See `with_status`. A change of its counts alone sends no new view. With `shedding`, its
+    /// changed_at, ramp_ends_at and ramp_min describe a ramp with that share.
     #[prost(message, optional, tag = "19")]
     pub status: ::core::option::Option<Circuit>,
+    /// ADMIT_ALL: admit only this share of the calls, and reject the others with its reason. `ramp`
+    /// then says the same, for clients that do not know this field.
+    #[prost(message, optional, tag = "20")]
+    pub shedding: ::core::option::Option<Shedding>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewMode {

@@ -19,6 +19,8 @@ const FAILING_SHARE: f64 = 0.01;
 pub(super) enum Health {
     Open,
     HalfOpen,
+    /// Closed, but admits only a share of the calls.
+    Shedding,
     /// Closed, but calls fail, are slow or are rejected.
     Failing,
     /// Closed by a mode.
@@ -35,9 +37,19 @@ pub(super) struct CircuitLine {
 pub(super) struct Row<'a> {
     pub(super) circuit: &'a v1::Circuit,
     pub(super) traffic: Option<&'a v1::CircuitTraffic>,
+    /// The first hosts of its stopped clients.
+    pub(super) stopped_hosts: Vec<String>,
 }
 
-impl Row<'_> {
+impl<'a> Row<'a> {
+    pub(super) fn new(circuit: &'a v1::Circuit) -> Self {
+        Self {
+            circuit,
+            traffic: None,
+            stopped_hosts: Vec::new(),
+        }
+    }
+
     fn health(&self) -> Health {
         // After an incident, the traffic still has its calls for a while.
         let time = |at: &Option<Timestamp>| at.as_ref().map(format::system_time);
@@ -51,6 +63,7 @@ impl Row<'_> {
         match self.circuit.state() {
             v1::State::Open => Health::Open,
             v1::State::HalfOpen => Health::HalfOpen,
+            _ if self.circuit.shedding.is_some() && self.circuit.mode.is_none() => Health::Shedding,
             _ if self.traffic.is_some_and(is_failing) => Health::Failing,
             _ if self.circuit.mode.is_some() => Health::Overridden,
             _ => Health::Good,
@@ -88,8 +101,20 @@ impl Row<'_> {
             Some(mode) => mode.reason(),
             None => of_incident.unwrap_or(circuit.last_reason()),
         };
-        let mut parts = vec![unicode::escape_text(reason).into_owned()];
+        let shedding = circuit.shedding.as_deref().filter(|_| circuit.mode.is_none());
+        let mut parts: Vec<_> = shedding.map(format::shedding).into_iter().collect();
+        parts.push(unicode::escape_text(reason).into_owned());
         if let Some(traffic) = self.traffic {
+            if traffic.stopped_clients > 0 {
+                let hosts = self.stopped_hosts.join(", ");
+                parts.push(
+                    match (traffic.stopped_clients as usize).saturating_sub(self.stopped_hosts.len()) {
+                        0 => format!("stopped: {hosts}"),
+                        all if hosts.is_empty() => format!("{} stopped", format::count(all as u64, "client")),
+                        others => format!("stopped: {hosts} and {others} more"),
+                    },
+                );
+            }
             if traffic.slow_share > 0.0 {
                 parts.push(format!("{} slow", share(traffic.slow_share)));
             }
@@ -141,6 +166,7 @@ pub(super) fn summary(rows: &[Row<'_>], has_more: bool) -> String {
         open => format!("{} open or half-open", format::count(open as u64, "circuit")),
     };
     for (health, words) in [
+        (Health::Shedding, "shedding"),
         (Health::Failing, "closed but failing"),
         (Health::Overridden, "closed with a mode"),
     ] {
@@ -248,8 +274,8 @@ mod tests {
             (recovered, traffic(12.0, 0.2)),
         ];
         let rows = all.iter().map(|(circuit, traffic)| Row {
-            circuit,
             traffic: Some(traffic),
+            ..Row::new(circuit)
         });
         let rows: Vec<_> = rows.collect();
         assert_eq!(

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use brama_proto::v1;
-use futures::future::{join, try_join};
+use futures::future::{join, join_all, try_join};
 
 use super::circuits::{self, CircuitLine, Row};
 use super::{Top, nodes};
 use crate::client::args::ConsistencyArg;
-use crate::client::format;
+use crate::client::{fleet, format};
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
 /// The largest page of circuits.
 const MAX_CIRCUITS: u32 = 1000;
+/// So many circuits name their stopped hosts. Each takes a request to all nodes.
+const MAX_WITH_HOSTS: usize = 5;
 
 /// What the command shows, as lines.
 #[derive(Default)]
@@ -50,7 +52,19 @@ impl Overview {
         let mut head = vec![nodes::summary(&nodes), String::new()];
         head.extend(format::table_lines(&nodes::table(&nodes)));
         head.push(String::new());
-        let rows = rows(&page, &traffic);
+        let mut rows = rows(&page, &traffic);
+        let has_stops = |row: &&mut Row<'_>| row.traffic.is_some_and(|traffic| traffic.stopped_clients > 0);
+        let name_hosts = async |row: &mut Row<'_>| {
+            let name = row.circuit.name.clone().unwrap_or_default();
+            row.stopped_hosts = fleet::stopped_hosts(&args.connection, name).await;
+        };
+        join_all(
+            rows.iter_mut()
+                .filter(has_stops)
+                .take(MAX_WITH_HOSTS)
+                .map(name_hosts),
+        )
+        .await;
         head.push(circuits::summary(&rows, !page.next_page_token.is_empty()));
         let now = format::cluster_time(page.header.as_ref());
         let (columns, circuits) = circuits::lines(rows, now, name_width);
@@ -128,15 +142,11 @@ fn rows<'a>(page: &'a v1::ListResponse, traffic: &'a v1::ListTrafficResponse) ->
     let key = |circuit: &'a v1::Circuit| circuit.name.as_ref().map(|name| (&name.scope, &name.identifier));
     let mut rows = BTreeMap::new();
     for circuit in &page.circuits {
-        let traffic = None;
-        rows.insert(key(circuit), Row { circuit, traffic });
+        rows.insert(key(circuit), Row::new(circuit));
     }
     for figures in &traffic.circuits {
         if let Some(circuit) = &figures.status {
-            let traffic = None;
-            rows.entry(key(circuit))
-                .or_insert(Row { circuit, traffic })
-                .traffic = Some(figures);
+            rows.entry(key(circuit)).or_insert(Row::new(circuit)).traffic = Some(figures);
         }
     }
     rows.into_values().collect()

@@ -267,6 +267,9 @@ pub(super) fn changes_policy(event: &Event) -> bool {
                 | S::ShadowClosed
                 | S::ShadowReset
                 | S::ShadowReporterSuspect
+                | S::SheddingStarted
+                | S::SheddingChanged
+                | S::SheddingEnded
         )
     );
     let mode = event.details.as_ref().and_then(|details| details.mode);

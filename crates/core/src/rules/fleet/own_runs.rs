@@ -80,6 +80,11 @@ impl OwnRuns {
         self.0.remove(&client);
     }
 
+    /// The failures in a row of a client, of all classes.
+    pub(crate) fn failures_of(&self, client: u128) -> u64 {
+        self.0.get(&client).map_or(0, Failing::failures)
+    }
+
     /// Whether the last calls of the client have failed.
     pub(super) fn is_failing(&self, client: u128) -> bool {
         self.0.get(&client).is_some_and(|own| own.failures() >= FAILING)

@@ -113,7 +113,7 @@ impl Stop {
 }
 
 fn longest_pause_ms(policy: &EffectivePolicy) -> u64 {
-    policy.opening_ms(1).unwrap_or(MAX_EXPIRY_MS).max(1)
+    policy.own_pause_ms().unwrap_or(MAX_EXPIRY_MS).max(1)
 }
 
 impl Stops {

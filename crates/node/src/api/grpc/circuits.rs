@@ -12,7 +12,7 @@ use brama_core::command::{Command, PermitId};
 use brama_core::name::CircuitName;
 use brama_core::query::{Availability, ListQuery};
 use brama_core::reply::{Admission, BatchReply, ItemReply, Reply};
-use brama_core::{Machine, Refusal, ramp};
+use brama_core::{Machine, Refusal, ramp, shedding};
 use brama_proto::convert;
 use brama_proto::v1;
 use brama_proto::v1::circuits_server::Circuits;
@@ -307,7 +307,7 @@ impl Api {
             // Only half-open circuits give out permits. In other states the decision needs no log
             // entry.
             let mut admission = from_availability(availability);
-            self.apply_ramp(&name, &mut admission);
+            self.apply_share(&name, &mut admission);
             return Ok(self.acquire_response(admission, revision));
         }
         let permit = permit.unwrap_or_else(|| PermitId(rand::random()));
@@ -343,21 +343,26 @@ impl Api {
             .ok_or_else(|| not_found(Some(name)))
     }
 
-    /// Rejects a part of the calls during the ramp after the circuit closed. Clients that cache the
-    /// circuit do the same.
-    fn apply_ramp(&self, name: &CircuitName, admission: &mut Admission) {
+    /// Rejects a part of the calls while the circuit sheds calls, and during the ramp after it
+    /// closed. Clients that cache the circuit do the same.
+    fn apply_share(&self, name: &CircuitName, admission: &mut Admission) {
         let Some(status) = self.replica.read(|machine| machine.status(name)) else {
             return;
         };
-        let Some(ends_at) = status.ramp_ends_at else {
-            return;
-        };
         let now = self.replica.now();
-        let share = ramp::share(status.changed_at, ends_at, status.policy.ramp_min, now);
+        let (share, retry_after_ms, reason) = match (status.obeyed_shedding(), status.ramp_ends_at) {
+            (Some(shed), _) => (shed.share(), shedding::RETRY_AFTER_MS, shed.cause.reason()),
+            (None, Some(ends_at)) => (
+                ramp::share(status.changed_at, ends_at, status.policy.ramp_min, now),
+                ramp::retry_after_ms(ends_at, now),
+                ramp::REASON,
+            ),
+            (None, None) => return,
+        };
         if rand::random::<f64>() >= share {
             admission.admitted = false;
-            admission.retry_after_ms = Some(ramp::retry_after_ms(ends_at, now));
-            admission.reason = Some(ramp::REASON.into());
+            admission.retry_after_ms = Some(retry_after_ms);
+            admission.reason = Some(reason.into());
         }
     }
 

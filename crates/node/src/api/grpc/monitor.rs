@@ -12,6 +12,7 @@ use v1::consistency::Level;
 use brama_core::access::Rights;
 use brama_core::circuit::StateName;
 use brama_core::limits::MAX_TOKEN_SCOPES;
+use brama_core::machine::CircuitHealth;
 use brama_core::selector::Pattern;
 use brama_core::{CircuitName, Machine};
 use brama_proto::v1::monitor_client::MonitorClient;
@@ -98,6 +99,9 @@ impl Monitor for Api {
                         name: Some(name.into()),
                         series: message.with_series.then(|| traffic.series(name, now)).flatten(),
                         status: message.with_status.then(|| status(name)).flatten(),
+                        shedding: (machine.health(name).and_then(CircuitHealth::shedding))
+                            .map(|shedding| (&shedding).into()),
+                        stopped_clients: machine.stopped_clients(name, now).len() as u32,
                         ..rates
                     });
                 (response, fitting(circuits))

@@ -66,6 +66,7 @@ fn full_policy() -> v1::Policy {
         ramp_min: Some(0.2),
         expiry_jitter: Some(0.3),
         honor_retry_after: Some(true),
+        adaptive: Some(true),
     }
 }
 

@@ -83,6 +83,7 @@ fn effective_policies_survive_a_round_trip() {
         ramp_min: 0.2,
         expiry_jitter: 0.3,
         honor_retry_after: true,
+        adaptive: true,
         own_added: options.added_options(),
         profile: Some("slow".into()),
         inherited: vec![
@@ -180,6 +181,7 @@ fn reports_are_converted_with_all_fields() {
         results: None,
         consecutive: None,
         shares_events: false,
+        calls_per_pick: 0,
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -284,6 +286,7 @@ fn single_outcomes_are_converted_to_reports() {
         results: None,
         consecutive: None,
         shares_events: false,
+        calls_per_pick: 0,
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }

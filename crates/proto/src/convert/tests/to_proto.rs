@@ -116,6 +116,8 @@ fn events_are_converted_with_all_fields() {
         profile: Some("slow".into()),
         by_registration: false,
         incident: None,
+        shedding: None,
+        subtype: None,
         policy_change: None,
         results: None,
     };
@@ -163,6 +165,7 @@ fn details() -> EventDetails {
             results: None,
             consecutive: None,
             shares_events: false,
+            calls_per_pick: 0,
         })),
         late: true,
         reporters: 17,
@@ -197,6 +200,7 @@ fn details() -> EventDetails {
         })),
         by_registration: false,
         incident: None,
+        shedding: None,
         policy_change: None,
     }
 }
@@ -374,6 +378,7 @@ fn circuits_are_converted_with_all_fields() {
         })),
         slow_failures: 0,
         incident: None,
+        shedding: None,
     };
     let expected = v1::Circuit {
         name: named(None, "i"),
@@ -438,6 +443,7 @@ fn circuits_are_converted_with_all_fields() {
         }),
         slow_failures: 0,
         incident: None,
+        shedding: None,
     };
     assert_eq!(v1::Circuit::from(&status), expected);
     assert_eq!(window_figures(&figures.into()), figures);

@@ -1,0 +1,63 @@
+//! Shedding: with the option `adaptive`, a closed circuit admits only a share of the calls.
+
+use serde::{Deserialize, Serialize};
+
+use crate::named_enum::named_enum;
+use crate::time::ClusterTime;
+
+/// The share of all calls, in millionths.
+pub const ALL_CALLS: u32 = 1_000_000;
+/// After how many milliseconds a rejected call can be tried again. Each call is decided by chance.
+pub const RETRY_AFTER_MS: u64 = 100;
+/// With `adaptive`, a client that decides alone probes at least this often, in milliseconds.
+pub const MAX_PAUSE_MS: u64 = 3000;
+
+/// What an adaptive circuit admits, and why.
+///
+/// It lasts from the first reduction until the circuit has admitted all calls for some seconds. So
+/// the share can be [`ALL_CALLS`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shedding {
+    /// The share of the calls that clients admit, in millionths. At least 1.
+    pub share_ppm: u32,
+    /// Why the share was last reduced.
+    pub cause: SheddingCause,
+    /// The time of the first reduction.
+    pub since: ClusterTime,
+    /// The calls a second that the dependency answered when it was last overloaded.
+    pub capacity: Option<u64>,
+}
+
+impl Shedding {
+    /// The share of the calls that clients admit: more than 0, and at most 1.
+    pub fn share(&self) -> f64 {
+        f64::from(self.share_ppm) / f64::from(ALL_CALLS)
+    }
+
+    /// Whether the share is below 1.
+    pub fn rejects_calls(&self) -> bool {
+        self.share_ppm < ALL_CALLS
+    }
+}
+
+named_enum! {
+    /// Why a circuit sheds calls.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum SheddingCause {
+        /// Almost all calls fail.
+        Outage = "outage",
+        /// The dependency answers fewer calls than it gets.
+        Overload = "overload",
+    }
+}
+
+impl SheddingCause {
+    /// The cause in words, for rejected callers and for people.
+    pub const fn reason(self) -> &'static str {
+        match self {
+            Self::Outage => "the dependency has failed almost all calls",
+            Self::Overload => "the dependency is overloaded",
+        }
+    }
+}
