@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from functools import partial
+from pathlib import Path
 from urllib.parse import quote
 from uuid import uuid4
 
@@ -18,6 +19,7 @@ from .proxy import Mode, Proxy
 
 # A busy machine must not make a client decide offline. Scenarios about that set their own times.
 _SETTINGS = {"acquire_timeout_ms": 20_000, "unreachable_after_ms": 60_000}
+_REASONS = Path(__file__).parent.parent / "reasons.json"
 _TOTALS = {"success": "successes", "failure": "failures", "ignored": "ignored", "cancelled": "ignored"}
 
 
@@ -131,6 +133,12 @@ class Run:
     def do_fail(self, classes: list[str]) -> Json:
         answers = [self.do_try("failure", reason="boom", **{"class": name}) for name in classes]
         return {"admitted": sum(answer["admitted"] for answer in answers)}
+
+    def do_reasons(self) -> None:
+        for number, vector in enumerate(json.loads(_REASONS.read_bytes()), 1):
+            self.do_try("failure", reason=vector["text"])
+            self._ask("flush")
+            until(self.do_circuit, {"totals": {"failures": number}, "last_reason": vector["reason"]}, 0)
 
     def do_events(self) -> Json:
         events = self._ask("events")["events"]
