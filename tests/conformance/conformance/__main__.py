@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from fnmatch import fnmatch
 from pathlib import Path
 
+from . import hosts
 from .cluster import Cluster
 from .driver import Driver
 from .expect import PATIENCE, Json
@@ -53,8 +54,9 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with ExitStack() as owner:
         features = Driver(owner, options.driver, {}).ask("features")["features"]
+        features += ["hosts"] if hosts.is_possible() else []
         needs_shared = any("cluster" not in scenario for scenario in scenarios.values())
-        shared = Cluster(owner) if needs_shared else None
+        shared = Cluster(owner, settings=[f"http.allowed_hosts={hosts.NAME}"]) if needs_shared else None
         pool = ThreadPoolExecutor(options.jobs)
         owner.callback(pool.shutdown, cancel_futures=True)
         runs = []

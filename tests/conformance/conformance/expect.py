@@ -1,5 +1,6 @@
 """Compares answers with what a scenario expects, and waits for conditions."""
 
+import re
 import time
 from collections.abc import Callable
 from typing import Any
@@ -11,6 +12,8 @@ _OPERATORS: dict[str, Callable[[Any, Any], bool]] = {
     "$max": lambda found, limit: found <= limit,
     "$has": lambda found, part: part in found,
     "$lacks": lambda found, part: part not in found,
+    "$matches": lambda found, pattern: bool(re.search(pattern, found)),
+    "$ends": lambda found, end: found[-len(end) :] == end,
 }
 
 

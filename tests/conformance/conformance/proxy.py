@@ -17,7 +17,9 @@ from typing import Literal, get_args
 from .expect import Json
 from .ports import HOST, reserve
 
-Mode = Literal["pass", "hold", "drop", "down", "freeze"]
+Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "hints"]
+_HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n"
+_LARGE_HEADER = b"\r\nX-Padding: " + 40_000 * b"x" + b"\r\n"
 
 
 @dataclass(eq=False)
@@ -40,15 +42,23 @@ def _spawn(work: Callable[..., None], *arguments: object) -> threading.Thread:
 
 
 class Proxy:
-    """Has a port for each of `targets`, until `owner` closes. ../README.md describes the modes."""
+    """Has an address for each of `targets`, until `owner` closes. ../README.md describes the modes.
 
-    def __init__(self, owner: ExitStack, targets: list[int]) -> None:
+    The addresses differ in their ports, or with `one_port` in their hosts.
+    """
+
+    def __init__(self, owner: ExitStack, targets: list[int], one_port: bool = False) -> None:
         self.targets = targets
         self.requests: list[Json] = []
+        self.streams = 0
         # The answers to the next batches, which reach no node.
         self.refusals: list[Json] = []
-        self._ports = [reserve(owner) for _ in targets]
-        self.endpoints = ",".join(f"{HOST}:{port}" for port in self._ports)
+        if one_port:
+            port = reserve(owner)
+            self.addresses = [(f"127.0.0.{number}", port) for number, _ in enumerate(targets, 1)]
+        else:
+            self.addresses = [(HOST, reserve(owner)) for _ in targets]
+        self.endpoints = ",".join(f"{host}:{port}" for host, port in self.addresses)
         self._changed = threading.Condition()
         self._listeners: list[socket.socket] = []
         self._links: set[_Link] = set()
@@ -68,7 +78,7 @@ class Proxy:
                 if mode == "down" or link.lost_replies:
                     link.cut()
             if mode != "down" and not self._listeners:
-                self._listeners = [socket.create_server((HOST, port)) for port in self._ports]
+                self._listeners = [socket.create_server(address) for address in self.addresses]
                 for node, listener in enumerate(self._listeners):
                     _spawn(self._accept, node, listener)
             self._changed.notify_all()
@@ -107,6 +117,8 @@ class Proxy:
                     self._changed.wait_for(lambda: self._mode != "hold")
                     link.lost_replies |= self._mode == "drop" or link.node == self._frozen
                     self._last_node = link.node
+                if self._mode == "hints" and data.startswith(b"HTTP/1.1 "):
+                    data = _HINTS + data.replace(b"\r\n", _LARGE_HEADER, 1)
                 if not link.lost_replies:
                     link.client.sendall(data)
         link.cut()
@@ -121,6 +133,10 @@ class Proxy:
                 self.requests.append(request := json.loads(body))
                 if request.get("items") and self.refusals:
                     client.sendall(_response(self.refusals.pop(0)))
+                    continue
+            if b" /v1/client/watch" in line:
+                self.streams += 1
+                if self._mode == "no_streams":
                     continue
             yield line + "".join(f"{k}: {v}\r\n" for k, v in headers.items()).encode() + b"\r\n" + body
         yield from iter(reader.read1, b"")

@@ -11,7 +11,7 @@ from pathlib import Path
 from urllib.parse import quote
 from uuid import uuid4
 
-from . import wire
+from . import hosts, wire
 from .cluster import Cluster
 from .driver import Driver
 from .expect import Json, until
@@ -20,6 +20,7 @@ from .proxy import Mode, Proxy
 # A busy machine must not make a client decide offline. Scenarios about that set their own times.
 _SETTINGS = {"acquire_timeout_ms": 20_000, "unreachable_after_ms": 60_000}
 _REASONS = Path(__file__).parent.parent / "reasons.json"
+_OUTCOMES = ("success", "failure", "ignored", "rejected")
 _TOTALS = {"success": "successes", "failure": "failures", "ignored": "ignored", "cancelled": "ignored"}
 
 
@@ -67,6 +68,8 @@ class Run:
 
     def _step(self, op: str, client: str = "a", scope: str = "", times: int = 1, **fields: object) -> None:
         patience = self._patience if "until" in fields else 0
+        patience = min(patience, float(str(fields.pop("within_ms", "inf"))) / 1000)
+        no_error = {} if fields.pop("may_fail", False) else {"error": None}
         expected = fields.pop("until", None) or fields.pop("expect", {})
         assert isinstance(expected, dict)
         calls = str(fields.pop("calls", "")) * int(str(fields.pop("calls_repeat", 1)))
@@ -85,7 +88,7 @@ class Run:
             return (action(**fields) or {}) | {"elapsed_ms": 1000 * (time.monotonic() - began)}
 
         for _ in range(times):
-            until(answer, {"error": None} | expected, patience)
+            until(answer, no_error | expected, patience)
 
     def _ask(self, op: str, **fields: object) -> Json:
         if op in ("register", "calls", "fork", "begin", "status", "subscribe"):
@@ -104,29 +107,46 @@ class Run:
 
     # Clients
 
-    def do_start(self, proxy: Mode = "pass", environment: str = "", **settings: object) -> Json:
-        link = self._proxies[self._client] = Proxy(self._owner, self._cluster.ports)
+    def do_start(
+        self, proxy: Mode = "pass", environment: str = "", variables: Json | None = None, **settings: object
+    ) -> Json:
+        link = Proxy(self._owner, self._cluster.ports, one_port=environment == "one_name")
+        self._proxies[self._client] = link
         link.set(proxy)
+        command, usual = self._command, self._variables(environment, link)
+        if environment == "one_name":
+            addresses = [host for host, _ in link.addresses]
+            command = hosts.resolving(addresses, self._cluster.folder / f"{self._id}.hosts", command)
+        self.drivers[self._client] = Driver(self._owner, command, usual | (variables or {}))
+        return self._ask("create", **_SETTINGS | settings)
+
+    def _variables(self, environment: str, link: Proxy) -> dict[str, str]:
+        if environment == "empty":
+            return {}
+        if environment == "no_ca":
+            return {"BRAMA_ENDPOINTS": link.endpoints}
         variables = self._cluster.environment | {"BRAMA_ENDPOINTS": link.endpoints}
         if "BRAMA_CA" in variables:
             self.do_rotate_token()
             variables["BRAMA_TOKEN_FILE"] = str(self._token_file)
-        if environment == "empty":
-            variables = {}
-        elif environment == "token":
+        if environment == "token":
             del variables["BRAMA_TOKEN_FILE"]
             variables["BRAMA_TOKEN"] = self._token_file.read_text().strip()
         elif environment == "foreign_ca":
             variables["BRAMA_CA"] = Cluster(self._owner, nodes=1, secure=True).environment["BRAMA_CA"]
-        self.drivers[self._client] = Driver(self._owner, self._command, variables)
-        return self._ask("create", **_SETTINGS | settings)
+        elif environment == "one_name":
+            variables["BRAMA_ENDPOINTS"] = f"{hosts.NAME}:{link.addresses[0][1]}"
+        return variables
 
-    def do_calls(self, outcomes: str, repeat: int = 1, error: str = "boom", error_repeat: int = 1) -> Json:
-        return self._ask("calls", outcomes=outcomes * repeat, error=error * error_repeat)
+    def do_calls(
+        self, outcomes: str, repeat: int = 1, error: str = "boom", error_repeat: int = 1, **fields: object
+    ) -> Json:
+        return self._ask("calls", outcomes=outcomes * repeat, error=error * error_repeat, **fields)
 
-    def do_try(self, outcome: str = "ignored", **fields: object) -> Json:
+    def do_try(self, outcome: str = "ignored", takes_ms: int = 0, **fields: object) -> Json:
         answer = self._ask("begin", call="try")
         if answer.get("admitted"):
+            self.do_sleep(takes_ms)
             answer |= self._ask("end", call="try", outcome=outcome, **fields)
         return answer
 
@@ -139,6 +159,11 @@ class Run:
             self.do_try("failure", reason=vector["text"])
             self._ask("flush")
             until(self.do_circuit, {"totals": {"failures": number}, "last_reason": vector["reason"]}, 0)
+
+    def do_hooks(self) -> Json:
+        seen = self._ask("hooks")
+        made = {name: self._made[_TOTALS.get(name, name)] for name in _OUTCOMES}
+        return seen | {"miscounted": [name for name in _OUTCOMES if seen[name] != made[name]]}
 
     def do_events(self) -> Json:
         events = self._ask("events")["events"]
@@ -174,7 +199,7 @@ class Run:
 
     def do_wire(self) -> Json:
         proxy = self._proxies[self._client]
-        return wire.inspect(proxy.requests) | {"refusals": len(proxy.refusals)}
+        return wire.inspect(proxy.requests) | {"refusals": len(proxy.refusals), "streams": proxy.streams}
 
     # Nodes
 
@@ -186,7 +211,8 @@ class Run:
 
     def do_circuit(self) -> Json:
         answer = self.do_node(method="GET")
-        return dict(answer.get("circuit", answer))
+        circuit = dict(answer.get("circuit", answer))
+        return circuit | {"last_reason": circuit.get("last_reason") or ""}
 
     def do_totals(self) -> None:
         for driver in self.drivers.values():

@@ -29,6 +29,7 @@ def inspect(requests: list[Json]) -> Json:
     return {
         "batches": len(batches),
         "sessions": len({session for session, _ in batches}),
+        "services": sorted({request["client"]["service"] for request in requests}),
         "items": len(items),
         "acquires": sum(bool(request.get("acquire")) for request in requests),
         "empty_samples": sum(map(_has_empty_sample, items)),
