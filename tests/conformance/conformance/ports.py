@@ -16,6 +16,9 @@ def reserve(owner: ExitStack, offsets: Sequence[int] = (0,)) -> int:
             for offset in offsets:
                 marks.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind((HOST, first + offset))
                 with socket.socket() as trial:
+                    # A process that another thread starts has a copy of this socket until its
+                    # `exec`. With this option and no `listen`, that copy blocks no server.
+                    trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                     trial.bind((HOST, first + offset))
             owner.enter_context(marks.pop_all())
             return first
