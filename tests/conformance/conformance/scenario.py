@@ -151,7 +151,7 @@ class Run:
         return answer
 
     def do_fail(self, classes: list[str]) -> Json:
-        answers = [self.do_try("failure", reason="boom", **{"class": name}) for name in classes]
+        answers = [self.do_try("failure", 0, reason="boom", **{"class": name}) for name in classes]
         return {"admitted": sum(answer["admitted"] for answer in answers)}
 
     def do_reasons(self) -> None:
@@ -159,6 +159,13 @@ class Run:
             self.do_try("failure", reason=vector["text"])
             self._ask("flush")
             until(self.do_circuit, {"totals": {"failures": number}, "last_reason": vector["reason"]}, 0)
+
+    def do_report_delay(self, outcomes: str) -> Json:
+        # The first round ends with a report, so a whole interval lies before the second one.
+        for _ in range(2):
+            answer, began = self.do_calls(outcomes), time.monotonic()
+            until(self.do_circuit, {"totals": {"failures": self._made["failures"]}}, self._patience)
+        return answer | {"delay_ms": 1000 * (time.monotonic() - began)}
 
     def do_hooks(self) -> Json:
         seen = self._ask("hooks")
