@@ -11,6 +11,34 @@ numbers = itertools.count()
 
 
 @schemathesis.hook
+def before_load_schema(
+    context: schemathesis.HookContext, document: dict[str, Any]
+) -> None:
+    """Restates "exactly one action" of a bulk command with branches that exclude each other.
+
+    The same requests are valid. With the node's form, schemathesis searches for minutes.
+    """
+    bulk = document["paths"]["/v1/bulk"]["post"]["requestBody"]["content"]
+    for schema in (
+        bulk["application/json"]["schema"],
+        document["components"]["schemas"]["BulkRequest"],
+    ):
+        actions = [branch["required"][0] for branch in schema["oneOf"]]
+        fields = schema["properties"]
+        shared = {name: field for name, field in fields.items() if name not in actions}
+        schema.clear()
+        schema["anyOf"] = [
+            {
+                "type": "object",
+                "properties": shared | {action: fields[action]},
+                "required": [action],
+                "additionalProperties": False,
+            }
+            for action in actions
+        ]
+
+
+@schemathesis.hook
 def before_call(
     context: schemathesis.HookContext, case: schemathesis.Case, kwargs: dict[str, Any]
 ) -> None:
@@ -51,6 +79,14 @@ def before_call(
         # There must be a profile with this name.
         body.pop("base", None)
         for message in messages(body):
+            # The limit of a key is in bytes, but a schema counts characters.
+            for name in ("metadata", "rules"):
+                if isinstance(entries := message.get(name), dict):
+                    message[name] = {
+                        key: value
+                        for key, value in entries.items()
+                        if len(key.encode()) <= 64
+                    }
             # These two are compared with each other, and with inherited ones.
             if isinstance(policy := message.get("policy"), dict):
                 policy.pop("initial_expiry_ms", None)
