@@ -17,7 +17,7 @@ from typing import Literal, get_args
 from .expect import Json
 from .ports import HOST, reserve
 
-Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "hints"]
+Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "hints", "no_interval"]
 _HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n"
 _LARGE_HEADER = b"\r\nX-Padding: " + 40_000 * b"x" + b"\r\n"
 
@@ -117,11 +117,17 @@ class Proxy:
                     self._changed.wait_for(lambda: self._mode != "hold")
                     link.lost_replies |= self._mode == "drop" or link.node == self._frozen
                     self._last_node = link.node
-                if self._mode == "hints" and data.startswith(b"HTTP/1.1 "):
-                    data = _HINTS + data.replace(b"\r\n", _LARGE_HEADER, 1)
                 if not link.lost_replies:
-                    link.client.sendall(data)
+                    link.client.sendall(self._rewritten(data))
         link.cut()
+
+    def _rewritten(self, reply: bytes) -> bytes:
+        if self._mode == "hints" and reply.startswith(b"HTTP/1.1 "):
+            return _HINTS + reply.replace(b"\r\n", _LARGE_HEADER, 1)
+        if self._mode == "no_interval":
+            # The spaces keep the length of the body.
+            return reply.replace(b'"every_ms":1000', b'"every_ms":   0')
+        return reply
 
     def _requests(self, reader: BufferedReader, client: socket.socket) -> Iterator[bytes]:
         while reader.peek(4)[:4] in (b"POST", b"GET ", b"PATC", b"DELE"):

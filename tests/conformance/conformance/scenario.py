@@ -160,13 +160,6 @@ class Run:
             self._ask("flush")
             until(self.do_circuit, {"totals": {"failures": number}, "last_reason": vector["reason"]}, 0)
 
-    def do_report_delay(self, outcomes: str) -> Json:
-        # The first round ends with a report, so a whole interval lies before the second one.
-        for _ in range(2):
-            answer, began = self.do_calls(outcomes), time.monotonic()
-            until(self.do_circuit, {"totals": {"failures": self._made["failures"]}}, self._patience)
-        return answer | {"delay_ms": 1000 * (time.monotonic() - began)}
-
     def do_hooks(self) -> Json:
         seen = self._ask("hooks")
         made = {name: self._made[_TOTALS.get(name, name)] for name in _OUTCOMES}
