@@ -23,7 +23,7 @@
 //! ```
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use brama_core::query::CircuitStatus;
@@ -33,13 +33,14 @@ use tokio::runtime::{Builder, Runtime};
 use crate::builder::ClientBuilder;
 use crate::call_error::{CallError, NotMade};
 use crate::calls::permit::Permit;
+use crate::calls::running::Running;
 use crate::connectivity::Health;
 use crate::error::Error;
 use crate::outcome::classified::Classified;
 use crate::requests::{Register, Registered};
 use crate::sync::report_task::ReportStats;
 
-/// How long the runtime's thread may take to stop.
+/// How long the last reports may take without [`Client::close`], and then the runtime's thread to stop.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Client`](crate::Client) with methods that block. Clones are cheap.
@@ -56,15 +57,20 @@ pub struct Circuit {
     runtime: Arc<OwnedRuntime>,
 }
 
-/// A runtime that stops its tasks when it is dropped, and does not wait for them.
+/// A runtime that reports the last outcomes of its client when it is dropped. Then it stops its
+/// tasks, and does not wait for them.
 #[derive(Debug)]
-struct OwnedRuntime(Option<Runtime>);
+struct OwnedRuntime(Option<Runtime>, Option<crate::Client>);
 
 impl Drop for OwnedRuntime {
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_timeout(STOP_TIMEOUT);
+        let Some(runtime) = self.0.take() else { return };
+        if let Some(client) = self.1.take().filter(|client| client.report_stats().waiting > 0) {
+            let (done, is_done) = mpsc::sync_channel(1);
+            runtime.spawn(async move { done.send(client.close().await) });
+            let _ = is_done.recv_timeout(STOP_TIMEOUT);
         }
+        runtime.shutdown_timeout(STOP_TIMEOUT);
     }
 }
 
@@ -77,7 +83,13 @@ impl OwnedRuntime {
             .build();
         let runtime =
             runtime.map_err(|error| Error::protocol(format!("could not start a runtime: {error}")))?;
-        Ok(Self(Some(runtime)))
+        Ok(Self(Some(runtime), None))
+    }
+
+    fn with_client(mut self, client: crate::Client) -> Client {
+        self.1 = Some(client.clone());
+        let runtime = Arc::new(self);
+        Client { client, runtime }
     }
 
     /// Runs `work` and waits for its result.
@@ -98,8 +110,7 @@ impl Client {
     pub fn connect(settings: ClientBuilder) -> Result<Self, Error> {
         let runtime = OwnedRuntime::new()?;
         let client = runtime.block_on(settings.connect())?;
-        let runtime = Arc::new(runtime);
-        Ok(Self { client, runtime })
+        Ok(runtime.with_client(client))
     }
 
     /// Creates a client that connects at its first use.
@@ -108,8 +119,13 @@ impl Client {
     /// As [`ClientBuilder::connect_lazy`].
     pub fn connect_lazy(settings: ClientBuilder) -> Result<Self, Error> {
         let client = settings.connect_lazy()?;
-        let runtime = Arc::new(OwnedRuntime::new()?);
-        Ok(Self { client, runtime })
+        let runtime = OwnedRuntime::new()?;
+        // A standalone client never asks the cluster, which would start the tasks.
+        if client.pool().is_standalone() {
+            let _entered = runtime.0.as_ref().map(Runtime::enter);
+            client.start_tasks();
+        }
+        Ok(runtime.with_client(client))
     }
 
     /// The circuit with this identifier and no scope. Sends nothing.
@@ -133,6 +149,11 @@ impl Client {
     /// As [`Client::health`](crate::Client::health).
     pub fn health(&self) -> Health {
         self.client.health()
+    }
+
+    /// As [`Client::last_error`](crate::Client::last_error).
+    pub fn last_error(&self) -> Option<Arc<str>> {
+        self.client.last_error()
     }
 
     /// As [`Client::report_stats`](crate::Client::report_stats).
@@ -228,9 +249,9 @@ impl Circuit {
         work: impl FnOnce() -> Result<T, E>,
         classify: impl FnOnce(&Result<T, E>) -> Classified,
     ) -> Result<T, CallError<E>> {
-        let permit = self.try_acquire().map_err(CallError::widen)?;
-        let result = work();
-        permit.complete(classify(&result));
+        let mut permit = self.try_acquire().map_err(CallError::widen)?;
+        let result = Running::new(&mut permit).enter(work);
+        permit.end(classify(&result).ending_of(&result));
         result.map_err(CallError::Inner)
     }
 }

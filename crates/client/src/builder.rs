@@ -1,54 +1,82 @@
 //! Settings of a client.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use brama_core::command::Caller;
+use brama_core::CircuitName;
 
+use crate::cache::client_state::ClientState;
 use crate::caller;
 use crate::client::Client;
 use crate::connectivity::OnUnreachable;
 use crate::error::Error;
+use crate::hooks::{CallOutcome, Hooks};
+use crate::outcome::failure::{Failure, Reasons};
 use crate::random;
 use crate::transport::channel::{CredentialSources, TokenSource};
+use crate::transport::pool::Pool;
+use crate::variables::Variables;
 
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest timeout of a request. The nodes have the same limit.
 const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT_ACQUIRE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The client cannot see a timeout around a call. A wait of this length leaves most calls their
+/// time, and is enough for a first connection.
+const DEFAULT_VIEW_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Settings of a [`Client`]; see [`Client::builder`].
+/// Settings of a [`Client`]; see [`Client::builder`]. A setting wins over its `BRAMA_*` variable.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ClientBuilder {
-    endpoints: Vec<String>,
-    pub(crate) timeout: Duration,
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) timeout: Option<Duration>,
     keeps_order: bool,
-    pub(crate) acquire_timeout: Duration,
+    acquire_timeout: Option<Duration>,
     pub(crate) report_interval: Duration,
-    pub(crate) on_unreachable: OnUnreachable,
+    on_unreachable: OnUnreachable,
     pub(crate) unreachable_after: Duration,
-    pub(crate) drop_limit: Option<Duration>,
-    pub(crate) caller: Caller,
+    drop_limit: Option<Duration>,
+    pub(crate) actor: Option<Arc<str>>,
+    origin: Option<Arc<str>>,
     pub(crate) credentials: CredentialSources,
+    pub(crate) standalone: Option<bool>,
+    pub(crate) stream: Option<bool>,
+    pub(crate) reasons: Option<Reasons>,
+    hooks: Hooks,
+    /// See `ClientState::is_patient`.
+    pub(crate) is_patient: bool,
 }
 
 impl ClientBuilder {
     pub(crate) fn new() -> Self {
         Self {
             endpoints: Vec::new(),
-            timeout: Duration::from_secs(5),
+            timeout: None,
             keeps_order: false,
-            acquire_timeout: Duration::from_secs(1),
+            acquire_timeout: None,
             report_interval: Duration::from_secs(1),
             on_unreachable: OnUnreachable::default(),
             unreachable_after: Duration::from_secs(3),
             drop_limit: None,
-            caller: caller::this_program(),
+            actor: None,
+            origin: None,
             credentials: CredentialSources::default(),
+            standalone: None,
+            stream: None,
+            reasons: None,
+            hooks: Hooks::default(),
+            is_patient: false,
         }
     }
 
     /// The addresses of the nodes, as `host:port` or `http://host:port`. Give all of them: the
-    /// client uses one, and continues with the others when it fails.
+    /// client uses one, and continues with the others when it fails. Each address of a name is a node.
+    ///
+    /// Without endpoints, the client reads them from `BRAMA_ENDPOINTS`, and the credentials that the
+    /// program has not set from `BRAMA_CA`, `BRAMA_CERT`, `BRAMA_KEY`, and `BRAMA_TOKEN_FILE` or
+    /// `BRAMA_TOKEN`.
     pub fn endpoints<I>(mut self, endpoints: I) -> Self
     where
         I: IntoIterator,
@@ -58,10 +86,10 @@ impl ClientBuilder {
         self
     }
 
-    /// The longest time of a request over all attempts. Default: 5 s, at most 60 s.
+    /// The longest time of a request over all attempts. Default: `BRAMA_TIMEOUT` or 5 s, at most 60 s.
     /// [`Client::with_timeout`] sets another one for some requests.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = Some(timeout);
         self
     }
 
@@ -74,9 +102,11 @@ impl ClientBuilder {
 
     /// How long a guarded call may wait for the cluster before it is made: for a permit of a
     /// half-open circuit, for the state of a circuit at its first use, and for the answer to
-    /// failures that would open it. Default: 1 s, at most 60 s.
+    /// failures that would open it. At most 60 s. Default: 250 ms for the state, and 1 s for the others.
+    ///
+    /// [`Circuit::call_within`](crate::Circuit::call_within) waits for only a part of its limit.
     pub fn acquire_timeout(mut self, timeout: Duration) -> Self {
-        self.acquire_timeout = timeout;
+        self.acquire_timeout = Some(timeout);
         self
     }
 
@@ -117,18 +147,72 @@ impl ClientBuilder {
         self
     }
 
+    /// Works without a cluster: each circuit is a breaker of this process, with all rules of its
+    /// policy. Requests other than `register` and `status` fail with [`Error::Unreachable`].
+    /// Default: `BRAMA_STANDALONE`, or false.
+    pub fn standalone(mut self, is_standalone: bool) -> Self {
+        self.standalone = Some(is_standalone);
+        self
+    }
+
+    /// False: the client keeps no stream, and asks for the states of its circuits once a second. That
+    /// is for proxies that buffer responses. Default: `BRAMA_STREAM`, or true.
+    pub fn stream(mut self, has_stream: bool) -> Self {
+        self.stream = Some(has_stream);
+        self
+    }
+
+    /// What the fleet learns about failures. Default: `BRAMA_REASONS` (`text` or `type`), or
+    /// [`Reasons::Text`].
+    pub fn reasons(mut self, reasons: Reasons) -> Self {
+        self.reasons = Some(reasons);
+        self
+    }
+
+    /// Lets `describe` choose the reason and the class of each failed call. It gets the circuit and
+    /// the failure with its whole text, and runs in the caller. The reason that it returns still
+    /// loses its secrets. After a panic, the failure has no reason.
+    pub fn describe_failure(
+        mut self,
+        describe: impl Fn(&CircuitName, Failure) -> Failure + Send + Sync + 'static,
+    ) -> Self {
+        self.hooks.describe_failure = Some(Arc::new(describe));
+        self
+    }
+
+    /// Calls `hook` after each guarded call with its circuit, its outcome, and the time since its
+    /// admission, which is zero for a rejection. The hook runs in the caller with no lock held. Its
+    /// panics are logged.
+    ///
+    /// With this hook, each call reads a clock and takes a lock of its circuit.
+    pub fn on_call(
+        mut self,
+        hook: impl Fn(&CircuitName, CallOutcome, Duration) + Send + Sync + 'static,
+    ) -> Self {
+        self.hooks.on_call = Some(Arc::new(hook));
+        self
+    }
+
+    /// Calls `hook` with true when the client is connected, and with false when it begins to decide
+    /// alone. The hook runs on a thread for blocking work, so no call or report waits for it. Its
+    /// panics are logged.
+    pub fn on_connectivity(mut self, hook: impl Fn(bool) + Send + Sync + 'static) -> Self {
+        self.hooks.on_connectivity = Some(Arc::new(hook));
+        self
+    }
+
     /// Who changes circuits with this client: a person or a program. Events of registrations,
     /// changed policies and manual commands show it. At most 255 bytes; longer texts are cut.
-    /// Default: the name of this program's file.
+    /// Default: `BRAMA_SERVICE`, or the name of this program's file.
     pub fn actor(mut self, actor: impl AsRef<str>) -> Self {
-        self.caller.actor = Some(actor.as_ref().into());
+        self.actor = Some(actor.as_ref().into());
         self
     }
 
     /// Where the requests of this client come from, for the same events. At most 255 bytes; longer
     /// texts are cut. Default: the name of the host.
     pub fn origin(mut self, origin: impl AsRef<str>) -> Self {
-        self.caller.origin = Some(origin.as_ref().into());
+        self.origin = Some(origin.as_ref().into());
         self
     }
 
@@ -178,28 +262,63 @@ impl ClientBuilder {
 
     /// Reads CA, certificate and token from the same variables as the command line: `BRAMA_CA`,
     /// `BRAMA_CERT` and `BRAMA_KEY` with paths of files, and `BRAMA_TOKEN_FILE` or `BRAMA_TOKEN`.
-    /// Variables that are not set change nothing.
+    /// They replace what the program has set before. Variables that are not set change nothing.
     #[cfg(feature = "tls")]
     pub fn credentials_from_env(mut self) -> Self {
-        let variable = std::env::var_os;
-        if let Some(path) = variable("BRAMA_CA") {
+        let variables = Variables::OF_PROCESS;
+        if let Some(path) = variables.ca() {
             self = self.ca_file(path);
         }
-        if let (Some(certificate), Some(key)) = (variable("BRAMA_CERT"), variable("BRAMA_KEY")) {
+        if let (Some(certificate), Some(key)) = variables.certificate() {
             self = self.certificate_files(certificate, key);
         }
-        if let Some(path) = variable("BRAMA_TOKEN_FILE") {
-            return self.token_file(path);
+        self.credentials.token = variables.token().or(self.credentials.token);
+        self
+    }
+
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.standalone == Some(true)
+    }
+
+    pub(crate) fn request_timeout(&self) -> Duration {
+        clamp(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
+    }
+
+    pub(crate) fn pool(&self) -> Result<Pool, Error> {
+        if self.is_standalone() {
+            return Ok(Pool::standalone());
         }
-        match variable("BRAMA_TOKEN") {
-            Some(token) => self.token(token.to_string_lossy()),
-            None => self,
+        let mut pool = Pool::new(&self.ordered_endpoints(), self.credentials.read()?)?;
+        if !self.keeps_order {
+            pool.rotation = random::index(usize::from(u16::MAX));
         }
+        Ok(pool)
+    }
+
+    pub(crate) fn state(&self) -> ClientState {
+        let mut state = ClientState::new(self.on_unreachable);
+        state.drop_limit = self.drop_limit;
+        state.caller = caller::this_program();
+        state.caller.actor = self.actor.clone().or(state.caller.actor);
+        state.caller.origin = self.origin.clone().or(state.caller.origin);
+        state.info = caller::client_info(&state.caller);
+        state.acquire_timeout = clamp(self.acquire_timeout.unwrap_or(DEFAULT_ACQUIRE_TIMEOUT));
+        state.view_timeout = match self.acquire_timeout {
+            None if !self.is_patient => DEFAULT_VIEW_TIMEOUT,
+            _ => state.acquire_timeout,
+        };
+        state.is_patient = self.is_patient;
+        state.hooks = self.hooks.clone();
+        state.reasons = self.reasons.unwrap_or_default();
+        if self.is_standalone() {
+            state.set_standalone();
+        }
+        state
     }
 
     /// The endpoints in the order in which they are tried. If each client has another order, those
     /// of a dead node spread over all others.
-    pub(crate) fn ordered_endpoints(&self) -> Vec<String> {
+    fn ordered_endpoints(&self) -> Vec<String> {
         let mut endpoints = self.endpoints.clone();
         if !self.keeps_order {
             (1..endpoints.len()).for_each(|i| endpoints.swap(i, random::index(i + 1)));
@@ -211,7 +330,9 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// [`Error::InvalidEndpoint`] if an endpoint is not an address, or no endpoint is given.
-    pub fn connect_lazy(self) -> Result<Client, Error> {
+    /// [`Error::InvalidArgument`] if a variable or a file of the credentials is invalid.
+    pub fn connect_lazy(mut self) -> Result<Client, Error> {
+        Variables::OF_PROCESS.complete(&mut self)?;
         Client::new(&self)
     }
 

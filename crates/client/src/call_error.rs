@@ -9,6 +9,7 @@ use brama_core::circuit::StateName;
 use brama_core::reply::Admission;
 
 use crate::error::Error;
+use crate::outcome::blame;
 
 /// Why [`Circuit::call`](crate::Circuit::call) has no result.
 ///
@@ -43,6 +44,7 @@ pub enum CallError<E> {
 }
 
 fn rejected_by(state: StateName) -> &'static str {
+    blame::on_not_made_displayed();
     match state {
         StateName::Open => "the circuit is open",
         StateName::HalfOpen => "the circuit is half_open",
@@ -52,6 +54,7 @@ fn rejected_by(state: StateName) -> &'static str {
 
 /// What is wrong. The error itself has the details.
 fn summary(error: &Error) -> &'static str {
+    blame::on_not_made_displayed();
     match error {
         Error::NoClient => "the program has no client",
         Error::NotFound { .. } => "its circuit is not registered",

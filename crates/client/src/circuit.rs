@@ -10,6 +10,7 @@ use brama_core::query::{Availability, CircuitStatus};
 use brama_core::reply::ItemReply;
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, Name};
+use brama_proto::convert::escaped;
 use brama_proto::v1;
 use tokio::time::Instant;
 
@@ -20,6 +21,7 @@ use crate::outcome::class;
 use crate::registration::send_register;
 use crate::reports::item::Item;
 use crate::requests::{Config, Configure, Consistency, Register, Registered};
+use crate::standalone;
 use crate::transport::from_proto;
 
 /// One circuit of the cluster, registered or not. Clones are cheap.
@@ -131,12 +133,25 @@ impl Circuit {
         self.report(item.because(reason)).await
     }
 
-    /// Reports outcomes exactly once, and waits for the acknowledgement.
+    /// Reports outcomes exactly once, and waits for the acknowledgement. The reason loses its
+    /// secrets as [that of a call](crate::Failure::reason) does.
     ///
     /// # Errors
     /// As [`Circuit::success`].
-    pub async fn report(&self, item: Item) -> Result<ItemReply, Error> {
+    pub async fn report(&self, mut item: Item) -> Result<ItemReply, Error> {
         item.check()?;
+        self.client.pool().check_cluster()?;
+        let class = item
+            .0
+            .details
+            .as_ref()
+            .and_then(|details| details.classes.first());
+        let clean = |text: &Arc<str>| {
+            self.client
+                .state()
+                .reason(text, class.map(|(name, _)| name.as_str()))
+        };
+        item.0.reason = item.0.reason.as_ref().map(clean).map(Arc::from);
         match self.client.reports().report(item, self.client.timeout()).await? {
             ItemReply::NotFound => Err(not_registered(&self.name)),
             counted => Ok(counted),
@@ -161,14 +176,31 @@ impl Circuit {
     /// is dropped, the client registers the circuit when the cluster responds. Until then, calls
     /// are decided as [`OnUnreachable`](crate::OnUnreachable) says, with this policy.
     ///
+    /// After [`Error::InvalidArgument`], calls of a circuit that does not exist are decided in the
+    /// same way, with the default policy.
+    ///
     /// # Errors
     /// As [`Circuit::register`]. With [`IfExists::Refuse`](crate::IfExists::Refuse) also
     /// [`Error::AlreadyRegistered`], and [`Error::OutcomeUnknown`] if the response is lost.
     pub async fn register_with(&self, register: impl Into<Register>) -> Result<Registered, Error> {
-        let register = register.into();
+        let result = self.try_register(register.into()).await;
+        if let Err(error @ Error::InvalidArgument { .. }) = &result
+            && let Ok(cached) = self.cached()
+        {
+            cached.on_invalid_policy();
+            self.client.pool().set_last_error(&error.to_string());
+            tracing::warn!(%error, circuit = escaped(&self.name), "a registration is refused");
+        }
+        result
+    }
+
+    async fn try_register(&self, register: Register) -> Result<Registered, Error> {
         register.policy.validate()?;
         register.metadata.validate()?;
         let cached = self.cached()?;
+        if self.client.pool().is_standalone() {
+            return standalone::register(cached, register);
+        }
         let pending = cached.begin_registration(register.clone());
         let deadline = Instant::now() + self.client.timeout();
         let mut registered = match send_register(self.client.pool(), cached, &register, deadline).await {
@@ -229,6 +261,9 @@ impl Circuit {
     /// # Errors
     /// As [`Circuit::status`].
     pub async fn status_at(&self, consistency: Consistency) -> Result<CircuitStatus, Error> {
+        if self.client.pool().is_standalone() {
+            return standalone::status(self.cached()?);
+        }
         let request = v1::StatusRequest {
             name: Some((&self.name).into()),
             consistency: consistency.to_proto(),

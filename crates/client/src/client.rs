@@ -44,7 +44,7 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 64 * 1024 * 1024;
 ///
 /// Call [`Client::close`] before the process ends: it waits until all outcomes are reported. When
 /// the last clone and the last [`Circuit`] are dropped without it, the client still tries to send
-/// waiting outcomes for one timeout, if the tokio runtime runs that long.
+/// waiting outcomes for one timeout, if the tokio runtime runs that long. It logs what it gives up.
 #[derive(Clone, Debug)]
 pub struct Client {
     parts: Arc<Parts>,
@@ -77,19 +77,12 @@ impl Client {
     }
 
     pub(crate) fn new(settings: &ClientBuilder) -> Result<Self, Error> {
-        let pool = Arc::new(Pool::new(
-            &settings.ordered_endpoints(),
-            settings.credentials.read()?,
-        )?);
-        let mut state = ClientState::new(settings.on_unreachable);
-        state.drop_limit = settings.drop_limit;
-        state.caller = settings.caller.clone();
-        state.info = caller::client_info(&settings.caller);
-        state.acquire_timeout = clamp(settings.acquire_timeout);
+        let pool = Arc::new(settings.pool()?);
+        let mut state = settings.state();
         state.has_holds = pool.has_holds.clone();
         let state = Arc::new(state);
         let registry = Arc::new(Registry::new(state.clone()));
-        let timeout = clamp(settings.timeout);
+        let timeout = settings.request_timeout();
         let reports = ReportQueue::new(
             Reporter::new(pool.clone(), timeout, state.sessions.clone()).of_client(state.info.clone()),
             state.clone(),
@@ -101,6 +94,7 @@ impl Client {
             registry: registry.clone(),
             state: state.clone(),
             unreachable_after: settings.unreachable_after,
+            has_stream: settings.stream.unwrap_or(true),
         };
         let parts = Parts {
             pool,
@@ -215,6 +209,7 @@ impl Client {
     /// [`Error::EventsCompacted`], [`Error::CursorForeign`], or no node responded within the
     /// timeout.
     pub async fn subscribe(&self, subscription: Subscription) -> Result<Events, Error> {
+        self.pool().check_cluster()?;
         Events::open(self.parts.pool.clone(), self.timeout, subscription).await
     }
 
@@ -225,6 +220,7 @@ impl Client {
     /// As [`Client::subscribe`].
     pub async fn watch(&self, names: impl IntoIterator<Item = CircuitName>) -> Result<Watch, Error> {
         let selection = names.into_iter().fold(Subscription::new(), Subscription::circuit);
+        self.pool().check_cluster()?;
         Watch::open(self.parts.pool.clone(), self.timeout, selection).await
     }
 
@@ -239,6 +235,7 @@ impl Client {
     /// As [`Client::subscribe`].
     pub async fn watch_matching(&self, selector: Selector) -> Result<Watch, Error> {
         let selection = Subscription::new().selector(selector);
+        self.pool().check_cluster()?;
         Watch::open(self.parts.pool.clone(), self.timeout, selection).await
     }
 
@@ -257,14 +254,31 @@ impl Client {
 
     /// Waits until all outcomes are reported, as [`Client::flush`], and returns whether that was in
     /// time. Call it before the process ends.
+    ///
+    /// It returns at once if every node refuses a connection. Outcomes that are not reported are
+    /// logged, and count as [dropped](ReportStats::dropped).
     pub async fn close(self) -> bool {
-        self.flush().await.is_ok()
+        for circuit in self.parts.registry.all() {
+            circuit.return_spare_permit(|_| true);
+        }
+        let is_flushed = tokio::select! {
+            biased;
+            flushed = self.flush() => flushed.is_ok(),
+            () = self.pool().stays_down() => false,
+        };
+        is_flushed || self.parts.reports.give_up(self.last_error()) == 0
     }
 
     /// Whether the cluster is reachable, since when, and how old the cached states are.
     pub fn health(&self) -> Health {
         let state = &self.parts.state;
         state.connectivity.health(|| state.known_revision())
+    }
+
+    /// Why a connection, a stream, a registration or a report was last refused, in the words of the
+    /// node if it has answered. It stays after the client has recovered.
+    pub fn last_error(&self) -> Option<Arc<str>> {
+        self.pool().last_error()
     }
 
     /// Changes of the [`Client::health`] mode from now on. A slow reader misses the oldest ones.
@@ -303,6 +317,9 @@ impl Client {
         if let Ok(runtime) = tokio::runtime::Handle::try_current()
             && let Some(cache_sync) = self.parts.unstarted_sync.lock().take()
         {
+            if !self.parts.state.is_patient {
+                self.parts.state.stalls.start(&runtime);
+            }
             runtime.spawn(cache_sync.run(self.parts.stop.clone()));
         }
     }
@@ -310,6 +327,10 @@ impl Client {
     /// The circuit in the cache, if it is in use.
     pub(crate) fn find_cached(&self, name: &CircuitName) -> Option<Arc<CachedCircuit>> {
         self.parts.registry.get(name)
+    }
+
+    pub(crate) fn state(&self) -> &ClientState {
+        &self.parts.state
     }
 
     pub(crate) fn registry(&self) -> &Registry {
@@ -353,6 +374,10 @@ impl Client {
 
     /// Waits until a node accepts a connection.
     pub(crate) async fn wait_for_connection(&self) -> Result<(), Error> {
+        if self.pool().is_standalone() {
+            self.start_tasks();
+            return Ok(());
+        }
         retry::call(
             &self.parts.pool,
             Idempotency::ReadOnly,

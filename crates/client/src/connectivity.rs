@@ -37,6 +37,8 @@ pub enum Mode {
     /// [`unreachable_after`](crate::ClientBuilder::unreachable_after), or the client
     /// [has stopped](Health::has_stopped). The client decides as [`OnUnreachable`] says.
     Degraded,
+    /// The client [has no cluster](crate::ClientBuilder::standalone).
+    Standalone,
 }
 
 /// The result of [`Client::health`](crate::Client::health).
@@ -83,6 +85,8 @@ pub(crate) struct Connectivity {
     /// Whether it was logged that the client has stopped.
     stop_is_logged: AtomicBool,
     events: broadcast::Sender<HealthEvent>,
+    /// Whether the client is connected, after each change of the mode.
+    online: broadcast::Sender<bool>,
 }
 
 #[derive(Debug)]
@@ -109,7 +113,18 @@ impl Connectivity {
             has_stopped: AtomicBool::new(false),
             stop_is_logged: AtomicBool::new(false),
             events: broadcast::Sender::new(MAX_EVENTS),
+            online: broadcast::Sender::new(MAX_EVENTS),
         }
+    }
+
+    pub(crate) fn enter_standalone(&mut self) {
+        self.state.get_mut().mode = Mode::Standalone;
+        *self.is_degraded.get_mut() = true;
+    }
+
+    /// For each change of the mode from now on, whether the client is connected after it.
+    pub(crate) fn online_changes(&self) -> broadcast::Receiver<bool> {
+        self.online.subscribe()
     }
 
     pub(crate) fn is_degraded(&self) -> bool {
@@ -159,8 +174,12 @@ impl Connectivity {
     pub(crate) fn enter_connected(&self, update_circuits: impl FnOnce()) {
         let _changing = self.changing.lock();
         self.on_contact();
+        let is_new = self.state.lock().mode != Mode::Connected;
         let was_degraded_for = self.enter(Mode::Connected);
         update_circuits();
+        if is_new {
+            let _ = self.online.send(true);
+        }
         if let Some(after) = was_degraded_for {
             tracing::info!(?after, "the cluster is reachable again");
             let _ = self.events.send(HealthEvent::Recovered { after });
@@ -178,6 +197,7 @@ impl Connectivity {
         update_circuits();
         if is_new {
             let _ = self.events.send(HealthEvent::Degraded);
+            let _ = self.online.send(false);
         }
     }
 
@@ -190,7 +210,7 @@ impl Connectivity {
     fn enter(&self, mode: Mode) -> Option<Duration> {
         let mut state = self.state.lock();
         let before = state.mode;
-        if before == mode {
+        if before == mode || before == Mode::Standalone {
             return None;
         }
         let lasted = state.since.elapsed();

@@ -170,7 +170,9 @@ impl Error {
 }
 
 fn hint(endpoint: &str) -> &'static str {
-    if endpoint.starts_with("https://") {
+    if endpoint.is_empty() {
+        ": call `ClientBuilder::endpoints`, or set BRAMA_ENDPOINTS"
+    } else if endpoint.starts_with("https://") {
         ": this client has no TLS, which needs the feature `tls` and `ClientBuilder::ca_file`"
     } else {
         ""

@@ -58,6 +58,7 @@ mod events;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod hooks;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod outcome;
@@ -67,11 +68,14 @@ mod registration;
 mod reports;
 mod requests;
 mod selection;
+mod stalls;
+mod standalone;
 mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod time;
 mod transport;
+mod variables;
 
 pub use brama_core::bulk::BulkAction;
 pub use brama_core::circuit::StateName;
@@ -115,8 +119,9 @@ pub use crate::cursor::Cursor;
 pub use crate::error::Error;
 pub use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
 pub use crate::events::watch::{Watch, WatchItem};
+pub use crate::hooks::CallOutcome;
 pub use crate::outcome::classified::Classified;
-pub use crate::outcome::failure::Failure;
+pub use crate::outcome::failure::{Failure, Reasons};
 pub use crate::reports::item::Item;
 pub use crate::reports::session::{ReportError, Reporter};
 pub use crate::requests::{Config, Configure, Consistency, List, Page, Register, Registered};
@@ -191,7 +196,7 @@ pub use brama_macros::circuit_breaker;
 #[cfg(feature = "macros")]
 #[doc(hidden)]
 pub mod __guard {
-    pub use crate::calls::global::{acquire, acquire_blocking, complete};
+    pub use crate::calls::global::{acquire, acquire_blocking, complete, run, run_blocking};
     pub use crate::calls::within::within;
     pub use crate::outcome::macro_reason::{ErrorRef, ReasonOfError, ReasonOfPointer, ReasonOfText};
 }

@@ -55,7 +55,12 @@ pub(crate) async fn send_register(
         request,
         |channel, request| async move { CircuitsClient::new(channel).register(request).await },
     )
-    .await?;
+    .await
+    .inspect_err(|failed| {
+        if !failed.error.is_temporary() && !matches!(failed.error, Error::AlreadyRegistered { .. }) {
+            pool.set_last_error(&failed.error.to_string());
+        }
+    })?;
     let look_alikes = response.look_alikes.iter();
     let look_alikes: Vec<_> = look_alikes
         .filter_map(|other| circuit_name(Some(other)).ok())

@@ -115,11 +115,17 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
         None => quote!(<::brama_client::Policy as ::core::default::Default>::default),
     };
     let wait = sig.asyncness.map(|_| quote!(.await));
+    let target = quote!(#client, #scope, #identifier, #policy);
     let acquire = if sig.asyncness.is_some() {
-        quote!(#guard::acquire)
+        let limit = option(arguments.timeout.as_ref().map(|_| quote!(__brama_timeout)));
+        quote!(#guard::acquire(#target, #limit).await)
     } else {
-        quote!(#guard::acquire_blocking)
+        quote!(#guard::acquire_blocking(#target))
     };
+    let timeout = arguments
+        .timeout
+        .as_ref()
+        .map(|timeout| quote!(let __brama_timeout = #timeout;));
     let otherwise = match &arguments.fallback {
         Some(fallback) => {
             let names = names(&sig.inputs)?;
@@ -132,7 +138,7 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
         None => quote!({
             #[allow(unused_imports)]
             use #guard::{ReasonOfError as _, ReasonOfPointer as _, ReasonOfText as _};
-            ::brama_client::Classified::Failure((&&&#guard::ErrorRef(__brama_error)).reason())
+            (&&&#guard::ErrorRef(__brama_error)).reason()
         }),
     };
     // This code never runs. It tells the compiler the type of the body, so that `?` in it knows the
@@ -146,9 +152,12 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
     };
     // Without the braces of the block, which the compiler would call unnecessary.
     let body = &block.stmts;
+    let run_async = |work| quote!(#guard::run(&mut __brama_permit, ::core::pin::pin!(#work)).await);
+    let work = quote!(async move { #hint #(#body)* });
+    let within = run_async(quote!(#guard::within(__brama_timeout, #work)));
     let run = match &arguments.timeout {
-        Some(timeout) => quote! {
-            match #guard::within(#timeout, async move { #hint #(#body)* }).await {
+        Some(_) => quote! {
+            match { let __brama_within = #within; __brama_within } {
                 ::core::result::Result::Ok(__brama_result) => __brama_result,
                 ::core::result::Result::Err(__brama_elapsed) => {
                     __brama_permit.failure(::std::string::ToString::to_string(&__brama_elapsed));
@@ -156,17 +165,18 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
                 }
             }
         },
-        None if sig.asyncness.is_some() => quote!(async move { #hint #(#body)* }.await),
-        None => quote!((move || -> #returned { #(#body)* })()),
+        None if sig.asyncness.is_some() => run_async(work),
+        None => quote!(#guard::run_blocking(&mut __brama_permit, move || -> #returned { #(#body)* })),
     };
     Ok(quote! {
         #(#attrs)*
         #vis #sig {
-            let __brama_permit = match #acquire(#client, #scope, #identifier, #policy) #wait {
+            #timeout
+            let mut __brama_permit = match #acquire {
                 ::core::result::Result::Ok(__brama_permit) => __brama_permit,
                 ::core::result::Result::Err(__brama_not_made) => #otherwise,
             };
-            #[allow(clippy::redundant_closure_call, clippy::unused_unit)]
+            #[allow(clippy::blocks_in_conditions, clippy::let_and_return, clippy::unused_unit)]
             let __brama_result: #returned = #run;
             #guard::complete(__brama_permit, &__brama_result, |__brama_error| #classify_error);
             __brama_result

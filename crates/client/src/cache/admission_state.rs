@@ -14,6 +14,10 @@ pub(super) struct AdmissionState {
     /// Calls that hold a [`Permit`](crate::Permit) and were not admitted by a closed circuit.
     pub(super) calls: Slab<AdmittedCall>,
     pub(super) permit_backoff: PermitBackoff,
+    /// See [`super::spare_permit`].
+    pub(super) spare_permit: Option<AdmittedCall>,
+    /// When the first call began to wait for a view.
+    pub(super) first_wait: Option<Instant>,
     /// The failures of this client since its last success that have begun no hold, by rule.
     runs: Vec<OwnRun>,
     hold: Option<Hold>,

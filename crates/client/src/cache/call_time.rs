@@ -14,8 +14,10 @@ use tokio::time::Instant;
 
 use super::CachedCircuit;
 use super::admitted_call::AdmittedCall;
+use super::lost_time::Timing;
 use super::outcomes::Outcomes;
 use super::packed_state::PackedState;
+use crate::hooks::CallOutcome;
 use crate::outcome::class;
 
 /// When a call was admitted, or for a watched call its place in [`super::slow_calls`], which has
@@ -64,13 +66,16 @@ pub(super) struct TimeLimits {
     /// A call that takes longer is slow: `slow_call_duration` of the policy. In nanoseconds;
     /// [`OFF`].
     slow_limit: AtomicU64,
+    /// Whether a hook gets the duration of each call.
+    has_hook: bool,
 }
 
 const OFF: u64 = u64::MAX;
 
 impl TimeLimits {
-    pub(super) fn new(drop_limit: Option<Duration>) -> Self {
+    pub(super) fn new(drop_limit: Option<Duration>, has_hook: bool) -> Self {
         Self {
+            has_hook,
             drop_limit: AtomicU64::new(drop_limit.map_or(OFF, nanos)),
             slow_limit: AtomicU64::new(OFF),
         }
@@ -92,7 +97,7 @@ impl TimeLimits {
 
     /// Whether a setting needs the times of calls.
     pub(super) fn are_set(&self) -> bool {
-        self.drop_limit().is_some() || self.slow_limit().is_some()
+        self.has_hook || self.drop_limit().is_some() || self.slow_limit().is_some()
     }
 }
 
@@ -119,6 +124,11 @@ impl CachedCircuit {
         }
         let call = AdmittedCall {
             started_at: Some(StartTime::now()),
+            timing: if self.time_limits.has_hook {
+                Timing::after(Duration::ZERO)
+            } else {
+                call.timing
+            },
             ..call
         };
         match self.time_limits.slow_limit() {
@@ -133,16 +143,21 @@ impl CachedCircuit {
     }
 
     /// A call was dropped: by a panic, or because nobody waits for its result any more.
-    pub(crate) fn dropped(&self, call: AdmittedCall) {
-        let Some(ended) = self.end_watch(call) else { return };
+    pub(crate) fn dropped(&self, call: AdmittedCall) -> CallOutcome {
+        let Some(ended) = self.end_watch(call) else {
+            return CallOutcome::Failure;
+        };
         let time = ended.call.started_at.map(StartTime::elapsed);
         match self.time_limits.drop_limit().zip(time) {
             Some((limit, time)) if time >= limit && !std::thread::panicking() => {
                 let reason = format!("dropped after more than {limit:?} without a result");
                 let failure = Outcomes::failure(&reason, Some(class::TIMEOUT), None);
-                self.record_result(ended, failure);
+                self.record_failure(ended, failure)
             }
-            _ => self.record_ignored(ended),
+            _ => {
+                self.record_ignored(ended);
+                CallOutcome::Ignored
+            }
         }
     }
 }
@@ -188,7 +203,7 @@ mod tests {
     #[test]
     fn a_permit_does_not_grow_with_the_time() {
         assert_eq!(size_of::<Option<StartTime>>(), 8);
-        assert_eq!(size_of::<AdmittedCall>(), 64);
+        assert_eq!(size_of::<crate::Permit<'_>>(), 2 * size_of::<u64>());
         assert!(StartTime::now().place().is_none());
         for place in [0, 1, (1 << 62) + 7] {
             assert_eq!(StartTime::from_place(place).place(), Some(place));

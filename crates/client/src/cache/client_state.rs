@@ -17,7 +17,11 @@ use super::rate_sample::ShortInterval;
 use super::slow_calls::SlowCallTimers;
 use super::{CachedCircuit, ClusterClock};
 use crate::connectivity::{Connectivity, OnUnreachable};
+use crate::hooks::Hooks;
+use crate::outcome::failure::Reasons;
 use crate::reports::session::SessionIds;
+use crate::stalls::Stalls;
+use crate::standalone;
 
 #[derive(Debug)]
 pub(crate) struct ClientState {
@@ -28,6 +32,16 @@ pub(crate) struct ClientState {
     pub(crate) caller: Caller,
     pub(crate) info: v1::ClientInfo,
     pub(crate) acquire_timeout: Duration,
+    /// The longest wait for the first view of a circuit.
+    pub(crate) view_timeout: Duration,
+    /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
+    /// count the same on a busy machine.
+    pub(crate) is_patient: bool,
+    pub(crate) stalls: Stalls,
+    pub(crate) hooks: Hooks,
+    pub(crate) reasons: Reasons,
+    /// Set if the client has no cluster.
+    pub(crate) standalone: Option<standalone::Warnings>,
     pub(crate) pace: Pace,
     /// Whether the views of the cluster have holds. Set by the pool of connections.
     pub(crate) has_holds: Arc<AtomicBool>,
@@ -73,6 +87,8 @@ pub(crate) struct ReportCounters {
     pub(crate) unknown: AtomicU64,
     pub(crate) refused: AtomicU64,
     pub(crate) not_found: AtomicU64,
+    /// `counted` when the client last gave up. Those of them that still wait count as dropped.
+    pub(crate) given_up_at: AtomicU64,
     /// Acknowledged batches.
     pub(crate) batches: AtomicU64,
 }
@@ -85,6 +101,12 @@ impl ClientState {
             caller: Caller::default(),
             info: v1::ClientInfo::default(),
             acquire_timeout: Duration::from_secs(1),
+            view_timeout: Duration::from_secs(1),
+            is_patient: false,
+            stalls: Stalls::default(),
+            hooks: Hooks::default(),
+            reasons: Reasons::default(),
+            standalone: None,
             pace: Pace::default(),
             has_holds: Arc::default(),
             cannot_wait: AtomicBool::new(false),
@@ -101,6 +123,14 @@ impl ClientState {
             clock: Mutex::new(None),
             known_revision: AtomicU64::new(0),
         }
+    }
+
+    /// The client has no cluster: the local breakers decide from the start.
+    pub(crate) fn set_standalone(&mut self) {
+        self.on_unreachable = OnUnreachable::LocalBreaker;
+        self.standalone = Some(standalone::Warnings::default());
+        *self.decides_alone.get_mut() = true;
+        self.connectivity.enter_standalone();
     }
 
     /// The client has every event of its circuits up to this revision.

@@ -68,6 +68,8 @@ pub(super) struct Rules {
     /// A call that takes longer is slow.
     pub(super) slow_limit: Option<Duration>,
     pub(super) classes: BTreeMap<String, v1::ViewClass>,
+    /// See [`super::own_rate`].
+    pub(super) offline: Option<v1::OfflineRules>,
 }
 
 impl View {
@@ -100,6 +102,7 @@ impl Rules {
             hold_after: view.hold_after,
             slow_limit: (view.slow_ms > 0).then(|| Duration::from_millis(view.slow_ms)),
             classes: view.classes.clone(),
+            offline: view.offline,
         }
     }
 

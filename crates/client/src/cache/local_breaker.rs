@@ -25,7 +25,7 @@ use brama_core::query::CircuitStatus;
 use brama_core::relevance;
 use brama_core::reply::{Admission, Reply};
 use brama_core::report::Summary;
-use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata};
+use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata, Refusal};
 
 use super::admitted_call::{AdmittedCall, HeldPermit};
 use super::closed_limit::Ramp;
@@ -55,7 +55,8 @@ const LIMITS: Limits = Limits {
 pub(crate) struct LocalBreaker {
     machine: Machine,
     name: CircuitName,
-    started_at: Instant,
+    /// By the clock of timeouts, which a test can pause.
+    started_at: tokio::time::Instant,
     /// The machine's time at `started_at`.
     start_time: ClusterTime,
     /// The state by the policy. With a mode, calls do not obey it.
@@ -124,15 +125,32 @@ impl CachedCircuit {
         {
             return Err(rejection);
         }
-        Ok(self.timed(AdmittedCall {
-            state,
-            started_at: None,
-            permit: HeldPermit::LocalBreaker {
-                number,
-                generation: admission.generation,
-                permit: admission.permit.map(|(permit, _)| permit),
-            },
-        }))
+        let permit = HeldPermit::LocalBreaker {
+            number,
+            generation: admission.generation,
+            permit: admission.permit.map(|(permit, _)| permit),
+        };
+        Ok(self.timed(AdmittedCall::new(state, permit)))
+    }
+
+    /// The status of the circuit in the local breaker, for a client without a cluster.
+    pub(crate) fn local_status(&self) -> Option<CircuitStatus> {
+        let mut locked = self.lock_to_change();
+        if locked.offline.breaker().is_none() {
+            self.new_local_breaker(&mut locked, None);
+        }
+        let breaker = locked.offline.breaker()?;
+        if breaker.fire_timers() {
+            breaker.update_closed();
+        }
+        breaker.machine.status(&self.name)
+    }
+
+    /// Fails if a cluster with the built-in defaults refuses this policy.
+    pub(crate) fn check_local_policy(&self, policy: &Policy) -> Result<(), Refusal> {
+        let mut breaker = LocalBreaker::new(&self.name, &CircuitDetails::default(), None, None);
+        let register = breaker.register(policy.clone());
+        breaker.try_apply(breaker.now(), register).transpose().map(drop)
     }
 
     /// Creates the local breaker with the last known state. `opening`: its end and its reason, if
@@ -171,7 +189,7 @@ impl LocalBreaker {
         let mut breaker = Self {
             machine: Machine::new(),
             name: name.clone(),
-            started_at: Instant::now(),
+            started_at: tokio::time::Instant::now(),
             start_time: ClusterTime::from_micros(1),
             underlying: StateName::Closed,
             closed: None,
@@ -212,26 +230,27 @@ impl LocalBreaker {
 
     /// Replaces the options that the program sets. The state stays.
     pub(crate) fn set_policy(&mut self, policy: &Policy) {
-        let register = |policy| {
-            Command::Register(Box::new(Register {
-                name: self.name.clone(),
-                policy,
-                metadata: Metadata::new(),
-                if_exists: IfExists::Update,
-                knows_added_options: true,
-                is_restricted: false,
-                caller: Caller::default(),
-            }))
-        };
         let (register, without_options) = (
-            register(for_one_reporter(policy)),
-            register(for_one_reporter(&Policy::default())),
+            self.register(for_one_reporter(policy)),
+            self.register(for_one_reporter(&Policy::default())),
         );
         // Options that do not fit the defaults are refused, also by the cluster.
         if self.apply(register).is_none() && self.machine.status(&self.name).is_none() {
             self.apply(without_options);
         }
         self.update_closed();
+    }
+
+    fn register(&self, policy: Policy) -> Command {
+        Command::Register(Box::new(Register {
+            name: self.name.clone(),
+            policy,
+            metadata: Metadata::new(),
+            if_exists: IfExists::Update,
+            knows_added_options: true,
+            is_restricted: false,
+            caller: Caller::default(),
+        }))
     }
 
     /// Sets a mode of the cluster, unless it has ended.
@@ -285,7 +304,7 @@ impl LocalBreaker {
             self.fire_timers();
         }
         if state == StateName::Open {
-            let left = half_opens_at.map(|at| at.saturating_duration_since(self.started_at));
+            let left = half_opens_at.map(|at| at.saturating_duration_since(Instant::now()));
             let expiry = left.map_or(Expiry::Never, |left| {
                 Expiry::Ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
             });
@@ -435,14 +454,17 @@ impl LocalBreaker {
         self.apply_at(self.now(), command)
     }
 
-    fn apply_at(&mut self, time: ClusterTime, command: Command) -> Option<Reply> {
+    fn try_apply(&mut self, time: ClusterTime, command: Command) -> Option<Result<Reply, Refusal>> {
         let batch = Batch {
             time,
             commands: vec![command],
             random: random::random(),
         };
-        let reply = self.machine.apply(TERM, &batch).pop()?;
-        reply
+        self.machine.apply(TERM, &batch).pop()
+    }
+
+    fn apply_at(&mut self, time: ClusterTime, command: Command) -> Option<Reply> {
+        self.try_apply(time, command)?
             .inspect_err(
                 |refusal| tracing::error!(%refusal, name = %self.name, "the local breaker refused a command"),
             )

@@ -34,13 +34,16 @@ mod closed_limit;
 mod cluster_clock;
 mod counters;
 pub(crate) mod details;
+pub(crate) mod ending;
 mod failure_rule;
 mod hold;
 mod local_breaker;
 mod local_policy;
+pub(crate) mod lost_time;
 mod offline_state;
 mod outcome_state;
 pub(crate) mod outcomes;
+mod own_rate;
 mod pace;
 pub(crate) mod packed_state;
 mod pending_item;
@@ -52,6 +55,7 @@ pub(crate) mod registration;
 pub(crate) mod registry;
 mod shown_state;
 mod slow_calls;
+mod spare_permit;
 #[cfg(test)]
 pub(crate) mod tests;
 mod update;
@@ -67,6 +71,7 @@ use brama_core::command::Caller;
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use self::admission_state::AdmissionState;
 use self::call_time::TimeLimits;
@@ -75,7 +80,7 @@ use self::client_state::ClientState;
 #[cfg(feature = "testing")]
 pub(crate) use self::closed_limit::Ramp;
 pub(crate) use self::cluster_clock::ClusterClock;
-use self::counters::{Counter, ThreadCounters};
+use self::counters::ThreadCounters;
 pub(crate) use self::details::CircuitDetails;
 use self::offline_state::OfflineState;
 use self::outcome_state::OutcomeState;
@@ -140,7 +145,7 @@ impl CachedCircuit {
         } else {
             Tag::Unknown
         };
-        let time_limits = TimeLimits::new(client.drop_limit);
+        let time_limits = TimeLimits::new(client.drop_limit, client.hooks.on_call.is_some());
         Arc::new_cyclic(|this| Self {
             name,
             this: this.clone(),
@@ -194,6 +199,7 @@ impl CachedCircuit {
             Tag::Closed => Some(StateName::Closed),
             Tag::Open => Some(StateName::Open),
             Tag::HalfOpen => Some(StateName::HalfOpen),
+            Tag::Degraded if self.client.standalone.is_some() => Some(self.local_status()?.state),
             Tag::Unknown | Tag::Degraded => self.details.load().state,
         }
     }
@@ -203,6 +209,16 @@ impl CachedCircuit {
     pub(crate) fn is_known(&self, needs_stream: bool) -> bool {
         !matches!(self.packed_state().tag(), Tag::Unknown | Tag::Degraded)
             && (!needs_stream || self.locked.lock().is_watched)
+    }
+
+    /// When the first call began to wait for the missing view. That is now if none did.
+    pub(crate) fn first_wait_for_view(&self) -> Instant {
+        *self
+            .locked
+            .lock()
+            .admission
+            .first_wait
+            .get_or_insert_with(Instant::now)
     }
 
     /// Waits until the state is known.
@@ -225,10 +241,6 @@ impl CachedCircuit {
     /// The longest interval of regular reports. `None`: any interval is good enough.
     pub(crate) fn report_interval(&self) -> Option<Duration> {
         self.locked.lock().outcomes.report_interval()
-    }
-
-    pub(crate) fn count_rejection(&self) {
-        self.counters.add(Counter::Rejected);
     }
 
     pub(crate) fn to_arc(&self) -> Arc<Self> {

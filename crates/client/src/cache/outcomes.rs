@@ -14,10 +14,11 @@ use super::failure_rule::FailureRule;
 use super::local_breaker::Transition;
 use super::outcome_state::Kind;
 use super::packed_state::{PackedState, Tag};
-use super::pending_outcomes::PendingOutcomes;
+use super::pending_outcomes::{PendingOutcomes, STALE_GENERATION};
 use super::rate_sample::ReportKind;
 use super::slow_calls::EndedCall;
 use super::{CachedCircuit, LockedState};
+use crate::hooks::CallOutcome;
 use crate::reports::item::{Item, fitting_reason};
 
 /// Outcomes of calls, with what the last failed call says.
@@ -27,6 +28,8 @@ pub(crate) struct Outcomes {
     pub(crate) reason: Option<Arc<str>>,
     pub(crate) class: Option<Name>,
     pub(crate) retry_after_ms: Option<u64>,
+    /// The failure has no class, but its text may be that of a timeout.
+    pub(crate) may_be_timeout: bool,
     /// This is the result of a call that was counted as slow before.
     pub(crate) ends_slow_call: bool,
     /// The calls do not count for consecutive failures, see [`super::picker`].
@@ -120,10 +123,9 @@ impl CachedCircuit {
     }
 
     /// `failure`: of one call, see [`Outcomes::failure`].
-    pub(crate) fn failure(&self, call: AdmittedCall, failure: Outcomes) {
-        if let Some(ended) = self.end_watch(call) {
-            self.record_result(ended, failure);
-        }
+    pub(crate) fn failure(&self, call: AdmittedCall, failure: Outcomes) -> CallOutcome {
+        let ended = self.end_watch(call);
+        ended.map_or(CallOutcome::Failure, |ended| self.record_failure(ended, failure))
     }
 
     pub(crate) fn ignored(&self, call: AdmittedCall) {
@@ -137,7 +139,7 @@ impl CachedCircuit {
             // The totals have it already.
             _ if was_slow => {}
             // Its place in the order does not matter.
-            HeldPermit::None => _ = self.counters.add(Counter::Ignored),
+            HeldPermit::None | HeldPermit::TotalsOnly => _ = self.counters.add(Counter::Ignored),
             _ => self.record(call, Outcome::Ignored.into()),
         }
     }
@@ -168,6 +170,13 @@ impl CachedCircuit {
             HeldPermit::Cluster(permit) => {
                 reports.add_recorded(pending.append_probe(admitted_in, permit, outcomes));
                 self.announce(pending);
+            }
+            HeldPermit::TotalsOnly => {
+                let outcomes = Outcomes {
+                    retry_after_ms: None,
+                    ..outcomes
+                };
+                reports.add_recorded(pending.append(Some(STALE_GENERATION), outcomes, rule));
             }
             HeldPermit::None => {
                 let is_sampled = pending.is_sampled && state.is_closed();
@@ -202,6 +211,9 @@ impl CachedCircuit {
                 }
                 if self.call_window.count() || is_picked {
                     self.announce_early(pending);
+                }
+                if is_current && reporting.rates && pending.own_rate.check() {
+                    self.announce(pending);
                 }
                 self.recorded(locked, state, call, kind);
                 if let Some(failure) = own_failure {
@@ -339,7 +351,7 @@ impl CachedCircuit {
         let state = self.packed_state();
         self.collect_counted(pending, state);
         if has_rates {
-            let kind = if self.call_window.is_full() {
+            let kind = if std::mem::take(&mut pending.own_rate.is_due) || self.call_window.is_full() {
                 ReportKind::Regular
             } else {
                 kind

@@ -12,6 +12,7 @@ use brama_core::report::Summary;
 use super::counters::{Counter, Counts, ThreadCounters};
 use super::failure_rule::FailureRule;
 use super::outcomes::Outcomes;
+use super::own_rate::OwnRate;
 use super::pending_item::PendingItem;
 use super::rate_sample::UnreportedCalls;
 use crate::reports::item::Item;
@@ -24,7 +25,7 @@ const MAX_ITEMS: usize = 128;
 /// none is dropped.
 const MAX_SEPARATE: usize = 64;
 /// No circuit has this generation: the cluster adds its outcomes to the totals only.
-const STALE_GENERATION: u64 = 0;
+pub(super) const STALE_GENERATION: u64 = 0;
 
 /// The items that wait, and the counter values that they already include.
 #[derive(Debug, Default)]
@@ -34,6 +35,7 @@ pub(crate) struct PendingOutcomes {
     last_rule: Option<FailureRule>,
     pub(super) unreported_calls: UnreportedCalls,
     pub(super) unreported_results: UnreportedCalls,
+    pub(super) own_rate: OwnRate,
     /// Whether the view asks for the order of the calls.
     pub(super) keeps_order: bool,
     /// Whether only picked calls count for consecutive failures, see [`super::picker`].
@@ -101,6 +103,9 @@ impl PendingOutcomes {
         outcomes: Outcomes,
         rule: Option<FailureRule>,
     ) -> Recorded {
+        if rule != Some(FailureRule::Ignored) {
+            self.own_rate.add(generation, &outcomes.summary);
+        }
         let is_separate = match (&self.last_rule, &rule) {
             (Some(last), Some(next)) => !last.allows(next) && self.items.len() < MAX_SEPARATE,
             _ => false,

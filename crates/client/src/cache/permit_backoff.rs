@@ -1,7 +1,9 @@
 //! Limits how often the cluster is asked for a permit of a half-open circuit.
 
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::CachedCircuit;
 use crate::random;

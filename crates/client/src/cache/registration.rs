@@ -32,6 +32,8 @@ pub(super) struct Registration {
     was_registered: bool,
     /// When the cluster last refused the registration to a call.
     refused_at: Option<Instant>,
+    /// Whether the program has tried to register the circuit with a policy that was refused.
+    has_invalid_policy: bool,
 }
 
 /// Whether the program waits for the answer to its registration.
@@ -106,6 +108,7 @@ impl CachedCircuit {
             is_set: true,
             answer: Answer::Awaited,
             refused_at: None,
+            has_invalid_policy: false,
             ..before
         };
         self.update_local_policy(&mut locked);
@@ -192,6 +195,17 @@ impl CachedCircuit {
                 "the cluster refused to register a circuit; this client decides about its calls alone"
             );
         }
+    }
+
+    /// The policy of a registration was refused. While the circuit is missing, the client decides
+    /// about its calls alone.
+    pub(crate) fn on_invalid_policy(&self) {
+        self.locked.lock().registration.has_invalid_policy = true;
+    }
+
+    /// See [`CachedCircuit::on_invalid_policy`].
+    pub(crate) fn has_invalid_policy(&self) -> bool {
+        self.locked.lock().registration.has_invalid_policy
     }
 
     /// The program does not want the circuit to exist.

@@ -5,7 +5,7 @@
 //! a client, [`SlowCallTimers::run`], sleeps until the first call may exceed its limit.
 //!
 //! A call counts as slow once, when its age exceeds the limit. Its result counts for the failure
-//! rules when it ends, as it would without the limit.
+//! rules when it ends, as it would without the limit. Stalls do not add to its age.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -107,14 +107,19 @@ impl WatchedCalls {
     }
 
     /// The age of the oldest call.
-    fn oldest(&self) -> Option<Duration> {
-        let first = self.calls.get(self.first?)?;
-        first.call.started_at.map(StartTime::elapsed)
+    fn oldest(&self, circuit: &CachedCircuit) -> Option<Duration> {
+        let first = &self.calls.get(self.first?)?.call;
+        Some(
+            first
+                .started_at?
+                .elapsed()
+                .saturating_sub(circuit.stalled_at_most(&first.timing)),
+        )
     }
 
     /// Moves the oldest call to the slow ones if it has exceeded the limit.
-    fn next_slow(&mut self, limit: Duration) -> Option<AdmittedCall> {
-        let is_slow = self.oldest()? >= limit;
+    fn next_slow(&mut self, circuit: &CachedCircuit, limit: Duration) -> Option<AdmittedCall> {
+        let is_slow = self.oldest(circuit)? >= limit;
         let index = self.first.filter(|_| is_slow)?;
         let number = self.calls.get(index)?.number;
         let call = self.remove_at(index)?;
@@ -148,7 +153,7 @@ impl CachedCircuit {
 
     /// Has the task look at the circuit when its oldest call may exceed the limit.
     fn schedule_check(&self, watched: &mut WatchedCalls) {
-        let oldest = watched.oldest().zip(self.time_limits.slow_limit());
+        let oldest = watched.oldest(self).zip(self.time_limits.slow_limit());
         watched.check_at = oldest.map(|(age, limit)| Instant::now() + limit.saturating_sub(age));
         if let Some(at) = watched.check_at {
             self.client.slow_call_timers.add(at, self.this.clone());
@@ -164,7 +169,7 @@ impl CachedCircuit {
             return;
         }
         while let Some(limit) = self.time_limits.slow_limit()
-            && let Some(call) = locked.outcomes.watched_calls.next_slow(limit)
+            && let Some(call) = locked.outcomes.watched_calls.next_slow(self, limit)
         {
             self.record_locked(&mut locked, call, Outcomes::slow(limit));
         }
@@ -187,11 +192,14 @@ impl CachedCircuit {
     #[cold]
     fn end_watch_of_timed(&self, mut ended: EndedCall, started_at: StartTime) -> Option<EndedCall> {
         if let Some(place) = started_at.place() {
+            let timing = ended.call.timing;
             ended = self.locked.lock().outcomes.watched_calls.remove(place)?;
+            ended.call.timing = timing;
         }
         let slow_limit = self.time_limits.slow_limit().filter(|_| !ended.was_slow);
         if let Some((limit, started_at)) = slow_limit.zip(ended.call.started_at)
-            && started_at.elapsed() >= limit
+            && let Some(excess) = started_at.elapsed().checked_sub(limit)
+            && excess >= self.stalled(&ended.call.timing)
         {
             self.record(ended.call, Outcomes::slow(limit));
             ended.was_slow = true;

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use brama_core::circuit::StateName;
 use brama_proto::v1;
 
+use super::admitted_call::CallKey;
 use super::details::View;
 use super::packed_state::{PackedState, Tag};
 use super::{CachedCircuit, CircuitDetails, LockedState};
@@ -125,8 +126,21 @@ impl CachedCircuit {
     /// arrived meanwhile.
     pub(crate) fn stop_waiting(&self) {
         let _locked = self.locked.lock();
-        if self.packed_state().tag() == Tag::Unknown {
-            self.set_packed_state(PackedState::new(Tag::Degraded, 0, false));
+        let state = self.packed_state();
+        if state.tag() == Tag::Unknown {
+            self.set_packed_state(PackedState::new(Tag::Degraded, state.generation(), false));
+        }
+    }
+
+    /// The process was suspended, so the view is out of date: calls wait for the next one.
+    pub(crate) fn await_view(&self) {
+        let mut locked = self.locked.lock();
+        let state = self.packed_state();
+        locked.end_own_runs();
+        if state.tag() != Tag::Degraded {
+            self.collect_counted(&mut locked.outcomes.pending, state);
+            locked.admission.first_wait = None;
+            self.set_packed_state(PackedState::new(Tag::Unknown, state.generation(), false));
         }
     }
 
@@ -135,6 +149,11 @@ impl CachedCircuit {
         let before = self.packed_state();
         self.collect_counted(&mut locked.outcomes.pending, before);
         locked.outcomes.pending.end_degraded_mode();
+        locked
+            .outcomes
+            .pending
+            .own_rate
+            .set_rules(details.rules.offline, details.generation);
         let is_new_generation = details.generation != before.generation();
         if is_new_generation {
             locked.end_own_runs();
@@ -178,7 +197,10 @@ impl CachedCircuit {
 
     /// The caller holds the lock `locked`.
     pub(super) fn set_packed_state(&self, state: PackedState) {
-        let are_checked = self.time_limits.are_set() || !self.allows_all() || self.call_window.is_set();
+        let are_checked = self.time_limits.are_set()
+            || !self.allows_all()
+            || self.call_window.is_set()
+            || !CallKey::fits(state);
         let state = state.with_checked_calls(are_checked);
         let before = self.packed_state.swap(state.bits(), Ordering::AcqRel);
         if PackedState::from_bits(before).tag() == Tag::Unknown {

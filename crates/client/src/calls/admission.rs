@@ -6,44 +6,41 @@
 //! | open | rejected |
 //! | closed, but the failures of this client would open it | waits, see `crate::cache::hold` |
 //! | half-open | the cluster grants or refuses a permit |
+//! | not closed, inside a probe of the circuit | allowed, see `super::running` |
 //! | not registered | not found, unless this program can register the circuit again |
 //! | unknown: first use | waits for the state, then one of the others |
 //! | degraded: the cluster is unreachable | as [`OnUnreachable`] says |
 //!
 //! A call goes through this file from top to bottom. [`TryAcquire`] reads the state of a closed
 //! circuit with one atomic read. [`decide`] uses the rest of the cache. Only if that is not enough,
-//! [`ask_cluster`] sends requests, for at most the acquire timeout.
+//! [`ask_cluster`] sends requests and waits.
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::reply::Admission;
-use brama_proto::rpc::Rpc as _;
-use brama_proto::v1;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::cache::CachedCircuit;
-use crate::cache::admitted_call::{AdmittedCall, HeldPermit};
+use crate::cache::admitted_call::AdmittedCall;
 use crate::cache::packed_state::{PackedState, Tag};
 use crate::cache::registry::Key;
 use crate::call_error::{CallError, NotMade, Rejection};
 use crate::calls::permit::{OwnedPermit, Permit};
-use crate::circuit::{Circuit, not_registered};
+use crate::calls::permit_request::send_acquire;
+use crate::calls::running::is_inside_probe;
+use crate::calls::waiting::ask_cluster;
+use crate::circuit::Circuit;
 use crate::client::Client;
 use crate::connectivity::OnUnreachable;
 use crate::error::Error;
 use crate::random;
-use crate::registration::register_again;
-use crate::requests::Register;
-use crate::transport::retry::RequestError;
-use crate::transport::{fleet, from_proto, retry, to_proto};
 
 /// The result of [`Circuit::decide`].
 #[derive(Debug)]
@@ -99,7 +96,7 @@ impl<'a> TryAcquire<'a> {
         }
         let circuit = self.circuit;
         self.request
-            .get_or_insert_with(|| circuit.acquire_from_cluster().boxed())
+            .get_or_insert_with(|| circuit.acquire_from_cluster(None).boxed())
             .poll_unpin(context)
             .map_err(Box::new)
     }
@@ -180,9 +177,20 @@ impl Circuit {
         Ok(self.try_acquire().await?.into_owned())
     }
 
-    async fn acquire_from_cluster(&self) -> Result<Permit<'_>, NotMade> {
+    /// As [`Circuit::try_acquire`], for a call with this time limit.
+    #[inline]
+    pub(crate) async fn try_acquire_within(&self, limit: Option<Duration>) -> Result<Permit<'_>, NotMade> {
+        match self.decide() {
+            Decision::Pass(permit) => return Ok(permit),
+            Decision::Reject(rejection) => return Err(rejection.into()),
+            Decision::Ask => {}
+        }
+        self.acquire_from_cluster(limit).boxed().await
+    }
+
+    async fn acquire_from_cluster(&self, limit: Option<Duration>) -> Result<Permit<'_>, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
-        let call = ask_cluster(self.client(), cached).await?;
+        let call = ask_cluster(self.client(), cached, limit).await?;
         Ok(Permit::new(cached, call))
     }
 
@@ -194,7 +202,7 @@ impl Circuit {
         let is_undecided = match decision {
             CachedDecision::Unknown => true,
             // The report of the outcome registers the circuit.
-            CachedDecision::NotRegistered => cached.registration().is_some(),
+            CachedDecision::NotRegistered => cached.registration().is_some() || cached.has_invalid_policy(),
             _ => false,
         };
         if is_undecided {
@@ -203,7 +211,9 @@ impl Circuit {
         match decision {
             CachedDecision::Allowed(call) => Ok(OwnedPermit::new(cached.clone(), call)),
             CachedDecision::Rejected(rejection) => Err(rejection.into()),
-            CachedDecision::NotRegistered => Err(CallError::Cluster(not_registered(cached.name()))),
+            CachedDecision::NotRegistered => {
+                Err(CallError::Cluster(crate::circuit::not_registered(cached.name())))
+            }
             CachedDecision::Held => Err(reject(cached, StateName::Open).into()),
             CachedDecision::NeedsPermit | CachedDecision::Unknown => {
                 Err(reject(cached, StateName::HalfOpen).into())
@@ -269,7 +279,7 @@ impl Client {
             | CachedDecision::Unknown
             | CachedDecision::NotRegistered => {
                 // Boxed, so that the future of a closed circuit is small.
-                ask_cluster(self, &cached).boxed().await?
+                ask_cluster(self, &cached, None).boxed().await?
             }
         };
         Ok(OwnedPermit::new(cached, call))
@@ -297,7 +307,7 @@ fn state_if_closed(cached: &CachedCircuit) -> Option<PackedState> {
 
 /// What the cache says about a call.
 #[derive(Debug)]
-enum CachedDecision {
+pub(super) enum CachedDecision {
     Allowed(AdmittedCall),
     Rejected(Rejection),
     /// The circuit is half-open: a call needs a permit of the cluster.
@@ -311,7 +321,7 @@ enum CachedDecision {
 
 /// Decides by the cache. Wait-free and without allocation while the circuit is closed.
 #[inline]
-fn decide(cached: &CachedCircuit) -> CachedDecision {
+pub(super) fn decide(cached: &CachedCircuit) -> CachedDecision {
     let state = cached.packed_state();
     if state.is_closed_and_unchecked() {
         return CachedDecision::Allowed(AdmittedCall::without_permit(state));
@@ -321,6 +331,9 @@ fn decide(cached: &CachedCircuit) -> CachedDecision {
 
 #[cold]
 fn decide_unless_closed(cached: &CachedCircuit, state: PackedState) -> CachedDecision {
+    if !(state.is_closed() && cached.allows_all()) && is_inside_probe(cached) {
+        return CachedDecision::Allowed(AdmittedCall::nested());
+    }
     match state.tag() {
         Tag::Closed => match cached.held_until() {
             // The hold may just have ended, because the circuit has opened.
@@ -330,7 +343,9 @@ fn decide_unless_closed(cached: &CachedCircuit, state: PackedState) -> CachedDec
             Some(_) => decide_degraded(cached),
         },
         Tag::Open => CachedDecision::Rejected(reject(cached, StateName::Open)),
-        Tag::HalfOpen => CachedDecision::NeedsPermit,
+        Tag::HalfOpen => cached
+            .take_spare_permit(state.generation())
+            .map_or(CachedDecision::NeedsPermit, CachedDecision::Allowed),
         Tag::Unknown => CachedDecision::Unknown,
         Tag::NotRegistered => CachedDecision::NotRegistered,
         Tag::Degraded => decide_degraded(cached),
@@ -338,7 +353,7 @@ fn decide_unless_closed(cached: &CachedCircuit, state: PackedState) -> CachedDec
 }
 
 /// Decides while the cluster is unreachable.
-fn decide_degraded(cached: &CachedCircuit) -> CachedDecision {
+pub(super) fn decide_degraded(cached: &CachedCircuit) -> CachedDecision {
     cached.log_if_stopped();
     cached.log_decision_alone();
     match cached.on_unreachable() {
@@ -369,7 +384,7 @@ fn by_admission(cached: &CachedCircuit, admission: Result<AdmittedCall, Admissio
 }
 
 /// Counts a rejection by the cache, and describes it.
-fn reject(cached: &CachedCircuit, state: StateName) -> Rejection {
+pub(super) fn reject(cached: &CachedCircuit, state: StateName) -> Rejection {
     cached.count_rejection();
     let details = cached.details();
     Rejection {
@@ -379,194 +394,6 @@ fn reject(cached: &CachedCircuit, state: StateName) -> Rejection {
         opened_at: details.opened_at(),
         generation: details.generation,
     }
-}
-
-/// Decides with the help of the cluster, for at most the acquire timeout.
-async fn ask_cluster(client: &Client, cached: &Arc<CachedCircuit>) -> Result<AdmittedCall, NotMade> {
-    // The circuit may have been looked up outside of a runtime.
-    client.start_tasks();
-    let deadline = Instant::now() + client.acquire_timeout();
-    let mut decision = decide(cached);
-    if matches!(decision, CachedDecision::Unknown) {
-        let known = tokio::time::timeout_at(deadline, cached.wait_until_known()).await;
-        if known.is_err() {
-            // The cluster is as good as unreachable. Until it sends the state, further calls do not
-            // wait for it.
-            cached.stop_waiting();
-        }
-        decision = decide(cached);
-    }
-    // The state can change during each wait. E.g. an empty cluster answers a held call.
-    let mut may_register = true;
-    loop {
-        decision = if matches!(decision, CachedDecision::Held) && Instant::now() < deadline {
-            let _ = tokio::time::timeout_at(deadline, cached.wait_for_answer()).await;
-            decide(cached)
-        } else if matches!(decision, CachedDecision::NotRegistered)
-            && let Some(register) = cached.registration()
-        {
-            let registered = std::mem::take(&mut may_register)
-                && !cached.was_refused()
-                && register_for_call(client, cached, &register, deadline).await;
-            // A call must not fail because of an election, or because the cluster has no room.
-            if registered {
-                decide(cached)
-            } else {
-                decide_degraded(cached)
-            }
-        } else {
-            break;
-        };
-    }
-    match decision {
-        CachedDecision::Allowed(call) => Ok(call),
-        CachedDecision::Rejected(rejection) => Err(rejection.into()),
-        CachedDecision::NeedsPermit => request_permit(client, cached, deadline).await,
-        CachedDecision::NotRegistered => Err(CallError::Cluster(not_registered(cached.name()))),
-        // A known state never becomes unknown again.
-        CachedDecision::Unknown | CachedDecision::Held => Err(reject(cached, StateName::Open).into()),
-    }
-}
-
-/// Registers the circuit. Returns whether the cluster has it.
-async fn register_for_call(
-    client: &Client,
-    cached: &CachedCircuit,
-    register: &Register,
-    deadline: Instant,
-) -> bool {
-    match register_again(client.pool(), cached, register, deadline).await {
-        Ok(()) => true,
-        Err(error) => {
-            if !error.is_temporary() {
-                cached.on_refused(&error);
-            }
-            false
-        }
-    }
-}
-
-/// Asks the cluster for a permit of a half-open circuit.
-async fn request_permit(
-    client: &Client,
-    cached: &CachedCircuit,
-    deadline: Instant,
-) -> Result<AdmittedCall, NotMade> {
-    let Some(mut request) = PermitRequest::begin(cached) else {
-        return Err(reject(cached, StateName::HalfOpen).into());
-    };
-    match send_acquire(client, Some(cached), cached.name(), request.permit, deadline).await {
-        Ok((admission, pause)) => {
-            request.may_be_granted = false;
-            if admission.admitted {
-                return Ok(cached.timed(admitted_by_cluster(&admission)));
-            }
-            cached.count_rejection();
-            cached.permit_refused(admission.retry_after_ms.map(Duration::from_millis), pause);
-            Err(Rejection::from(admission).into())
-        }
-        Err(failed) => {
-            request.may_be_granted = failed.may_be_applied;
-            tracing::debug!(error = %failed.error, name = %cached.name(), "the request for a permit failed");
-            match failed.error {
-                // The cluster was replaced, or somebody has unregistered the circuit. The client
-                // will know soon.
-                Error::NotFound { .. } if cached.registration().is_some() => match decide_degraded(cached) {
-                    CachedDecision::Allowed(call) => Ok(call),
-                    CachedDecision::Rejected(rejection) => Err(rejection.into()),
-                    _ => Err(reject(cached, StateName::HalfOpen).into()),
-                },
-                error @ Error::NotFound { .. } => Err(CallError::Cluster(error)),
-                _ => Err(reject(cached, StateName::HalfOpen).into()),
-            }
-        }
-    }
-}
-
-fn admitted_by_cluster(admission: &Admission) -> AdmittedCall {
-    let tag = match admission.state {
-        StateName::Closed => Tag::Closed,
-        StateName::Open => Tag::Open,
-        StateName::HalfOpen => Tag::HalfOpen,
-    };
-    AdmittedCall {
-        state: PackedState::new(tag, admission.generation, false),
-        started_at: None,
-        permit: admission
-            .permit
-            .map_or(HeldPermit::None, |(permit, _)| HeldPermit::Cluster(permit)),
-    }
-}
-
-/// A request for a permit in progress.
-///
-/// It is created before the request is sent. If the caller drops it without a response, it returns
-/// the permit that the cluster may have granted, so that another caller can get it.
-struct PermitRequest<'a> {
-    cached: &'a CachedCircuit,
-    permit: PermitId,
-    may_be_granted: bool,
-}
-
-impl<'a> PermitRequest<'a> {
-    /// `None`: no request may be sent now, see [`CachedCircuit::begin_permit_request`].
-    fn begin(cached: &'a CachedCircuit) -> Option<Self> {
-        cached.begin_permit_request().then(|| Self {
-            cached,
-            permit: PermitId(random::random()),
-            may_be_granted: true,
-        })
-    }
-}
-
-impl Drop for PermitRequest<'_> {
-    fn drop(&mut self) {
-        if self.may_be_granted {
-            // The generation is not known. Without one, the permit is returned in any case.
-            self.cached.ignored(AdmittedCall {
-                state: PackedState::UNKNOWN,
-                started_at: None,
-                permit: HeldPermit::Cluster(self.permit),
-            });
-        }
-        self.cached.end_permit_request();
-    }
-}
-
-/// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
-/// `cached`: set if the client decides about the call. Also returns the shortest pause after a
-/// refusal.
-async fn send_acquire(
-    client: &Client,
-    cached: Option<&CachedCircuit>,
-    name: &CircuitName,
-    permit: PermitId,
-    deadline: Instant,
-) -> Result<(Admission, Duration), RequestError> {
-    let acquire = v1::AcquireRequest {
-        name: Some(name.into()),
-        permit_id: to_proto::permit(permit),
-    };
-    let idempotency = acquire.idempotency();
-    let request = v1::SyncRequest {
-        client: cached.map(|cached| cached.client().info.clone()),
-        circuits: cached.map(CachedCircuit::wanted).into_iter().collect(),
-        session: cached.and_then(|cached| cached.client().sessions.current()),
-        acquire: vec![acquire],
-        with_status: true,
-        ..Default::default()
-    };
-    let send = |channel, request| fleet::acquire(client.pool(), channel, request);
-    let (answer, response) = retry::call(client.pool(), idempotency, deadline, request, send).await?;
-    let pause_ms = response.permits.first().map_or(0, |permit| permit.pause_ms);
-    let pause = Duration::from_millis(pause_ms.into());
-    client.registry().on_response(response);
-    from_proto::admission(answer)
-        .map(|admission| (admission, pause))
-        .map_err(|error| RequestError {
-            error,
-            may_be_applied: true,
-        })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::error::Error;
 use http::{HeaderMap, StatusCode};
 
 use crate::call_error::CallError;
-use crate::calls::layer::{Classify, HttpStatus, with_retry_after};
+use crate::calls::layer::{Classify, HttpStatus, ending_by, with_retry_after};
 use crate::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
@@ -75,12 +75,7 @@ impl Circuit {
         work: impl Future<Output = Result<T, E>>,
         classifier: impl Classify<T, E>,
     ) -> Result<T, CallError<E>> {
-        self.call_and_complete(work, move |permit, result| {
-            match classifier.classify(result.as_ref()) {
-                Classified::Failure(reason) => permit.failed(classifier.failure(result.as_ref(), reason)),
-                other => permit.complete(other),
-            }
-        })
-        .await
+        let ending = move |result: &Result<T, E>| ending_by(&classifier, result);
+        self.call_and_complete(None, work, ending).await
     }
 }

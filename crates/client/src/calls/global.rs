@@ -1,5 +1,6 @@
 //! The client of the process, which functions behind `#[circuit_breaker]` use.
 
+use std::pin::Pin;
 use std::sync::{Arc, LazyLock, mpsc};
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use brama_core::policy::Policy;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::blocking;
+use crate::cache::ending::Ending;
 use crate::cache::registry::Key;
 use crate::call_error::{CallError, NotMade};
-use crate::calls::admission::owned_permit_if_closed;
-use crate::calls::permit::OwnedPermit;
+use crate::calls::admission::{Decision, owned_permit_if_closed};
+use crate::calls::permit::{OwnedPermit, Permit};
+use crate::calls::running::Running;
 use crate::circuit::Circuit;
 use crate::client::Client;
 use crate::error::Error;
@@ -19,6 +22,7 @@ use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
 use crate::policy_differences;
 use crate::requests::Register;
+use crate::standalone;
 #[cfg(feature = "testing")]
 use crate::testing::scope;
 
@@ -84,7 +88,8 @@ fn current() -> Guard<Option<Arc<Installed>>> {
     INSTALLED.load()
 }
 
-/// The code of `#[circuit_breaker]` calls this before the body of an async function.
+/// The code of `#[circuit_breaker]` calls this before the body of an async function. `limit`: its
+/// `timeout`.
 ///
 /// # Errors
 /// As [`Circuit::try_acquire`], and [`Error::NoClient`].
@@ -93,11 +98,12 @@ pub async fn acquire(
     scope: Option<&str>,
     identifier: &str,
     policy: impl FnOnce() -> Policy,
+    limit: Option<Duration>,
 ) -> Result<OwnedPermit, NotMade> {
     match acquire_if_closed(client, scope, identifier, policy)? {
         Acquired::Permit(permit) => Ok(permit),
         Acquired::NotClosed(circuit, new_policy) => {
-            let acquired = circuit.try_acquire_owned().await;
+            let acquired = circuit.try_acquire_within(limit).await.map(Permit::into_owned);
             compare_policy(&circuit, new_policy);
             acquired
         }
@@ -126,6 +132,12 @@ pub fn acquire_blocking(
 
 /// Asks the cluster, and blocks the thread meanwhile.
 fn wait_for_permit(client: Option<&Client>, circuit: &Circuit) -> Result<OwnedPermit, NotMade> {
+    // On this thread, because a probe that it runs lends its permit.
+    match circuit.decide() {
+        Decision::Pass(permit) => return Ok(permit.into_owned()),
+        Decision::Reject(rejection) => return Err(rejection.into()),
+        Decision::Ask => {}
+    }
     let current = Handle::try_current().ok();
     let of_installed = || {
         let installed = self::current();
@@ -158,21 +170,31 @@ fn wait_for_permit(client: Option<&Client>, circuit: &Circuit) -> Result<OwnedPe
     acquired.unwrap_or_else(|_| circuit.acquire_without_cluster())
 }
 
+/// The code of `#[circuit_breaker]` runs the body of an async function with this.
+pub fn run<F: Future>(permit: &mut OwnedPermit, body: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    Running::new(permit).run(body)
+}
+
+/// As [`run`], for a function that is not async.
+pub fn run_blocking<T>(permit: &mut OwnedPermit, body: impl FnOnce() -> T) -> T {
+    Running::new(permit).enter(body)
+}
+
 /// What the argument `on_error` of `#[circuit_breaker]` can return.
 pub trait ErrorOutcome {
-    /// Reports the outcome.
-    fn complete(self, permit: OwnedPermit);
+    /// Reports the outcome of a call with this result.
+    fn complete<T, E>(self, permit: OwnedPermit, result: &Result<T, E>);
 }
 
 impl ErrorOutcome for Classified {
-    fn complete(self, permit: OwnedPermit) {
-        permit.complete(self);
+    fn complete<T, E>(self, mut permit: OwnedPermit, result: &Result<T, E>) {
+        permit.end(self.ending_of(result));
     }
 }
 
 impl ErrorOutcome for Failure {
-    fn complete(self, permit: OwnedPermit) {
-        permit.failed(self);
+    fn complete<T, E>(self, mut permit: OwnedPermit, result: &Result<T, E>) {
+        permit.end(Ending::Failure(self.of(result)));
     }
 }
 
@@ -184,7 +206,7 @@ pub fn complete<T, E, O: ErrorOutcome>(
 ) {
     match result {
         Ok(_) => permit.success(),
-        Err(error) => on_error(error).complete(permit),
+        Err(error) => on_error(error).complete(permit, result),
     }
 }
 
@@ -228,6 +250,7 @@ fn acquire_if_closed(
 /// Warns if the circuit existed before with another policy than the function sets.
 fn compare_policy(circuit: &Circuit, new_policy: Option<Box<Policy>>) {
     if let (Some(policy), Some(cached)) = (new_policy, circuit.used()) {
+        standalone::warn_of_ignored(cached, &policy);
         let details = cached.details();
         if let Some(known) = details.policy() {
             policy_differences::warn(circuit.name(), &policy, known);

@@ -1,20 +1,21 @@
 //! Guarded calls: asks for permission, makes the call, and reports its outcome.
 
 use std::fmt::Display;
+use std::pin::pin;
 use std::time::Duration;
 
+use crate::cache::ending::Ending;
 use crate::call_error::CallError;
-use crate::calls::permit::Permit;
+use crate::calls::running::Running;
 use crate::circuit::Circuit;
 use crate::error::Error;
 use crate::outcome::classified::Classified;
 
 impl Circuit {
     /// Makes a call if the circuit allows it, and reports the outcome: `Ok` is a success, `Err` is
-    /// a failure with the error's text as reason, cut at 1 KiB. [`Circuit::call_with`] has the
-    /// details.
+    /// a failure with the error's text as [reason](crate::Failure::reason). The errors that
+    /// [`Classified::from_error`] names are ignored. [`Circuit::call_with`] has the details.
     ///
-    /// The whole fleet gets the reason, so the URLs in it lose credentials, queries and fragments.
     /// Errors such as `anyhow::Error` add their causes to their text; for others use
     /// [`Classified::from_result`].
     ///
@@ -39,6 +40,10 @@ impl Circuit {
     ///   `probe_timeout`.
     /// - So a timeout belongs inside of the call: see [`Circuit::call_within`]. For timeouts
     ///   outside there is [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
+    /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for the
+    ///   cluster, or by a stall of the process or of its runtime.
+    /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
+    ///   outcome counts in the totals only.
     /// - The outcome belongs to the generation in which the call was admitted, so a late result
     ///   does not change a circuit that has changed its state since.
     ///
@@ -49,20 +54,21 @@ impl Circuit {
         work: impl Future<Output = Result<T, E>>,
         classify: impl FnOnce(&Result<T, E>) -> Classified,
     ) -> Result<T, CallError<E>> {
-        self.call_and_complete(work, |permit, result| permit.complete(classify(result)))
+        self.call_and_complete(None, work, |result| classify(result).ending_of(result))
             .await
     }
 
-    /// `complete` reports the outcome.
+    /// `limit`: the time after which `work` ends itself, if the client knows it.
     pub(crate) async fn call_and_complete<T, E>(
         &self,
+        limit: Option<Duration>,
         work: impl Future<Output = Result<T, E>>,
-        complete: impl FnOnce(Permit<'_>, &Result<T, E>),
+        ending: impl FnOnce(&Result<T, E>) -> Ending,
     ) -> Result<T, CallError<E>> {
         let guarded = async {
-            let permit = self.try_acquire().await.map_err(CallError::widen)?;
-            let result = work.await;
-            complete(permit, &result);
+            let mut permit = self.try_acquire_within(limit).await.map_err(CallError::widen)?;
+            let result = Running::new(&mut permit).run(pin!(work)).await;
+            permit.end(ending(&result));
             result.map_err(CallError::Inner)
         };
         #[cfg(feature = "spans")]

@@ -19,14 +19,15 @@ use pin_project_lite::pin_project;
 use tower_layer::Layer;
 use tower_service::Service;
 
+use crate::cache::ending::Ending;
 use crate::call_error::{CallError, NotMade};
 use crate::calls::admission::Decision;
 use crate::calls::permit::OwnedPermit;
+use crate::calls::running::Running;
 use crate::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
-use crate::outcome::reason;
-use crate::outcome::retry_after;
+use crate::outcome::{class, retry_after, url_secrets};
 
 /// Decides what the result of a call means for its circuit: for services, and for
 /// [`Circuit::call_classified`]. Closures implement it too.
@@ -39,6 +40,13 @@ pub trait Classify<R, E> {
     fn failure(&self, _result: Result<&R, &E>, reason: String) -> Failure {
         Failure::new(reason)
     }
+}
+
+/// The end of a call with this result.
+#[inline]
+pub(crate) fn ending_by<R, E>(classifier: &impl Classify<R, E>, result: &Result<R, E>) -> Ending {
+    let classified = classifier.classify(result.as_ref());
+    classified.into_ending(|reason| classifier.failure(result.as_ref(), reason).of(result))
 }
 
 /// The default: a response is a success, an error is a failure with its text as reason.
@@ -61,7 +69,8 @@ pub struct HttpStatusBy<F>(F);
 /// For services with [`tonic::Status`] as error.
 ///
 /// `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `INTERNAL`, `UNKNOWN`, `DATA_LOSS`, `RESOURCE_EXHAUSTED` and
-/// `UNIMPLEMENTED` are failures. `CANCELLED` is ignored. With any other code, the dependency works.
+/// `UNIMPLEMENTED` are failures. `CANCELLED` is ignored, unless tonic has made it for the timeout of
+/// a request. With any other code, the dependency works.
 ///
 /// The class of a failure is its code, or `timeout` for `DEADLINE_EXCEEDED`. The `RetryInfo` in its
 /// details applies if the policy has `honor_retry_after`.
@@ -78,7 +87,7 @@ impl<B, E: Display> Classify<http::Response<B>, E> for HttpStatus {
     fn classify(&self, result: Result<&http::Response<B>, &E>) -> Classified {
         match result {
             Ok(response) => Self::of(response.status()),
-            Err(error) => Classified::Failure(reason::of_text(error)),
+            Err(error) => Classified::of_text(error),
         }
     }
 
@@ -92,7 +101,7 @@ impl<R, E: Display, F: Fn(&R) -> http::StatusCode> Classify<R, E> for HttpStatus
     fn classify(&self, result: Result<&R, &E>) -> Classified {
         match result {
             Ok(response) => HttpStatus::of((self.0)(response)),
-            Err(error) => Classified::Failure(reason::of_text(error)),
+            Err(error) => Classified::of_text(error),
         }
     }
 }
@@ -171,7 +180,9 @@ impl GrpcStatus {
     pub fn of(status: &tonic::Status) -> Classified {
         use tonic::Code;
         match status.code() {
-            Code::Unavailable
+            Code::Cancelled if status.message() != class::TONIC_TIMEOUT => Classified::Ignore,
+            Code::Cancelled
+            | Code::Unavailable
             | Code::DeadlineExceeded
             | Code::Internal
             | Code::Unknown
@@ -179,9 +190,8 @@ impl GrpcStatus {
             | Code::ResourceExhausted
             | Code::Unimplemented => {
                 let text = format!("{:?}: {}", status.code(), status.message());
-                Classified::Failure(reason::of_text(&text))
+                Classified::Failure(url_secrets::removed(&text))
             }
-            Code::Cancelled => Classified::Ignore,
             _ => Classified::Success,
         }
     }
@@ -276,10 +286,7 @@ where
 
     fn call(&mut self, request: Q) -> Self::Future {
         let state = match self.circuit.decide() {
-            Decision::Pass(permit) => State::Calling {
-                permit: Some(permit.into_owned()),
-                call: self.service.call(request),
-            },
+            Decision::Pass(permit) => State::calling(permit.into_owned(), || self.service.call(request)),
             Decision::Reject(rejection) => State::Rejected {
                 error: Some(rejection.into()),
             },
@@ -321,7 +328,15 @@ pin_project! {
     enum State<S, F, Q, E> {
         Rejected { error: Option<CallError<E>> },
         Acquiring { permit: AcquirePermit, call: Option<(S, Q)> },
-        Calling { permit: Option<OwnedPermit>, #[pin] call: F },
+        Calling { running: Running<OwnedPermit>, #[pin] call: F },
+    }
+}
+
+impl<S, F, Q, E> State<S, F, Q, E> {
+    fn calling(permit: OwnedPermit, call: impl FnOnce() -> F) -> Self {
+        let mut running = Running::new(permit);
+        let call = running.enter(call);
+        Self::Calling { running, call }
     }
 }
 
@@ -343,24 +358,16 @@ where
                 StateProject::Acquiring { permit, call } => {
                     let acquired = ready!(permit.poll_unpin(context));
                     match (acquired, call.take()) {
-                        (Ok(permit), Some((mut service, request))) => State::Calling {
-                            permit: Some(permit),
-                            call: service.call(request),
-                        },
+                        (Ok(permit), Some((mut service, request))) => {
+                            State::calling(permit, || service.call(request))
+                        }
                         (Err(error), _) => return Poll::Ready(Err(error.widen())),
                         (Ok(_), None) => panic!("polled after it was ready"),
                     }
                 }
-                StateProject::Calling { permit, call } => {
-                    let result = ready!(call.poll(context));
-                    if let Some(permit) = permit.take() {
-                        match this.classify.classify(result.as_ref()) {
-                            Classified::Failure(reason) => {
-                                permit.failed(this.classify.failure(result.as_ref(), reason));
-                            }
-                            other => permit.complete(other),
-                        }
-                    }
+                StateProject::Calling { running, call } => {
+                    let result = ready!(running.poll(|| call.poll(context)));
+                    running.permit.end(ending_by(this.classify, &result));
                     return Poll::Ready(result.map_err(CallError::Inner));
                 }
             };
@@ -391,6 +398,8 @@ mod tests {
         let grpc = |code| GrpcStatus::of(&tonic::Status::new(code, "why"));
         assert_eq!(grpc(tonic::Code::NotFound), Classified::Success);
         assert_eq!(grpc(tonic::Code::Cancelled), Classified::Ignore);
+        let expired = tonic::Status::from_error(Box::new(tonic::TimeoutExpired(())));
+        assert!(matches!(GrpcStatus::of(&expired), Classified::Failure(_)));
         assert_eq!(
             grpc(tonic::Code::Unavailable),
             Classified::Failure("Unavailable: why".to_owned())

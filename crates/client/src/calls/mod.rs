@@ -9,4 +9,7 @@ pub(crate) mod guarded;
 #[cfg(feature = "tower")]
 pub(crate) mod layer;
 pub(crate) mod permit;
+mod permit_request;
+pub(crate) mod running;
+mod waiting;
 pub(crate) mod within;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use brama_core::CircuitName;
 
 use crate::cache::CachedCircuit;
-use crate::cache::admitted_call::AdmittedCall;
-use crate::cache::outcomes::Outcomes;
+use crate::cache::admitted_call::{AdmittedCall, CallKey};
+use crate::cache::ending::Ending;
 use crate::cache::packed_state::PackedState;
-use crate::outcome::class;
+use crate::calls::running::Admitted;
 use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
 
@@ -30,7 +30,7 @@ use crate::outcome::failure::Failure;
 pub struct Permit<'a> {
     cached: &'a CachedCircuit,
     /// See [`CachedCircuit::store_call`].
-    key: PackedState,
+    key: CallKey,
 }
 
 /// A [`Permit`] without a lifetime, for a call that ends in another task.
@@ -39,7 +39,7 @@ pub struct Permit<'a> {
 pub struct OwnedPermit {
     cached: Arc<CachedCircuit>,
     /// See [`CachedCircuit::store_call`]. `None` once the outcome is reported.
-    key: Option<PackedState>,
+    key: Option<CallKey>,
 }
 
 impl<'a> Permit<'a> {
@@ -51,61 +51,60 @@ impl<'a> Permit<'a> {
     /// A permit of a closed circuit. `state` is without the flag `success_matters`.
     #[inline]
     pub(crate) fn of_closed(cached: &'a CachedCircuit, state: PackedState) -> Self {
-        Self { cached, key: state }
+        Self {
+            cached,
+            key: CallKey::of_closed(state),
+        }
     }
 
     /// The dependency works. This is wait-free and allocates nothing, unless the circuit has
     /// failures or has changed its state.
     #[inline]
     pub fn success(self) {
-        if self.cached.count_success(self.key) {
+        if self.cached.count_success(self.key.state()) {
             // The circuit was closed, so it stores nothing for this permit.
             std::mem::forget(self);
         } else {
-            self.success_in_order();
+            let this = ManuallyDrop::new(self);
+            this.cached.end(this.key, Ending::Success);
         }
     }
 
-    #[cold]
-    fn success_in_order(self) {
-        let (cached, call) = self.into_call();
-        cached.success(call);
+    #[inline]
+    pub(crate) fn end(self, ending: Ending) {
+        if matches!(ending, Ending::Success) {
+            return self.success();
+        }
+        let this = ManuallyDrop::new(self);
+        this.cached.end(this.key, ending);
     }
 
-    /// The dependency does not work. The reason is cut at 1 KiB, and can be empty. The whole fleet
-    /// gets it as it is, so it must not have secrets.
+    /// The dependency does not work. The text becomes [the reason](Failure::reason), and can be empty.
     ///
     /// The failure has the same class as [`Failure::new`] gives it.
     pub fn failure(self, reason: impl AsRef<str>) {
-        let (cached, call) = self.into_call();
-        cached.failure(call, with_reason(reason.as_ref()));
+        self.failed(Failure::new(reason.as_ref()));
     }
 
     /// As [`Permit::failure`], with a class of your own, or the time after which the dependency
     /// asks to try again.
     pub fn failed(self, failure: Failure) {
-        let (cached, call) = self.into_call();
-        cached.failure(call, failure.into());
+        self.end(Ending::Failure(failure));
     }
 
     /// The result says nothing about the dependency.
     pub fn ignore(self) {
-        let (cached, call) = self.into_call();
-        cached.ignored(call);
+        self.end(Ending::Ignored);
     }
 
     /// Reports what a classifier returned.
     pub fn complete(self, classified: Classified) {
-        match classified {
-            Classified::Success => self.success(),
-            Classified::Failure(reason) => self.failure(reason),
-            Classified::Ignore => self.ignore(),
-        }
+        self.end(classified.into_ending(Failure::new));
     }
 
     /// Whether the call is a probe of a half-open circuit.
     pub fn is_probe(&self) -> bool {
-        self.cached.stored_call(self.key).permit.is_probe()
+        self.cached.is_probe(self.key)
     }
 
     /// The circuit's generation when the call was admitted. 0 if the cluster had not sent one yet.
@@ -115,20 +114,24 @@ impl<'a> Permit<'a> {
 
     /// The same permit without a lifetime.
     pub fn into_owned(self) -> OwnedPermit {
-        let (cached, call) = self.into_call();
-        OwnedPermit::new(cached.to_arc(), call)
-    }
-
-    /// Ends the permit without reporting an outcome.
-    fn into_call(self) -> (&'a CachedCircuit, AdmittedCall) {
         let this = ManuallyDrop::new(self);
-        (this.cached, this.cached.take_call(this.key))
+        OwnedPermit {
+            cached: this.cached.to_arc(),
+            key: Some(this.key),
+        }
+    }
+}
+
+impl Admitted for Permit<'_> {
+    #[inline]
+    fn call(&mut self) -> Option<(&CachedCircuit, &mut CallKey)> {
+        Some((self.cached, &mut self.key))
     }
 }
 
 impl Drop for Permit<'_> {
     fn drop(&mut self) {
-        self.cached.dropped(self.cached.take_call(self.key));
+        self.cached.end(self.key, Ending::Dropped);
     }
 }
 
@@ -142,64 +145,49 @@ impl OwnedPermit {
     /// As [`Permit::of_closed`].
     #[inline]
     pub(crate) fn of_closed(cached: Arc<CachedCircuit>, state: PackedState) -> Self {
-        let key = Some(state);
+        let key = Some(CallKey::of_closed(state));
         Self { cached, key }
     }
 
     /// As [`Permit::success`].
     #[inline]
     pub fn success(mut self) {
-        if let Some(key) = self.key
-            && self.cached.count_success(key)
-        {
-            // The circuit was closed, so it stores nothing for this permit.
-            self.key = None;
-        } else {
-            self.success_in_order();
-        }
+        self.end(Ending::Success);
     }
 
-    #[cold]
-    fn success_in_order(mut self) {
-        if let Some(call) = self.take_call() {
-            self.cached.success(call);
+    /// Does nothing if the call has ended.
+    #[inline]
+    pub(crate) fn end(&mut self, ending: Ending) {
+        let Some(key) = self.key.take() else { return };
+        // A closed circuit stores nothing for this permit.
+        if !(matches!(ending, Ending::Success) && self.cached.count_success(key.state())) {
+            self.cached.end(key, ending);
         }
     }
 
     /// As [`Permit::failure`].
-    pub fn failure(mut self, reason: impl AsRef<str>) {
-        if let Some(call) = self.take_call() {
-            self.cached.failure(call, with_reason(reason.as_ref()));
-        }
+    pub fn failure(self, reason: impl AsRef<str>) {
+        self.failed(Failure::new(reason.as_ref()));
     }
 
     /// As [`Permit::failed`].
     pub fn failed(mut self, failure: Failure) {
-        if let Some(call) = self.take_call() {
-            self.cached.failure(call, failure.into());
-        }
+        self.end(Ending::Failure(failure));
     }
 
     /// As [`Permit::ignore`].
     pub fn ignore(mut self) {
-        if let Some(call) = self.take_call() {
-            self.cached.ignored(call);
-        }
+        self.end(Ending::Ignored);
     }
 
     /// As [`Permit::complete`].
-    pub fn complete(self, classified: Classified) {
-        match classified {
-            Classified::Success => self.success(),
-            Classified::Failure(reason) => self.failure(reason),
-            Classified::Ignore => self.ignore(),
-        }
+    pub fn complete(mut self, classified: Classified) {
+        self.end(classified.into_ending(Failure::new));
     }
 
     /// As [`Permit::is_probe`].
     pub fn is_probe(&self) -> bool {
-        self.key
-            .is_some_and(|key| self.cached.stored_call(key).permit.is_probe())
+        self.key.is_some_and(|key| self.cached.is_probe(key))
     }
 
     /// As [`Permit::generation`].
@@ -212,29 +200,20 @@ impl OwnedPermit {
     pub fn circuit(&self) -> &CircuitName {
         self.cached.name()
     }
+}
 
-    fn take_call(&mut self) -> Option<AdmittedCall> {
-        let key = self.key.take()?;
-        Some(self.cached.take_call(key))
-    }
-
-    #[cold]
-    fn drop_call(&mut self) {
-        if let Some(call) = self.take_call() {
-            self.cached.dropped(call);
-        }
+impl Admitted for OwnedPermit {
+    #[inline]
+    fn call(&mut self) -> Option<(&CachedCircuit, &mut CallKey)> {
+        Some((&self.cached, self.key.as_mut()?))
     }
 }
 
 impl Drop for OwnedPermit {
     #[inline]
     fn drop(&mut self) {
-        if self.key.is_some() {
-            self.drop_call();
+        if let Some(key) = self.key {
+            self.cached.end(key, Ending::Dropped);
         }
     }
-}
-
-fn with_reason(reason: &str) -> Outcomes {
-    Outcomes::failure(reason, class::of_reason(reason), None)
 }

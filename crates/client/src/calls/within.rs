@@ -57,6 +57,9 @@ impl Circuit {
     /// As [`Circuit::call`], with a limit for the time of the call. A call without a result within
     /// the limit is cancelled, and counts as a failure.
     ///
+    /// The limit begins with the admission. Before it, the call waits for the cluster for at most a
+    /// tenth of the limit, or for a quarter if it needs a permit.
+    ///
     /// A timeout around [`Circuit::call`] does not have this effect: the circuit only notices that
     /// the call was dropped, which may be the caller's decision. See
     /// [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
@@ -80,8 +83,8 @@ impl Circuit {
                 Err(elapsed) => Err(WithinError::Elapsed(elapsed)),
             }
         };
-        self.call_with(work, |result| Classified::of(result.as_ref()))
-            .await
+        let ending = |result: &Result<T, WithinError<E>>| Classified::of(result.as_ref()).ending_of(result);
+        self.call_and_complete(Some(limit), work, ending).await
     }
 }
 

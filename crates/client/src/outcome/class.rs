@@ -11,8 +11,21 @@ use tonic::Code;
 /// Calls without a result in time.
 pub(crate) const TIMEOUT: Name = Name::new_static("timeout");
 
-/// How the errors of tokio, tower, reqwest and operating systems end if a time is over.
-const TIMEOUT_ENDS: [&str; 2] = ["timed out", "deadline has elapsed"];
+/// How the errors of tokio, tower, reqwest and operating systems end if a time is over. The last
+/// one is that of a blocking socket with a timeout.
+const TIMEOUT_ENDS: [&str; 3] = [
+    "timed out",
+    "deadline has elapsed",
+    "Resource temporarily unavailable",
+];
+/// The message of the status `CANCELLED` that tonic makes if the timeout of a request is over.
+pub(crate) const TONIC_TIMEOUT: &str = "Timeout expired";
+/// How the errors of reqwest begin that can be timeouts. Only their causes say it.
+const REQWEST_TRANSPORT: [&str; 3] = [
+    "error sending request",
+    "error decoding response body",
+    "request or response body error",
+];
 /// How [`Elapsed`](crate::Elapsed) begins.
 const ELAPSED: &str = "no result within ";
 /// How reqwest describes a response with an error status.
@@ -50,10 +63,23 @@ pub(crate) fn of_reason(reason: &str) -> Option<Name> {
     http_status(reason).or_else(|| grpc_code(reason))
 }
 
+/// Whether a failure without a class can be a timeout nevertheless.
+pub(crate) fn may_be_timeout(reason: &str) -> bool {
+    let last_cause = reason.rsplit(": ").next().unwrap_or_default();
+    REQWEST_TRANSPORT
+        .iter()
+        .any(|start| last_cause.starts_with(start))
+        || ["timed out", "Timed out", "timeout", "Timeout"]
+            .iter()
+            .any(|word| reason.contains(word))
+}
+
 fn is_timeout(reason: &str) -> bool {
     // Errors of the operating system end with their number.
     let text = reason.split_once(" (os error ").map_or(reason, |(text, _)| text);
-    reason.starts_with(ELAPSED) || TIMEOUT_ENDS.iter().any(|end| text.ends_with(end))
+    reason.starts_with(ELAPSED)
+        || reason.contains(TONIC_TIMEOUT)
+        || TIMEOUT_ENDS.iter().any(|end| text.ends_with(end))
 }
 
 /// The number of an HTTP status, such as `503`.
@@ -115,6 +141,10 @@ mod tests {
         check("error sending request: operation timed out", "timeout");
         check(tonic::Status::deadline_exceeded("late"), "timeout");
         check(tonic::Status::deadline_exceeded(""), "timeout");
+        check(
+            tonic::Status::from_error(Box::new(tonic::TimeoutExpired(()))),
+            "timeout",
+        );
     }
 
     #[test]

@@ -3,16 +3,17 @@
 use std::error::Error;
 use std::fmt::Display;
 
-use crate::outcome::reason;
+use crate::cache::ending::Ending;
+use crate::outcome::failure::Failure;
+use crate::outcome::{blame, reason, url_secrets};
 
 /// What the result of a call means for its circuit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Classified {
     /// The dependency works.
     Success,
-    /// The dependency does not work. The text is the reason that the circuit shows, cut at 1 KiB.
-    /// The whole fleet gets it as it is, so it must not have secrets. The failure has the same
-    /// class as [`Failure::new`](crate::Failure::new) gives it.
+    /// The dependency does not work. The text becomes [the reason](Failure::reason) that the circuit
+    /// shows. The failure has the same class as [`Failure::new`] gives it.
     Failure(String),
     /// The result says nothing about the dependency, for example because the caller cancelled the
     /// call.
@@ -22,8 +23,12 @@ pub enum Classified {
 impl Classified {
     /// A failure. Its reason is the text of the error and its causes, without the credentials,
     /// queries and fragments of URLs.
+    ///
+    /// These errors are [`Classified::Ignore`]: the rejection by another circuit, a request that
+    /// reqwest or hyper cannot build or read from the caller, and a task that was aborted.
     pub fn from_error(error: &(impl Error + ?Sized)) -> Self {
-        Self::Failure(reason::of_error(error))
+        let text = blame::text_if_blamed(|| reason::of_error(error));
+        text.map_or(Self::Ignore, |text| Self::Failure(url_secrets::removed(&text)))
     }
 
     /// `Ok` is a success, `Err` is a failure as in [`Classified::from_error`]. For
@@ -40,7 +45,28 @@ impl Classified {
     pub(crate) fn of<T, E: Display>(result: Result<T, E>) -> Self {
         match result {
             Ok(_) => Self::Success,
-            Err(error) => Self::Failure(reason::of_text(&error)),
+            Err(error) => Self::of_text(&error),
         }
+    }
+
+    /// As [`Classified::from_error`], for an error that has only a text.
+    pub(crate) fn of_text(error: &impl Display) -> Self {
+        blame::text_if_blamed(|| reason::of_text(error)).map_or(Self::Ignore, Self::Failure)
+    }
+
+    /// `failure` describes a failure with the given reason.
+    #[inline]
+    pub(crate) fn into_ending(self, failure: impl FnOnce(String) -> Failure) -> Ending {
+        match self {
+            Self::Success => Ending::Success,
+            Self::Failure(reason) => Ending::Failure(failure(reason)),
+            Self::Ignore => Ending::Ignored,
+        }
+    }
+
+    /// The end of a call with this result.
+    #[inline]
+    pub(crate) fn ending_of<T, E>(self, result: &Result<T, E>) -> Ending {
+        self.into_ending(|reason| Failure::new(reason).of(result))
     }
 }

@@ -2,11 +2,23 @@
 
 use std::time::Duration;
 
-use brama_core::Name;
+use brama_core::{CircuitName, Name};
 use brama_proto::convert::class_name;
 
+use crate::cache::client_state::ClientState;
 use crate::cache::outcomes::Outcomes;
-use crate::outcome::class;
+use crate::outcome::{class, secrets};
+
+/// What the fleet learns about a failure; see [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reasons {
+    /// The first line of its text, without the secrets that patterns can find.
+    #[default]
+    Text,
+    /// Only the type of its error. Without an error, only its class.
+    Type,
+}
 
 /// A failed call: why it failed, and what that means for the circuit. For
 /// [`Permit::failed`](crate::Permit::failed) and [`Classify::failure`](crate::Classify::failure).
@@ -22,14 +34,16 @@ use crate::outcome::class;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Failure {
-    /// Shown by the circuit, cut at 1 KiB. The whole fleet gets it as it is, so it must not have
-    /// secrets.
+    /// Shown by the circuit. The whole fleet gets its first line, without the secrets that patterns
+    /// can find, cut at 1 KiB.
     pub reason: String,
     /// The policy of the circuit can have a rule for failures of this class.
     pub class: Option<Name>,
     /// The time after which the dependency asks to try again. If the policy has
     /// `honor_retry_after`, the circuit opens at once for this time.
     pub retry_after: Option<Duration>,
+    /// The type of the call's error, if it had one.
+    pub(crate) error_type: Option<&'static str>,
 }
 
 impl Failure {
@@ -41,6 +55,15 @@ impl Failure {
             class: class::of_reason(&reason),
             reason,
             retry_after: None,
+            error_type: None,
+        }
+    }
+
+    /// The failure of a call with this result.
+    pub(crate) fn of<T, E>(self, result: &Result<T, E>) -> Self {
+        Self {
+            error_type: result.is_err().then(std::any::type_name::<E>),
+            ..self
         }
     }
 
@@ -59,8 +82,24 @@ impl Failure {
     }
 }
 
-impl From<Failure> for Outcomes {
-    fn from(failure: Failure) -> Self {
-        Self::failure(&failure.reason, failure.class, failure.retry_after)
+impl ClientState {
+    /// What the cluster gets of a failure. The caller holds no lock.
+    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
+        let may_be_timeout = class::may_be_timeout(&failure.reason);
+        let error_type = failure.error_type;
+        let failure = self.hooks.describe(circuit, failure);
+        let reason = self.reason(&failure.reason, error_type.or(failure.class.as_deref()));
+        Outcomes {
+            may_be_timeout: may_be_timeout && failure.class.is_none(),
+            ..Outcomes::failure(&reason, failure.class, failure.retry_after)
+        }
+    }
+
+    /// The reason for a text. `kind`: the type of the error, or the class of the failure.
+    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> String {
+        match self.reasons {
+            Reasons::Text => secrets::removed(text),
+            Reasons::Type => kind.unwrap_or("failure").to_owned(),
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::error::Error;
 use std::fmt::Display;
 use std::ops::Deref;
 
-use crate::outcome::reason;
+use crate::outcome::classified::Classified;
 
 /// The error of a guarded function.
 #[derive(Clone, Copy, Debug)]
@@ -16,36 +16,36 @@ pub struct ErrorRef<'a, E>(pub &'a E);
 
 /// The first choice: the text of the error and its causes.
 pub trait ReasonOfError {
-    /// The reason.
-    fn reason(&self) -> String;
+    /// What the error means, with its reason.
+    fn reason(&self) -> Classified;
 }
 
 /// The second choice, for `Box<dyn Error>` and `anyhow::Error`.
 pub trait ReasonOfPointer {
-    /// The reason.
-    fn reason(&self) -> String;
+    /// What the error means, with its reason.
+    fn reason(&self) -> Classified;
 }
 
 /// The last choice.
 pub trait ReasonOfText {
-    /// The reason.
-    fn reason(&self) -> String;
+    /// What the error means, with its reason.
+    fn reason(&self) -> Classified;
 }
 
 impl<E: Error> ReasonOfError for &&ErrorRef<'_, E> {
-    fn reason(&self) -> String {
-        reason::of_error(self.0)
+    fn reason(&self) -> Classified {
+        Classified::from_error(self.0)
     }
 }
 
 impl<E: Deref<Target: Error>> ReasonOfPointer for &ErrorRef<'_, E> {
-    fn reason(&self) -> String {
-        reason::of_error(&**self.0)
+    fn reason(&self) -> Classified {
+        Classified::from_error(&**self.0)
     }
 }
 
 impl<E: Display> ReasonOfText for ErrorRef<'_, E> {
-    fn reason(&self) -> String {
-        reason::of_text(self.0)
+    fn reason(&self) -> Classified {
+        Classified::of_text(self.0)
     }
 }

@@ -1,5 +1,6 @@
 //! What the result of a call means: success or failure, with its class and reason.
 
+pub(crate) mod blame;
 pub(crate) mod class;
 pub(crate) mod classified;
 pub(crate) mod failure;
@@ -8,4 +9,5 @@ pub(crate) mod macro_reason;
 pub(crate) mod reason;
 #[cfg(feature = "tower")]
 pub(crate) mod retry_after;
+pub(crate) mod secrets;
 pub(crate) mod url_secrets;

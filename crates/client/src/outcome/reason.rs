@@ -1,34 +1,45 @@
-//! Makes the reason of a failure from the error of a call.
-//!
-//! The cluster sends reasons to the whole fleet, so URLs lose what can be a secret
-//! ([`crate::outcome::url_secrets`]). A reason that the program writes itself is sent as it is.
+//! Makes the text of a failure from the error of a call. [`crate::outcome::secrets`] makes the
+//! reason from that.
 
 use std::error::Error;
-use std::fmt::Display;
+use std::fmt::{Display, Write as _};
 
-use crate::outcome::url_secrets;
+use crate::hooks::catch;
 
 /// Causes of one error. A chain of causes may have no end.
 const MAX_CAUSES: usize = 16;
 
 /// The text of an error. Errors such as `anyhow::Error` add their causes to it.
-pub(crate) fn of_text(error: &(impl Display + ?Sized)) -> String {
-    url_secrets::removed(&format!("{error:#}"))
+pub(crate) fn of_text<E: Display + ?Sized>(error: &E) -> String {
+    or_type::<E>(|| {
+        let mut text = String::new();
+        write!(text, "{error:#}").ok()?;
+        Some(text)
+    })
 }
 
 /// The text of an error and its causes.
-pub(crate) fn of_error(error: &(impl Error + ?Sized)) -> String {
-    let mut text = error.to_string();
-    let causes = std::iter::successors(error.source(), |&cause| cause.source());
-    for cause in causes.take(MAX_CAUSES) {
-        let cause = cause.to_string();
-        // Many errors have the text of their cause in their own.
-        if !text.ends_with(&cause) {
-            text.push_str(": ");
-            text.push_str(&cause);
+pub(crate) fn of_error<E: Error + ?Sized>(error: &E) -> String {
+    or_type::<E>(|| {
+        let mut text = String::new();
+        write!(text, "{error}").ok()?;
+        let causes = std::iter::successors(error.source(), |&cause| cause.source());
+        for cause in causes.take(MAX_CAUSES) {
+            let cause = cause.to_string();
+            // Many errors have the text of their cause in their own.
+            if !text.ends_with(&cause) {
+                text.push_str(": ");
+                text.push_str(&cause);
+            }
         }
-    }
-    url_secrets::removed(&text)
+        Some(text)
+    })
+}
+
+/// The name of the type replaces the text of an error whose `Display` fails or panics.
+fn or_type<E: ?Sized>(text: impl FnOnce() -> Option<String>) -> String {
+    let text = catch("Display", text).flatten();
+    text.unwrap_or_else(|| std::any::type_name::<E>().to_owned())
 }
 
 #[cfg(test)]
@@ -46,8 +57,8 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_has_the_causes_once_and_no_secrets() {
-        let refused = || Some(io::Error::other("refused by http://a:b@bank/?key=1"));
+    fn a_reason_has_the_causes_once() {
+        let refused = || Some(io::Error::other("refused by http://bank/"));
         let error = Failed {
             text: "could not pay",
             cause: refused(),

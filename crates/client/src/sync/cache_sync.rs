@@ -31,6 +31,8 @@ pub(crate) struct CacheSync {
     pub(crate) registry: Arc<Registry>,
     pub(crate) state: Arc<ClientState>,
     pub(crate) unreachable_after: Duration,
+    /// See [`ClientBuilder::stream`](crate::ClientBuilder::stream).
+    pub(crate) has_stream: bool,
 }
 
 /// When and where the next watch is opened.
@@ -91,11 +93,16 @@ impl CacheSync {
     async fn run_until(self, stop: CancellationToken) {
         let registrations =
             registration::send_unanswered(self.pool.clone(), self.registry.clone(), self.state.clone());
+        let hooks = self.state.hooks.run(self.state.connectivity.online_changes());
         tokio::select! {
+            biased;
             () = stop.cancelled() => {}
-            () = self.watch() => {}
+            () = self.state.stalls.run() => {}
+            () = hooks => {}
             () = registrations => {}
             () = self.state.slow_call_timers.run() => {}
+            // Last, because there may always be another message.
+            () = self.watch(), if !self.pool.is_standalone() => {}
         }
     }
 

@@ -9,11 +9,17 @@ use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_proto::v1;
 use futures::StreamExt;
 use futures::stream::{BoxStream, SelectAll};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::cache::CachedCircuit;
+use crate::transport::channel::Channel;
 use crate::transport::fleet;
 use crate::transport::pool::Pool;
+
+/// The time between two requests for all views, for a client without a stream.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+type Messages = BoxStream<'static, Result<v1::SyncResponse, Status>>;
 
 /// The tags of views.
 pub(super) type Tags = HashMap<CircuitName, String>;
@@ -26,6 +32,8 @@ pub(super) struct ViewRequest {
     pub(super) circuits: Vec<Arc<CachedCircuit>>,
     /// Views that the node need not send again.
     pub(super) tags: Tags,
+    /// False: repeated requests replace the streams.
+    pub(super) has_stream: bool,
     /// The longest time for all of it.
     pub(super) timeout: Duration,
 }
@@ -35,7 +43,7 @@ pub(super) struct ViewStreams {
     pub(super) node: usize,
     /// The number of circuits in all streams.
     pub(super) circuits: usize,
-    pub(super) messages: SelectAll<BoxStream<'static, Result<v1::SyncResponse, Status>>>,
+    pub(super) messages: SelectAll<Messages>,
     /// The views that the node believes the client to have.
     pub(super) tags: Tags,
 }
@@ -51,6 +59,14 @@ pub(super) async fn open_views(request: ViewRequest) -> Option<Opened> {
         .unwrap_or_else(|_| Err(Status::deadline_exceeded("no views in time")))
         .unwrap_or_else(|status| {
             tracing::debug!(node = %pool.address(node), error = status.message(), "could not watch circuits");
+            if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+                && pool.set_last_error(status.message())
+            {
+                tracing::warn!(
+                    error = status.message(),
+                    "the cluster does not let this client watch circuits"
+                );
+            }
             // The next connection reads the token again, and finds out which protocol the node has.
             pool.drop_connection(node);
             None
@@ -64,7 +80,8 @@ async fn open(
         node,
         request,
         circuits,
-        tags,
+        mut tags,
+        has_stream,
         ..
     }: ViewRequest,
 ) -> Result<Option<Opened>, Status> {
@@ -76,6 +93,10 @@ async fn open(
     if !pool.has_fleet_protocol() {
         return Ok(None);
     }
+    if !has_stream {
+        // Each answer has all views, because only they say how to report.
+        tags.clear();
+    }
     let ended = || Status::unavailable("the stream ended");
     let (mut messages, mut first) = (SelectAll::new(), Vec::new());
     for circuits in circuits.chunks(MAX_REPORT_ITEMS) {
@@ -84,10 +105,18 @@ async fn open(
             circuits,
             ..request.clone()
         };
-        let mut stream = fleet::client(channel.clone()).watch(request).await?.into_inner();
+        let mut stream = if has_stream {
+            fleet::client(channel.clone())
+                .watch(request)
+                .await?
+                .into_inner()
+                .boxed()
+        } else {
+            poll(channel.clone(), request)
+        };
         let mut more = true;
         while more {
-            let message = stream.message().await?.ok_or_else(ended)?;
+            let message = stream.next().await.ok_or_else(ended)??;
             if !message.has_quorum {
                 return Ok(None);
             }
@@ -110,6 +139,22 @@ async fn open(
         },
         first,
     )))
+}
+
+/// The answers to `request` as a stream of views with heartbeats, for proxies that buffer.
+fn poll(channel: Channel, request: v1::SyncRequest) -> Messages {
+    let answers = futures::stream::iter(0_u64..).then(move |number| {
+        let (mut client, request) = (fleet::client(channel.clone()), request.clone());
+        async move {
+            if number > 0 {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            let mut answer = client.sync(request).await?.into_inner();
+            answer.pace.get_or_insert_default().heartbeat_ms = POLL_INTERVAL.as_millis() as u32;
+            Ok(answer)
+        }
+    });
+    answers.boxed()
 }
 
 /// Reads the views of at most 1,000 circuits once, with `Sync`. `None`: the node did not send them.

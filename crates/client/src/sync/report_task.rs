@@ -57,8 +57,8 @@ pub struct ReportStats {
     pub waiting: u64,
     /// Acknowledged: the cluster counted them exactly once.
     pub acknowledged: u64,
-    /// Not sent: too many waited, or the client was dropped and the cluster did not respond for one
-    /// timeout.
+    /// Given up: too many waited, [`Client::close`](crate::Client::close) could not report them, or
+    /// the runtime ended before they were acknowledged.
     pub dropped: u64,
     /// Sent, but the cluster may have forgotten the session before it responded: they count once or
     /// not at all.
@@ -108,6 +108,7 @@ impl ReportQueue {
             collect_short_at: None,
             rate_limit: RateLimit::default(),
             denied: DeniedScopes::default(),
+            logged_drops: 0,
         };
         Self {
             sender,
@@ -149,23 +150,12 @@ impl ReportQueue {
     }
 
     pub(crate) fn stats(&self) -> ReportStats {
-        for circuit in self.registry.all() {
-            circuit.update_stats();
-        }
-        let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let counters = &self.client.reports;
-        let mut stats = ReportStats {
-            waiting: 0,
-            acknowledged: get(&counters.acknowledged),
-            dropped: get(&counters.dropped),
-            unknown: get(&counters.unknown),
-            refused: get(&counters.refused),
-            not_found: get(&counters.not_found),
-            batches: get(&counters.batches),
-        };
-        let done = stats.acknowledged + stats.dropped + stats.unknown + stats.refused + stats.not_found;
-        stats.waiting = get(&counters.counted).saturating_sub(done);
-        stats
+        stats(&self.client, &self.registry)
+    }
+
+    /// See [`give_up`].
+    pub(crate) fn give_up(&self, last_error: Option<Arc<str>>) -> u64 {
+        give_up(&self.client, &self.registry, last_error)
     }
 
     /// Starts the task, if it does not run yet and there is a runtime.
@@ -179,6 +169,46 @@ impl ReportQueue {
             runtime.spawn(task.run(receiver));
         }
     }
+}
+
+fn stats(client: &ClientState, registry: &Registry) -> ReportStats {
+    for circuit in registry.all() {
+        circuit.update_stats();
+    }
+    let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    let counters = &client.reports;
+    let mut stats = ReportStats {
+        waiting: 0,
+        acknowledged: get(&counters.acknowledged),
+        dropped: get(&counters.dropped),
+        unknown: get(&counters.unknown),
+        refused: get(&counters.refused),
+        not_found: get(&counters.not_found),
+        batches: get(&counters.batches),
+    };
+    let done = stats.acknowledged + stats.dropped + stats.unknown + stats.refused + stats.not_found;
+    let given_up = get(&counters.given_up_at).saturating_sub(done);
+    stats.dropped += given_up;
+    stats.waiting = get(&counters.counted).saturating_sub(done + given_up);
+    stats
+}
+
+/// Counts the outcomes that wait as dropped, logs that, and returns their number. While the report
+/// task runs, it still tries to send them.
+fn give_up(client: &ClientState, registry: &Registry, last_error: Option<Arc<str>>) -> u64 {
+    let outcomes = stats(client, registry).waiting;
+    if outcomes > 0 && client.standalone.is_none() {
+        let counters = &client.reports;
+        counters
+            .given_up_at
+            .store(counters.counted.load(Ordering::Relaxed), Ordering::Relaxed);
+        tracing::warn!(
+            outcomes,
+            last_error = last_error.as_deref(),
+            "the client ends, and has dropped outcomes that it has not reported"
+        );
+    }
+    outcomes
 }
 
 #[derive(Debug)]
@@ -198,6 +228,15 @@ struct ReportTask {
     collect_short_at: Option<Instant>,
     rate_limit: RateLimit,
     denied: DeniedScopes,
+    /// The dropped outcomes that the log has.
+    logged_drops: u64,
+}
+
+impl Drop for ReportTask {
+    /// The runtime can end before the task, e.g. when `main` returns without `Client::close`.
+    fn drop(&mut self) {
+        give_up(&self.client, &self.registry, self.reporter.pool().last_error());
+    }
 }
 
 impl ReportTask {
@@ -217,7 +256,9 @@ impl ReportTask {
                 self.collect();
             }
             let batch = self.next_batch();
-            let flushes = if batch.items.is_empty() {
+            let flushes = if batch.items.is_empty() || self.client.standalone.is_some() {
+                // The local breakers of a standalone client have counted its outcomes.
+                add(&self.client.reports.acknowledged, batch.outcomes());
                 batch.flushes
             } else {
                 self.send(batch, &queue).await
@@ -385,8 +426,14 @@ impl ReportTask {
         let counters = &client.reports;
         let mut not_found = Batch::default();
         let mut pauses = pauses();
-        self.reporter
-            .set_dropped_outcomes(counters.dropped.load(Ordering::Relaxed));
+        let dropped = counters.dropped.load(Ordering::Relaxed);
+        self.reporter.set_dropped_outcomes(dropped);
+        if std::mem::replace(&mut self.logged_drops, dropped) < dropped && !queue.is_closed() {
+            tracing::warn!(
+                dropped,
+                "too many outcomes waited for the cluster; the client has dropped some"
+            );
+        }
         // Views cost the node time, and successes that can wait change none.
         let needs_views = !batch.can_wait || batch.items.iter().any(|item| item.0.summary.failures > 0);
         let circuits = if needs_views { batch.circuits() } else { Vec::new() };
@@ -434,6 +481,7 @@ impl ReportTask {
             }
             Err(ReportError::Refused(error) | ReportError::Pending(error)) => {
                 tracing::warn!(%error, outcomes, "the cluster refused outcomes");
+                self.reporter.pool().set_last_error(&error.to_string());
                 add(&counters.refused, outcomes);
                 Err(error)
             }

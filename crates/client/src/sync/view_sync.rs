@@ -100,6 +100,7 @@ impl ViewSync<'_> {
         let message = OptionFuture::from(self.streams.as_mut().map(|streams| streams.messages.next()));
         tokio::select! {
             biased;
+            () = self.sync.state.stalls.resumed.notified() => self.on_resumed(),
             Some(opened) = opened => self.on_opened(opened),
             () = self.sync.registry.added.notified() => self.has_new_circuits = true,
             Some(response) = fetched => self.on_fetched(response),
@@ -170,6 +171,7 @@ impl ViewSync<'_> {
             },
             circuits: Vec::new(),
             tags: Tags::new(),
+            has_stream: self.sync.has_stream,
             timeout: self.sync.open_timeout() + 2 * pool.patience(),
         }
     }
@@ -341,6 +343,22 @@ impl ViewSync<'_> {
             self.sync.pool.drop_connection(streams.node);
         }
         (self.silence, self.return_at) = (None, None);
+    }
+
+    /// The process was suspended, so the messages in the streams are out of date.
+    fn on_resumed(&mut self) {
+        self.sync
+            .registry
+            .all()
+            .iter()
+            .for_each(|circuit| circuit.await_view());
+        if self.streams.take().is_some() {
+            self.sync.on_broken(self.plan, Duration::ZERO);
+        }
+        self.sync.pool.drop_connection(self.plan.node);
+        (self.opening, self.fetching, self.has_quorum) = (None, None, false);
+        (self.silence, self.leave_at, self.return_at) = (None, None, None);
+        self.plan.open_within(Duration::ZERO);
     }
 
     /// Continues with the next node after `delay`.

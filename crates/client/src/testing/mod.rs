@@ -41,9 +41,12 @@
 //! # Ok(()) }
 //! ```
 //!
-//! It has the real state machine, and the real client connects to it over a local port. There are
-//! two clocks. The clock of the cluster advances only when the test calls [`FakeCluster::advance`].
-//! The client uses real time for its timeouts, `report_interval` and `unreachable_after`.
+//! It has the real state machine, and the real client connects to it. There are two clocks. The
+//! clock of the cluster advances only when the test calls [`FakeCluster::advance`]. The client uses
+//! tokio's clock for its timeouts, `report_interval` and `unreachable_after`. A test can pause that.
+//!
+//! Its clients neither shorten their waits nor ignore timeouts after a stall. So a test counts the
+//! same on a busy machine.
 //!
 //! The async methods of [`FakeCluster`] first wait until its clients have reported all outcomes,
 //! and return when the clients have received the changes. After requests of a client, such as
@@ -52,6 +55,7 @@
 mod cluster_state;
 mod control;
 mod fleet;
+pub(crate) mod in_memory;
 #[cfg(feature = "macros")]
 pub(crate) mod scope;
 mod services;
@@ -81,6 +85,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 
 use self::cluster_state::ClusterState;
+use self::in_memory::InMemory;
 #[cfg(feature = "macros")]
 pub use self::scope::{with_client, with_client_blocking};
 use self::services::Services;
@@ -99,6 +104,7 @@ const MAX_PROBES: u32 = 1_000_000;
 pub struct FakeCluster {
     state: Arc<ClusterState>,
     address: String,
+    in_memory: InMemory,
     clients: Mutex<Vec<Client>>,
     stop: CancellationToken,
 }
@@ -129,16 +135,24 @@ impl FakeCluster {
         };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
-        let server = Server::builder()
-            .add_service(CircuitsServer::new(services.clone()))
-            .add_service(ControlServer::new(services.clone()))
-            .add_optional_service(serves_views.then(|| FleetServer::new(services.clone())))
-            .add_service(EventsServer::new(services));
+        let server = || {
+            Server::builder()
+                .add_service(CircuitsServer::new(services.clone()))
+                .add_service(ControlServer::new(services.clone()))
+                .add_optional_service(serves_views.then(|| FleetServer::new(services.clone())))
+                .add_service(EventsServer::new(services.clone()))
+        };
+        let (of_sockets, of_memory) = (server(), server());
+        let (in_memory, from_memory) = InMemory::listen(address.clone());
         tokio::spawn(async move {
             // Views and responses share a connection. One must not wait for the ACK of the other.
             let incoming = TcpListenerStream::new(listener).inspect_ok(|stream| _ = stream.set_nodelay(true));
+            let servers = futures::future::try_join(
+                of_sockets.serve_with_incoming(incoming),
+                of_memory.serve_with_incoming(from_memory),
+            );
             tokio::select! {
-                result = server.serve_with_incoming(incoming) => {
+                result = servers => {
                     if let Err(error) = result {
                         tracing::error!(%error, "the fake cluster stopped");
                     }
@@ -149,6 +163,7 @@ impl FakeCluster {
         Ok(Self {
             state,
             address,
+            in_memory,
             clients: Mutex::default(),
             stop,
         })
@@ -172,8 +187,14 @@ impl FakeCluster {
     ///
     /// # Errors
     /// As [`ClientBuilder::connect_lazy`].
-    pub fn client_with(&self, settings: ClientBuilder) -> Result<Client, Error> {
-        let client = settings.endpoints([self.address.clone()]).connect_lazy()?;
+    pub fn client_with(&self, mut settings: ClientBuilder) -> Result<Client, Error> {
+        settings.is_patient = true;
+        settings.credentials.fake_cluster = Some(self.in_memory.clone());
+        let client = settings
+            .standalone(false)
+            .stream(true)
+            .endpoints([self.address.clone()])
+            .connect_lazy()?;
         self.clients.lock().push(client.clone());
         Ok(client)
     }

@@ -12,8 +12,10 @@ use http::Uri;
 use tonic::transport::Endpoint;
 
 use crate::error::Error;
+#[cfg(feature = "testing")]
+use crate::testing::in_memory::InMemory;
 
-type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Where token and certificates come from.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +27,8 @@ pub(crate) struct CredentialSources {
     /// Trust the CAs of the operating system in place of `files.ca`.
     #[cfg(feature = "tls")]
     pub(crate) system_roots: bool,
+    #[cfg(feature = "testing")]
+    pub(crate) fake_cluster: Option<InMemory>,
 }
 
 #[derive(Clone)]
@@ -48,6 +52,8 @@ pub(crate) struct Credentials {
     token: Option<TokenSource>,
     #[cfg(feature = "tls")]
     tls: Option<ClientTls>,
+    #[cfg(feature = "testing")]
+    fake_cluster: Option<InMemory>,
 }
 
 impl CredentialSources {
@@ -63,6 +69,8 @@ impl CredentialSources {
         }
         Ok(Credentials {
             token: self.token.clone(),
+            #[cfg(feature = "testing")]
+            fake_cluster: self.fake_cluster.clone(),
             #[cfg(feature = "tls")]
             tls: if self.system_roots {
                 let loaded = ClientTls::with_system_roots(self.files.certificate.clone());
@@ -134,16 +142,55 @@ impl Credentials {
         None
     }
 
-    pub(crate) async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, BoxError> {
+    /// Connects to the node `name` at its IP address `address`. `endpoint` has the other settings.
+    #[cfg_attr(
+        not(any(feature = "tls", feature = "testing")),
+        expect(unused_variables, reason = "only a certificate is checked against the name")
+    )]
+    pub(crate) async fn connect(
+        &self,
+        name: &Uri,
+        address: Uri,
+        endpoint: impl FnOnce(Uri) -> Endpoint,
+    ) -> Result<Channel, BoxError> {
         let token = match self.token.clone() {
             Some(source) => Some(tokio::task::spawn_blocking(move || source.read()).await??),
             None => None,
         };
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let channel = endpoint.connect_with_connector(tls.connector()).await?;
+            let connector = tls.connector_over(ToAddress(brama_tls::tcp_connector(), address));
+            let channel = endpoint(name.clone()).connect_with_connector(connector).await?;
             return Ok(Authorized::new(Proxied(channel), token));
         }
-        Ok(Authorized::new(Proxied(endpoint.connect().await?), token))
+        #[cfg(feature = "testing")]
+        if let Some(fake) = self.fake_cluster.clone().filter(|fake| fake.serves(name)) {
+            let channel = endpoint(address).connect_with_connector(fake).await?;
+            return Ok(Authorized::new(Proxied(channel), token));
+        }
+        Ok(Authorized::new(
+            Proxied(endpoint(address).connect().await?),
+            token,
+        ))
+    }
+}
+
+/// A connector that always connects to one address, whatever name it is given.
+#[cfg(feature = "tls")]
+#[derive(Clone)]
+struct ToAddress<C>(C, Uri);
+
+#[cfg(feature = "tls")]
+impl<C: tower_service::Service<Uri>> tower_service::Service<Uri> for ToAddress<C> {
+    type Response = C::Response;
+    type Error = C::Error;
+    type Future = C::Future;
+
+    fn poll_ready(&mut self, context: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), C::Error>> {
+        self.0.poll_ready(context)
+    }
+
+    fn call(&mut self, _: Uri) -> C::Future {
+        self.0.call(self.1.clone())
     }
 }

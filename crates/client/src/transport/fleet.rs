@@ -25,7 +25,14 @@ pub(crate) async fn report(
     request: Request<v1::SyncRequest>,
 ) -> Result<Response<v1::SyncResponse>, Status> {
     if pool.has_fleet_protocol() && request.get_ref().client.is_some() {
-        return client(channel).sync(request).await;
+        let items = request.get_ref().items.len();
+        let response = client(channel).sync(request).await?;
+        let is_complete = response.get_ref().results.len() >= items;
+        return if is_complete {
+            Ok(response)
+        } else {
+            Err(incomplete())
+        };
     }
     let request = request.map(|sync| v1::ReportRequest {
         session: sync.session,
@@ -66,8 +73,13 @@ pub(crate) async fn acquire(
     let permit = response.permits.first().cloned().unwrap_or_default();
     match permit.answer {
         Some(answer) => Ok(Response::new((answer, response))),
-        None => Err(status(permit.error.unwrap_or_default())),
+        None => Err(permit.error.map_or_else(incomplete, status)),
     }
+}
+
+/// Such an answer counts as a broken connection: the request is sent again.
+fn incomplete() -> Status {
+    Status::unavailable("the answer lacks results")
 }
 
 /// The error of an entry, as the error of a request.

@@ -16,6 +16,7 @@ use tonic_types::StatusExt;
 
 use super::channel::Channel;
 use super::from_proto;
+use crate::outcome::class::TONIC_TIMEOUT;
 
 /// A node that is still recovering its state waits for this long, and then says so.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -39,6 +40,8 @@ pub(super) struct ConnectError {
     pub(super) message: Arc<str>,
     /// Whether another kind of server answered. A node that is only unreachable may come back soon.
     pub(super) is_other_server: bool,
+    /// Whether nothing answered in time. The node may only be slow.
+    pub(super) is_timeout: bool,
 }
 
 impl ConnectError {
@@ -46,6 +49,14 @@ impl ConnectError {
         Self {
             message: message.into(),
             is_other_server: false,
+            is_timeout: false,
+        }
+    }
+
+    pub(super) fn timeout(message: String) -> Self {
+        Self {
+            is_timeout: true,
+            ..Self::unreachable(message)
         }
     }
 }
@@ -84,6 +95,7 @@ pub(super) async fn identify(
         Err(status) => Err(ConnectError {
             message: describe(&status).into(),
             is_other_server: is_from_other_server(&status),
+            is_timeout: status.code() == Code::DeadlineExceeded || status.message() == TONIC_TIMEOUT,
         }),
     }
 }

@@ -61,6 +61,10 @@ where
     M: Clone,
     Fut: Future<Output = Result<Response<R>, Status>>,
 {
+    pool.check_cluster().map_err(|error| RequestError {
+        error,
+        may_be_applied: false,
+    })?;
     let started = Instant::now();
     let mut pauses = pauses();
     let mut node = pool.preferred();

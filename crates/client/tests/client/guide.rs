@@ -14,10 +14,11 @@ const GUIDE: &str = concat!(
     include_str!("../../../../docs/client.md"),
     include_str!("../../../../docs/client-reference.md")
 );
-const PROGRAMS: [&str; 3] = [
+const PROGRAMS: [&str; 4] = [
     include_str!("../../examples/quickstart.rs"),
     include_str!("../../examples/reqwest.rs"),
     include_str!("guide.rs"),
+    include_str!("hooks.rs"),
 ];
 
 #[test]

@@ -2,17 +2,20 @@
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
+mod blame;
 mod calls;
 mod edges;
 mod failover;
 mod fake;
 mod fleet;
 mod guide;
+mod hooks;
 mod layer;
 mod local;
 mod macros;
 mod modes;
 mod opossum;
+mod own_delay;
 mod peer_bugs;
 mod rates;
 mod reasons;

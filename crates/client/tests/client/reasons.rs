@@ -135,10 +135,10 @@ async fn a_reason_has_causes_but_no_secrets_of_urls() {
     .unwrap();
     assert_eq!(&*test.reason().await, "blocking http://c/");
 
-    // What the program writes itself stays.
+    // What the program writes itself loses its secrets, too.
     let permit = circuit.try_acquire().await.unwrap();
     permit.failure("see https://wiki/?page=bank");
-    assert_eq!(&*test.reason().await, "see https://wiki/?page=bank");
+    assert_eq!(&*test.reason().await, "see https://wiki/");
 
     // Others do not print it.
     test.cluster.set_state(circuit, StateName::Open).await.unwrap();

@@ -1,15 +1,20 @@
 //! The driver of the Rust client. tests/conformance/README.md specifies its commands.
 
+mod calls;
+
 use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use brama_client::{
-    CallError, Circuit, CircuitName, Client, ClientEvent, Error, Events, Expiry, Failure, OnUnreachable,
+    CallError, CircuitName, Client, ClientEvent, Error, Events, Expiry, Failure, Mode, OnUnreachable,
     OwnedPermit, Policy, Subscription,
 };
 use futures::StreamExt;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use self::calls::Calls;
 
 type Fallible<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -20,31 +25,17 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 enum Command {
     Features,
     Create(Settings),
-    Register {
-        name: CircuitName,
-        policy: Options,
-    },
-    Calls {
-        name: CircuitName,
-        outcomes: String,
-        error: Option<String>,
-    },
-    Begin {
-        name: CircuitName,
-        call: String,
-    },
+    Register { name: CircuitName, policy: Options },
+    Calls(Calls),
+    Begin { name: CircuitName, call: String },
     End(Ending),
     Flush,
-    Subscribe {
-        name: CircuitName,
-    },
+    Subscribe { name: CircuitName },
     Events,
-    Status {
-        name: CircuitName,
-    },
-    Close {
-        timeout_ms: u64,
-    },
+    Health,
+    Hooks,
+    Status { name: CircuitName },
+    Close { timeout_ms: u64 },
 }
 
 #[derive(Deserialize)]
@@ -53,12 +44,18 @@ struct Settings {
     acquire_timeout_ms: Option<u64>,
     unreachable_after_ms: Option<u64>,
     on_unreachable: Option<String>,
+    standalone: Option<bool>,
+    drop_limit_ms: Option<u64>,
 }
 
 #[derive(Deserialize)]
 struct Options {
     max_attempts: Option<u32>,
     expiry_ms: Option<u64>,
+    failure_rate_threshold: Option<f64>,
+    initial_expiry_ms: Option<u64>,
+    max_expiry_ms: Option<u64>,
+    half_open_successes: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -70,9 +67,28 @@ struct Ending {
     retry_after_ms: Option<u64>,
 }
 
+/// What the hooks have seen.
+#[derive(Default, Serialize)]
+struct Seen {
+    #[serde(flatten)]
+    outcomes: HashMap<&'static str, u64>,
+    connectivity: Vec<bool>,
+}
+
+#[derive(Clone, Default)]
+struct SharedSeen(Arc<Mutex<Seen>>);
+
+impl SharedSeen {
+    fn with<T>(&self, access: impl FnOnce(&mut Seen) -> T) -> T {
+        access(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
 #[derive(Default)]
 struct Driver {
+    /// It stays after `close`, for `health`.
     client: Option<Client>,
+    seen: SharedSeen,
     calls: HashMap<String, OwnedPermit>,
     subscription: Option<Events>,
     events: Vec<&'static str>,
@@ -81,16 +97,10 @@ struct Driver {
 impl Driver {
     async fn run(&mut self, command: Command) -> Fallible<Value> {
         match command {
-            Command::Features => return Ok(json!({ "features": [] })),
-            Command::Create(settings) => self.client = Some(create(&settings)?),
+            Command::Features => return Ok(json!({ "features": ["standalone", "v2"] })),
+            Command::Create(settings) => self.client = Some(create(&settings, &self.seen)?),
             Command::Register { name, policy } => self.register(name, &policy).await?,
-            Command::Calls {
-                name,
-                outcomes,
-                error,
-            } => {
-                return calls(&self.client()?.named(name), &outcomes, &error.unwrap_or_default()).await;
-            }
+            Command::Calls(calls) => return calls.make(self.client()?).await,
             Command::Begin { name, call } => return self.begin(name, call).await,
             Command::End(ending) => self.end(ending)?,
             Command::Flush => self.client()?.flush().await?,
@@ -107,12 +117,13 @@ impl Driver {
                 );
             }
             Command::Events => return self.events().await,
+            Command::Health => return Ok(health(self.client()?)),
+            Command::Hooks => return Ok(self.seen.with(|seen| json!(seen))),
             Command::Close { timeout_ms } => {
                 self.client()?
                     .with_timeout(Duration::from_millis(timeout_ms))
                     .close()
                     .await;
-                self.client = None;
             }
         }
         Ok(json!({}))
@@ -126,6 +137,10 @@ impl Driver {
         let policy = Policy {
             max_attempts: options.max_attempts,
             expiry: options.expiry_ms.map(Expiry::Ms),
+            failure_rate_threshold: options.failure_rate_threshold,
+            initial_expiry_ms: options.initial_expiry_ms,
+            max_expiry_ms: options.max_expiry_ms,
+            half_open_successes: options.half_open_successes,
             ..Policy::default()
         };
         let circuit = self.client()?.with_timeout(Duration::from_secs(3)).named(name);
@@ -183,11 +198,24 @@ impl Driver {
     }
 }
 
-fn create(settings: &Settings) -> Fallible<Client> {
-    let endpoints = std::env::var("BRAMA_ENDPOINTS")?;
+fn health(client: &Client) -> Value {
+    let stats = client.report_stats();
+    json!({
+        "connected": client.health().mode == Mode::Connected,
+        "dropped": stats.dropped + stats.unknown + stats.refused,
+        "last_error": client.last_error().as_deref(),
+    })
+}
+
+fn create(settings: &Settings, seen: &SharedSeen) -> Fallible<Client> {
+    let outcomes = ["success", "failure", "ignored", "rejected"].map(|outcome| (outcome, 0));
+    seen.with(|seen| seen.outcomes = outcomes.into());
+    let (calls, changes) = (seen.clone(), seen.clone());
     let mut builder = Client::builder()
-        .endpoints(endpoints.split(','))
-        .credentials_from_env()
+        .on_call(move |_, outcome, _| {
+            calls.with(|seen| *seen.outcomes.entry(outcome.name()).or_default() += 1)
+        })
+        .on_connectivity(move |is_online| changes.with(|seen| seen.connectivity.push(is_online)))
         .timeout(TIMEOUT)
         .on_unreachable(match settings.on_unreachable.as_deref() {
             Some("allow") => OnUnreachable::Allow,
@@ -203,20 +231,13 @@ fn create(settings: &Settings) -> Fallible<Client> {
     if let Some(ms) = settings.unreachable_after_ms {
         builder = builder.unreachable_after(Duration::from_millis(ms));
     }
-    Ok(builder.connect_lazy()?)
-}
-
-async fn calls(circuit: &Circuit, outcomes: &str, error: &str) -> Fallible<Value> {
-    let mut rejected = 0_usize;
-    for letter in outcomes.chars() {
-        let result = if letter == 'f' { Err(error) } else { Ok(()) };
-        match circuit.call(std::future::ready(result)).await {
-            Ok(()) | Err(CallError::Inner(_)) => {}
-            Err(CallError::Rejected { .. }) => rejected += 1,
-            Err(CallError::Cluster(error)) => return Err(error.into()),
-        }
+    if let Some(ms) = settings.drop_limit_ms {
+        builder = builder.drop_limit(Duration::from_millis(ms));
     }
-    Ok(json!({ "admitted": outcomes.len() - rejected, "rejected": rejected }))
+    if let Some(is_standalone) = settings.standalone {
+        builder = builder.standalone(is_standalone);
+    }
+    Ok(builder.connect_lazy()?)
 }
 
 fn main() -> Fallible<()> {

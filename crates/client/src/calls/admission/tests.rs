@@ -1,5 +1,6 @@
 use std::sync::atomic::Ordering;
 
+use brama_core::CircuitName;
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 
@@ -82,7 +83,7 @@ async fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let client = Client::builder().endpoints([silent.local_addr().unwrap().to_string()]);
     let client = client.connect_lazy().unwrap();
-    let mut call = std::pin::pin!(ask_cluster(&client, &cached));
+    let mut call = std::pin::pin!(ask_cluster(&client, &cached, None));
     assert!(call.as_mut().now_or_never().is_none(), "the call is held");
 
     cached.accept_any_revision();

@@ -9,9 +9,10 @@
     reason = "a test may panic, its modules are its own, and each test file uses some of this"
 )]
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use brama_client::{Client, ClientBuilder, Policy};
+use brama_client::{CallOutcome, Client, ClientBuilder, Policy};
 use brama_harness::in_process::{self, Options};
 pub use brama_harness::link::Link;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -94,6 +95,23 @@ impl Cluster {
 
     pub async fn stop(self) {
         self.0.stop().await;
+    }
+}
+
+/// The outcomes that the hook of a client has seen.
+#[derive(Clone, Default)]
+pub struct Outcomes(Arc<Mutex<Vec<CallOutcome>>>);
+
+impl Outcomes {
+    /// Adds the hook.
+    pub fn of(&self, settings: ClientBuilder) -> ClientBuilder {
+        let seen = self.0.clone();
+        settings.on_call(move |_, outcome, _| seen.lock().unwrap().push(outcome))
+    }
+
+    /// Those since the last call.
+    pub fn take(&self) -> Vec<CallOutcome> {
+        std::mem::take(&mut self.0.lock().unwrap())
     }
 }
 

@@ -1,0 +1,109 @@
+//! Notices when the calls of this client alone reach the failure rate that opens the circuit.
+//!
+//! Only regular reports count for rates. Without one at once, a dead dependency would get a whole
+//! interval of calls more than with a breaker in the process.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use brama_core::report::Summary;
+use brama_proto::v1;
+use tokio::time::Instant;
+
+/// The shortest time between the reports that the rate causes.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// The parts of the window.
+const BUCKETS: u32 = 10;
+
+#[derive(Debug, Default)]
+pub(super) struct OwnRate {
+    /// `None`: no rate opens the circuit.
+    rules: Option<v1::OfflineRules>,
+    generation: u64,
+    /// Oldest first.
+    buckets: VecDeque<Bucket>,
+    reported_at: Option<Instant>,
+    /// Whether the next report is a regular one.
+    pub(super) is_due: bool,
+}
+
+#[derive(Debug)]
+struct Bucket {
+    began: Instant,
+    calls: u64,
+    failures: u64,
+}
+
+impl OwnRate {
+    /// Another generation or other rules begin a new window.
+    pub(super) fn set_rules(&mut self, rules: Option<v1::OfflineRules>, generation: u64) {
+        let rules = rules.filter(|rules| rules.rate > 0.0);
+        if (rules, generation) != (self.rules, self.generation) {
+            *self = Self {
+                rules,
+                generation,
+                ..Self::default()
+            };
+        }
+    }
+
+    pub(super) fn add(&mut self, generation: Option<u64>, summary: &Summary) {
+        let Some(rules) = self.rules.filter(|_| generation == Some(self.generation)) else {
+            return;
+        };
+        let (now, window) = (Instant::now(), Duration::from_millis(rules.window_ms));
+        self.buckets.retain(|bucket| now - bucket.began < window);
+        let (calls, failures) = (summary.successes + summary.failures, summary.failures);
+        match self.buckets.back_mut() {
+            Some(last) if now - last.began < window / BUCKETS => {
+                last.calls += calls;
+                last.failures += failures;
+            }
+            _ => self.buckets.push_back(Bucket {
+                began: now,
+                calls,
+                failures,
+            }),
+        }
+    }
+
+    /// Returns whether a regular report becomes due now.
+    pub(super) fn check(&mut self) -> bool {
+        let Some(rules) = self.rules else { return false };
+        let calls: u64 = self.buckets.iter().map(|bucket| bucket.calls).sum();
+        let failures: u64 = self.buckets.iter().map(|bucket| bucket.failures).sum();
+        let becomes_due = calls >= u64::from(rules.min_calls.max(1))
+            && failures as f64 / calls as f64 >= rules.rate
+            && self.reported_at.is_none_or(|at| at.elapsed() >= MIN_INTERVAL);
+        if becomes_due {
+            (self.is_due, self.reported_at) = (true, Some(Instant::now()));
+        }
+        becomes_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_is_due_at_the_rate_and_then_after_each_interval() {
+        let rules = v1::OfflineRules {
+            rate: 0.5,
+            min_calls: 3,
+            window_ms: 1000,
+            ..Default::default()
+        };
+        let mut rate = OwnRate::default();
+        rate.set_rules(Some(rules), 1);
+        let mut fail = |generation| {
+            rate.add(Some(generation), &Summary::of_failures(1));
+            rate.check()
+        };
+        assert_eq!([1, 0, 1, 1, 1].map(&mut fail), [false, false, false, true, false]);
+        tokio::time::advance(MIN_INTERVAL).await;
+        assert!(fail(1));
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert!(!fail(1), "the others have left the window");
+    }
+}
