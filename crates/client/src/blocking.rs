@@ -40,7 +40,8 @@ use crate::outcome::classified::Classified;
 use crate::requests::{Register, Registered};
 use crate::sync::report_task::ReportStats;
 
-/// How long the last reports may take without [`Client::close`], and then the runtime's thread to stop.
+/// How long the last reports may take without [`Client::close`], and then the runtime's thread to
+/// stop.
 const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A [`Client`](crate::Client) with methods that block. Clones are cheap.

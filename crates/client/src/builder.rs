@@ -72,11 +72,12 @@ impl ClientBuilder {
     }
 
     /// The addresses of the nodes, as `host:port` or `http://host:port`. Give all of them: the
-    /// client uses one, and continues with the others when it fails. Each address of a name is a node.
+    /// client uses one, and continues with the others when it fails. Each address of a name is a
+    /// node.
     ///
-    /// Without endpoints, the client reads them from `BRAMA_ENDPOINTS`, and the credentials that the
-    /// program has not set from `BRAMA_CA`, `BRAMA_CERT`, `BRAMA_KEY`, and `BRAMA_TOKEN_FILE` or
-    /// `BRAMA_TOKEN`.
+    /// Without endpoints, the client reads them from `BRAMA_ENDPOINTS`, and the credentials that
+    /// the program has not set from `BRAMA_CA`, `BRAMA_CERT`, `BRAMA_KEY`, and `BRAMA_TOKEN_FILE`
+    /// or `BRAMA_TOKEN`.
     pub fn endpoints<I>(mut self, endpoints: I) -> Self
     where
         I: IntoIterator,
@@ -86,8 +87,8 @@ impl ClientBuilder {
         self
     }
 
-    /// The longest time of a request over all attempts. Default: `BRAMA_TIMEOUT` or 5 s, at most 60 s.
-    /// [`Client::with_timeout`] sets another one for some requests.
+    /// The longest time of a request over all attempts. Default: `BRAMA_TIMEOUT` or 5 s, at most 60
+    /// s. [`Client::with_timeout`] sets another one for some requests.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -102,7 +103,8 @@ impl ClientBuilder {
 
     /// How long a guarded call may wait for the cluster before it is made: for a permit of a
     /// half-open circuit, for the state of a circuit at its first use, and for the answer to
-    /// failures that would open it. At most 60 s. Default: 250 ms for the state, and 1 s for the others.
+    /// failures that would open it. At most 60 s. Default: 250 ms for the state, and 1 s for the
+    /// others.
     ///
     /// [`Circuit::call_within`](crate::Circuit::call_within) waits for only a part of its limit.
     pub fn acquire_timeout(mut self, timeout: Duration) -> Self {
@@ -155,8 +157,8 @@ impl ClientBuilder {
         self
     }
 
-    /// False: the client keeps no stream, and asks for the states of its circuits once a second. That
-    /// is for proxies that buffer responses. Default: `BRAMA_STREAM`, or true.
+    /// False: the client keeps no stream, and asks for the states of its circuits once a second.
+    /// That is for proxies that buffer responses. Default: `BRAMA_STREAM`, or true.
     pub fn stream(mut self, has_stream: bool) -> Self {
         self.stream = Some(has_stream);
         self

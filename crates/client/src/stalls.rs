@@ -201,7 +201,8 @@ impl Stalls {
         }
     }
 
-    /// How long the current runtime has stalled since `start`. Zero unless it is that of the client.
+    /// How long the current runtime has stalled since `start`. Zero unless it is that of the
+    /// client.
     pub(crate) fn of_runtime(&self, start: Instant) -> Duration {
         let stalled = self.of_runtime.between(start, Instant::now()).total;
         let is_current = |(_, id): &(_, runtime::Id)| Handle::try_current().is_ok_and(|it| it.id() == *id);

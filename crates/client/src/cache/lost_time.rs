@@ -65,8 +65,8 @@ impl Timing {
 }
 
 impl CachedCircuit {
-    /// Adds the stalls of the runtime to a call that was pending from `since` until now. So the time
-    /// for which the call itself blocks the runtime is left out.
+    /// Adds the stalls of the runtime to a call that was pending from `since` until now. So the
+    /// time for which the call itself blocks the runtime is left out.
     pub(crate) fn add_runtime_stalls(&self, key: &mut CallKey, since: std::time::Instant) {
         if since.elapsed() < MIN_LOST {
             return;
@@ -79,7 +79,8 @@ impl CachedCircuit {
         }
     }
 
-    /// How long a call that ends now has stalled. A stall of the process is one of the runtime, too.
+    /// How long a call that ends now has stalled. A stall of the process is one of the runtime,
+    /// too.
     pub(super) fn stalled(&self, timing: &Timing) -> Duration {
         let of_process = self.client.stalls.of_process(timing.tick.instant());
         of_process.total.max(timing.runtime_stalled)

@@ -84,7 +84,55 @@ impl OwnRate {
 
 #[cfg(test)]
 mod tests {
+    use brama_core::circuit::StateName;
+    use brama_core::report::Outcome;
+
     use super::*;
+    use crate::cache::Source;
+    use crate::cache::details::{KnownStatus, View};
+    use crate::cache::rate_sample::ReportKind;
+    use crate::cache::tests::{clock, closed, end, status};
+
+    #[test]
+    fn the_calls_that_reach_the_rate_are_reported_at_once_and_count_for_it() {
+        let circuit = closed(1, 1);
+        let message = v1::CircuitView {
+            admit: v1::Admit::All.into(),
+            generation: 1,
+            revision: 2,
+            report: Some(v1::Reporting {
+                rates: true,
+                ..Default::default()
+            }),
+            offline: Some(v1::OfflineRules {
+                rate: 0.5,
+                min_calls: 4,
+                window_ms: 600_000,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let status = Some(KnownStatus::new(status(StateName::Closed, 1, 2), clock()));
+        circuit.update(View { message, status }, Source::Stream);
+        for outcome in [
+            Outcome::Success,
+            Outcome::Success,
+            Outcome::Failure,
+            Outcome::Failure,
+        ] {
+            assert!(!circuit.client.has_urgent());
+            end(&circuit, circuit.admit(circuit.packed_state()), outcome);
+        }
+        assert!(circuit.client.has_urgent());
+        let mut items = Vec::new();
+        circuit.take_items(ReportKind::Early, || true, |item| items.push(item.0));
+        let sample = items[0].details.as_ref().and_then(|details| details.sample);
+        assert_eq!(
+            (items[0].summary.calls(), sample),
+            (4, None),
+            "the summary is the sample"
+        );
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_report_is_due_at_the_rate_and_then_after_each_interval() {

@@ -40,8 +40,8 @@ impl Circuit {
     ///   `probe_timeout`.
     /// - So a timeout belongs inside of the call: see [`Circuit::call_within`]. For timeouts
     ///   outside there is [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
-    /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for the
-    ///   cluster, or by a stall of the process or of its runtime.
+    /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for
+    ///   the cluster, or by a stall of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
     ///   outcome counts in the totals only.
     /// - The outcome belongs to the generation in which the call was admitted, so a late result

@@ -69,8 +69,8 @@ pub struct HttpStatusBy<F>(F);
 /// For services with [`tonic::Status`] as error.
 ///
 /// `UNAVAILABLE`, `DEADLINE_EXCEEDED`, `INTERNAL`, `UNKNOWN`, `DATA_LOSS`, `RESOURCE_EXHAUSTED` and
-/// `UNIMPLEMENTED` are failures. `CANCELLED` is ignored, unless tonic has made it for the timeout of
-/// a request. With any other code, the dependency works.
+/// `UNIMPLEMENTED` are failures. `CANCELLED` is ignored, unless tonic has made it for the timeout
+/// of a request. With any other code, the dependency works.
 ///
 /// The class of a failure is its code, or `timeout` for `DEADLINE_EXCEEDED`. The `RetryInfo` in its
 /// details applies if the policy has `honor_retry_after`.

@@ -79,7 +79,8 @@ impl<'a> Permit<'a> {
         this.cached.end(this.key, ending);
     }
 
-    /// The dependency does not work. The text becomes [the reason](Failure::reason), and can be empty.
+    /// The dependency does not work. The text becomes [the reason](Failure::reason), and can be
+    /// empty.
     ///
     /// The failure has the same class as [`Failure::new`] gives it.
     pub fn failure(self, reason: impl AsRef<str>) {

@@ -1,10 +1,10 @@
 //! Decides about a call for which the cache is not enough, and limits its wait for the cluster.
 //!
-//! | a call waits for | at most | then |
-//! | --- | --- | --- |
-//! | the first view, a registration | a tenth of its limit, and the view timeout | it is decided offline |
-//! | the end of a hold | a tenth of its limit, and the acquire timeout | it is rejected |
-//! | a permit | a quarter of its limit, and the acquire timeout | it is rejected |
+//! | a call waits for | part of its limit | at most | then it is |
+//! | --- | --- | --- | --- |
+//! | the first view, a registration | a tenth | the view timeout | decided offline |
+//! | the end of a hold | a tenth | the acquire timeout | rejected |
+//! | a permit | a quarter | the acquire timeout | rejected |
 //!
 //! No call waits while the latest attempt on every node has failed.
 

@@ -12,8 +12,8 @@ use crate::outcome::{blame, reason, url_secrets};
 pub enum Classified {
     /// The dependency works.
     Success,
-    /// The dependency does not work. The text becomes [the reason](Failure::reason) that the circuit
-    /// shows. The failure has the same class as [`Failure::new`] gives it.
+    /// The dependency does not work. The text becomes [the reason](Failure::reason) that the
+    /// circuit shows. The failure has the same class as [`Failure::new`] gives it.
     Failure(String),
     /// The result says nothing about the dependency, for example because the caller cancelled the
     /// call.

@@ -9,7 +9,8 @@ use crate::cache::client_state::ClientState;
 use crate::cache::outcomes::Outcomes;
 use crate::outcome::{class, secrets};
 
-/// What the fleet learns about a failure; see [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
+/// What the fleet learns about a failure; see
+/// [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reasons {

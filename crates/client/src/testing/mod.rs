@@ -43,7 +43,8 @@
 //!
 //! It has the real state machine, and the real client connects to it. There are two clocks. The
 //! clock of the cluster advances only when the test calls [`FakeCluster::advance`]. The client uses
-//! tokio's clock for its timeouts, `report_interval` and `unreachable_after`. A test can pause that.
+//! tokio's clock for its timeouts, `report_interval` and `unreachable_after`. A test can pause
+//! that.
 //!
 //! Its clients neither shorten their waits nor ignore timeouts after a stall. So a test counts the
 //! same on a busy machine.

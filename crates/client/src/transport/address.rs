@@ -11,7 +11,8 @@ use crate::error::Error;
 /// The most addresses of one name.
 const MAX_ADDRESSES: usize = 32;
 
-/// Checks an endpoint: `host:port` or `http://host:port`, or `https://` if connections are encrypted.
+/// Checks an endpoint: `host:port` or `http://host:port`, or `https://` if connections are
+/// encrypted.
 pub(super) fn parse(text: &str, credentials: &Credentials) -> Result<Uri, Error> {
     let invalid = || Error::InvalidEndpoint {
         endpoint: text.to_owned(),

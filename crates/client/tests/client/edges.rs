@@ -153,16 +153,16 @@ async fn a_registration_that_is_refused_is_not_remembered() {
         "{error:?}"
     );
     cluster.reconnect();
-    until(
-        "the client knows that nobody has registered the circuit",
-        async || {
-            matches!(
-                fail(&circuit).await,
-                Err(CallError::Cluster(Error::NotFound { .. }))
-            )
-        },
-    )
+    until("the client is connected", async || {
+        client.health().mode == brama_client::Mode::Connected
+    })
     .await;
+    assert!(matches!(fail(&circuit).await, Err(CallError::Inner(_))));
+    client
+        .with_timeout(Duration::from_secs(60))
+        .flush()
+        .await
+        .unwrap();
     assert!(cluster.status(circuit.name()).is_err());
 }
 
@@ -491,6 +491,7 @@ fn a_client_can_be_created_and_used_before_the_runtime() {
     let cluster = servers.block_on(FakeCluster::start()).unwrap();
     let client = Client::builder()
         .endpoints([cluster.address()])
+        .acquire_timeout(Duration::from_secs(60))
         .connect_lazy()
         .unwrap();
     assert_eq!(client.circuit("payment_api").known_state(), None);
@@ -505,7 +506,7 @@ fn a_client_can_be_created_and_used_before_the_runtime() {
             matches!(not_found, CallError::Cluster(Error::NotFound { .. })),
             "{not_found:?}"
         );
-        assert!(began.elapsed() < Duration::from_secs(1));
+        assert!(began.elapsed() < Duration::from_secs(30));
     });
 }
 

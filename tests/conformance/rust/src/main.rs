@@ -243,6 +243,7 @@ fn create(settings: &Settings, seen: &SharedSeen) -> Fallible<Client> {
 fn main() -> Fallible<()> {
     tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
+        .with_ansi(false)
         .with_env_filter("warn")
         .init();
     // The worker runs the client's tasks while this thread waits for a command.
