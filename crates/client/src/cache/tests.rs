@@ -95,7 +95,7 @@ fn admit(circuit: &CachedCircuit) -> AdmittedCall {
 pub(crate) fn end(circuit: &CachedCircuit, call: AdmittedCall, outcome: Outcome) {
     match outcome {
         Outcome::Success => circuit.success(call),
-        Outcome::Failure => circuit.failure(call, outcome.into()),
+        Outcome::Failure => _ = circuit.failure(call, outcome.into()),
         Outcome::Ignored => circuit.ignored(call),
     }
 }
