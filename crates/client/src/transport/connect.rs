@@ -20,6 +20,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest time until a new connection has shown that it leads to a node. A busy node may need
 /// it.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node that was too slow gets this much more time in the next attempt. So the client leaves a
+/// node that hangs soon, and still reaches one that is far away.
+const SECOND_CHANCE: Duration = Duration::from_millis(1200);
 /// The time between pings, also on an idle connection. By default tonic sends none, and waits for a
 /// dead node forever.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -62,7 +65,10 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn begin(self, node: &Node) -> Connection {
+    pub(super) fn begin(mut self, node: &Node) -> Connection {
+        if node.has_timed_out.load(Ordering::Relaxed) {
+            self.patience += SECOND_CHANCE;
+        }
         let (uri, place) = (node.uri.clone(), node.place);
         let attempt = async move {
             let result = self.connect(&uri, place).await;

@@ -35,6 +35,8 @@ pub(super) struct Node {
     other_server: Mutex<Option<(Instant, Arc<str>)>>,
     /// Whether the latest attempt to connect has failed before its timeout.
     is_down: AtomicBool,
+    /// Whether that attempt has ended by its timeout.
+    pub(super) has_timed_out: AtomicBool,
 }
 
 impl Nodes {
@@ -90,6 +92,8 @@ impl Nodes {
             *self.last_error.lock() = Some(error.message.clone());
         }
         let is_down = error.is_some_and(|error| !error.is_timeout);
+        node.has_timed_out
+            .store(error.is_some() && !is_down, Ordering::Relaxed);
         if !(is_down && is_extra) {
             node.is_down.store(is_down, Ordering::Relaxed);
         }
@@ -117,6 +121,7 @@ impl Node {
             connection: Mutex::new(None),
             other_server: Mutex::new(None),
             is_down: AtomicBool::new(false),
+            has_timed_out: AtomicBool::new(false),
         })
     }
 
