@@ -76,8 +76,14 @@ fn a_dead_dependency_gets_few_calls_and_the_fleet_returns_at_once() {
     for (name, stop, wasted) in [("down", 0.5, 300.0), ("busy", 0.5, 300.0), ("hang", 1.5, 950.0)] {
         let (score, decisions) = run(&named(name).with(|s| s.parameters.expiry = 60.0), &adaptive());
         assert!(score.wasted <= wasted, "{name}: {score:?}");
-        assert!(score.stop.unwrap() <= stop && score.recover.unwrap() <= 1.5, "{name}: {score:?}");
-        assert!(decisions.iter().all(|decided| decided.shedding_events == 2), "{decisions:?}");
+        assert!(
+            score.stop.unwrap() <= stop && score.recover.unwrap() <= 1.5,
+            "{name}: {score:?}"
+        );
+        assert!(
+            decisions.iter().all(|decided| decided.shedding_events == 2),
+            "{decisions:?}"
+        );
     }
 }
 
@@ -116,7 +122,10 @@ fn other_fleets_and_outages_fare_as_well_as_with_the_best_local_guard() {
     ];
     for scenario in scenarios {
         let (score, _) = run(&scenario, &adaptive());
-        let best = of_local_guards(&scenario).map(|local| local.good).into_iter().fold(0.0, f64::max);
+        let best = of_local_guards(&scenario)
+            .map(|local| local.good)
+            .into_iter()
+            .fold(0.0, f64::max);
         assert!(score.good >= best - 4.0, "{scenario:?}: {score:?}, local {best}");
     }
 }
@@ -132,7 +141,10 @@ fn an_outage_wastes_fewer_calls_than_with_local_guards() {
         let scenario = Scenario::named("down", &fleet_of(replicas, rate)).unwrap();
         let scenario = scenario.with(|s| s.during = fault);
         let ((score, _), local) = (run(&scenario, &adaptive()), of_local_guards(&scenario));
-        assert!(local.iter().all(|local| score.wasted < local.wasted), "{fault:?}: {score:?}, {local:?}");
+        assert!(
+            local.iter().all(|local| score.wasted < local.wasted),
+            "{fault:?}: {score:?}, {local:?}"
+        );
     }
 }
 

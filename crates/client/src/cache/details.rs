@@ -54,6 +54,8 @@ pub(crate) struct CircuitDetails {
     pub(super) retry_at: Option<Instant>,
     /// With the time at which the view arrived.
     ramp: Option<(v1::ViewRamp, Instant)>,
+    /// Why the cluster sheds calls. `ramp` then has the share.
+    pub(super) shedding: Option<Arc<str>>,
     /// Whether an operator decides about the calls.
     pub(crate) has_mode: bool,
     pub(super) rules: Rules,
@@ -68,6 +70,8 @@ pub(super) struct Rules {
     /// A call that takes longer is slow.
     pub(super) slow_limit: Option<Duration>,
     pub(super) classes: BTreeMap<String, v1::ViewClass>,
+    /// See [`super::own_rate`].
+    pub(super) offline: Option<v1::OfflineRules>,
 }
 
 impl View {
@@ -100,6 +104,7 @@ impl Rules {
             hold_after: view.hold_after,
             slow_limit: (view.slow_ms > 0).then(|| Duration::from_millis(view.slow_ms)),
             classes: view.classes.clone(),
+            offline: view.offline,
         }
     }
 
@@ -133,6 +138,10 @@ impl CircuitDetails {
             reason: reason.map(Arc::from),
             retry_at: view.retry_after_ms.and_then(from_now),
             ramp: view.ramp.map(|ramp| (ramp, Instant::now())),
+            shedding: view
+                .shedding
+                .as_ref()
+                .map(|shedding| shedding.reason.as_str().into()),
             has_mode: view.mode.is_some(),
             rules: Rules::of(view),
             status: status.clone(),
@@ -190,7 +199,9 @@ impl CircuitDetails {
     /// See [`Ramp::reject`]. Without a ramp, nothing is rejected.
     pub(super) fn reject_by_ramp(&self) -> Option<Admission> {
         let (ramp, now) = self.running_ramp()?;
-        ramp.reject(now, self.generation)
+        let mut rejection = ramp.reject(now, self.generation)?;
+        rejection.reason = self.shedding.clone().or(rejection.reason);
+        Some(rejection)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The policy of the [local breaker](super::local_breaker).
 
 use brama_core::limits::MAX_EXPIRY_MS;
-use brama_core::policy::{EffectivePolicy, Expiry, Policy, built_in};
+use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, Policy, built_in};
 
 /// The policy of the program, for one process: there are no other reporters.
 pub(super) fn for_one_reporter(policy: &Policy) -> Policy {
@@ -15,10 +15,15 @@ pub(super) fn for_one_reporter(policy: &Policy) -> Policy {
 pub(super) fn without_inheritance(policy: &EffectivePolicy) -> Policy {
     // At feature level 1, a cluster accepts an `initial_expiry` above `max_expiry`.
     let max = policy.max_expiry_ms.unwrap_or(u64::MAX);
-    for_one_reporter(&Policy {
+    let mut own = Policy {
         initial_expiry_ms: policy.initial_expiry_ms.map(|initial| initial.min(max)),
         ..policy.to_policy()
-    })
+    };
+    if policy.adaptive {
+        own.expiry = policy.own_pause_ms().map(Expiry::Ms);
+        own.expiry_strategy = Some(ExpiryStrategy::Fixed);
+    }
+    for_one_reporter(&own)
 }
 
 /// The cluster's defaults, without the range of the progressive strategy if it follows from

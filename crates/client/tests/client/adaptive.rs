@@ -12,14 +12,20 @@ use crate::support::{Cluster, within};
 async fn round(circuits: &[Circuit], fails: bool) -> f64 {
     let mut admitted = 0;
     for circuit in circuits.iter().cycle().take(5 * circuits.len()) {
-        let result = circuit.call(async { if fails { Err("refused") } else { Ok(()) } }).await;
+        let result = circuit
+            .call(async { if fails { Err("refused") } else { Ok(()) } })
+            .await;
         admitted += usize::from(!matches!(result, Err(CallError::Rejected { .. })));
     }
     tokio::time::sleep(Duration::from_millis(50)).await;
     admitted as f64 / (5 * circuits.len()) as f64
 }
 
-async fn call_until(circuits: &[Circuit], fails: bool, holds: impl Fn(&CircuitStatus) -> bool) -> CircuitStatus {
+async fn call_until(
+    circuits: &[Circuit],
+    fails: bool,
+    holds: impl Fn(&CircuitStatus) -> bool,
+) -> CircuitStatus {
     let calls = async {
         loop {
             round(circuits, fails).await;
@@ -28,7 +34,9 @@ async fn call_until(circuits: &[Circuit], fails: bool, holds: impl Fn(&CircuitSt
             }
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), calls).await.unwrap()
+    tokio::time::timeout(Duration::from_secs(60), calls)
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,7 +54,10 @@ async fn a_new_leader_continues_the_shedding_and_its_incident() {
     let is_stopped = |status: &CircuitStatus| status.shedding.is_some_and(|shedding| shedding.share() <= 0.2);
     let incident = call_until(&circuits, true, is_stopped).await.incident.unwrap();
     assert_eq!(incident.trigger.name(), "adaptive");
-    within("the clients obey", async { while round(&circuits, true).await > 0.2 {} }).await;
+    within("the clients obey", async {
+        while round(&circuits, true).await > 0.2 {}
+    })
+    .await;
 
     cluster.down(cluster.leader().await).await;
     let mut admitted = 0.0;
@@ -58,7 +69,10 @@ async fn a_new_leader_continues_the_shedding_and_its_incident() {
     let admits_all = |status: &CircuitStatus| status.obeyed_shedding().is_none();
     let recovered = call_until(&circuits, false, admits_all).await;
     assert!(recovered.incident.is_none_or(|lasting| lasting.id == incident.id));
-    within("the clients return", async { while round(&circuits, false).await < 1.0 {} }).await;
+    within("the clients return", async {
+        while round(&circuits, false).await < 1.0 {}
+    })
+    .await;
     let ended = call_until(&circuits, false, |status| status.incident.is_none()).await;
     assert_eq!((ended.shedding, ended.openings_in_a_row), (None, 0));
     cluster.stop().await;

@@ -35,9 +35,9 @@ impl Circuit {
     pub(super) fn with_adaptation<'a>(&self, rules: Rules<'a>) -> Rules<'a> {
         let adapts = rules.policy.adaptive
             && self.fleet().is_some_and(|fleet| fleet.is_active(rules.now))
-            && self
-                .adaptive()
-                .is_some_and(|adaptive| rules.policy.max_attempts == u32::MAX || !adaptive.has_few_calls(rules.now));
+            && self.adaptive().is_some_and(|adaptive| {
+                rules.policy.max_attempts == u32::MAX || !adaptive.has_few_calls(rules.now)
+            });
         Rules { adapts, ..rules }
     }
 
