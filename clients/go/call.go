@@ -3,12 +3,16 @@ package brama
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
+	"time"
 )
 
 // Execute makes the call if the circuit admits it, and returns its results unchanged. Otherwise
 // the error is a [*RejectedError], or that of ctx if ctx ends before the call begins.
 //
-// [Call.Done] says how the error counts. A panic is a failure, and passes through.
+// work gets [Call.Context], and [Call.Done] says how its error counts. A panic is a failure, and
+// passes through.
 func Execute[T any](ctx context.Context, circuit *Circuit, work func(context.Context) (T, error)) (T, error) {
 	return ExecuteWithFallback(ctx, circuit, work, nil)
 }
@@ -19,45 +23,37 @@ func ExecuteWithFallback[T any](
 	ctx context.Context, circuit *Circuit,
 	work func(context.Context) (T, error), fallback func(context.Context, *RejectedError) (T, error),
 ) (result T, err error) {
-	call, err := circuit.Allow(ctx)
-	if err != nil {
+	var call Call
+	if err := call.begin(ctx, circuit); err != nil {
 		if rejection, ok := err.(*RejectedError); ok && fallback != nil {
 			return fallback(ctx, rejection)
 		}
 		return result, err
 	}
 	defer call.failIfRunning()
-	result, err = work(ctx)
+	if call.isProbe() {
+		defer circuit.gate.markGoroutine()()
+	}
+	result, err = work(call.ctx)
 	call.Done(err)
 	return result, err
 }
 
 // Do is [Execute] for a call without a result.
 func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) error {
-	call, err := c.Allow(ctx)
-	if err != nil {
-		return err
-	}
-	defer call.failIfRunning()
-	err = work(ctx)
-	call.Done(err)
+	_, err := Execute(ctx, c, func(ctx context.Context) (struct{}, error) { return struct{}{}, work(ctx) })
 	return err
 }
 
-// Allow is the first of two steps. If the error is nil, make the call and end it with [Call.Done]
-// or [Call.Ignore]. The error is a [*RejectedError], or that of ctx.
+// Allow is the first of two steps. If the error is nil, make the call with [Call.Context], and end
+// it with [Call.Done] or [Call.Ignore]. The error is a [*RejectedError], or that of ctx.
 //
 // Allow waits only for the first state of the circuit, for the permit of a probe, or after enough
-// failures of this process to open the circuit. It waits for at most [Config.AcquireTimeout].
-func (c *Circuit) Allow(ctx context.Context) (Call, error) {
-	if err := ctx.Err(); err != nil {
-		return Call{}, err
-	}
-	admitted, err := c.gate.admit(ctx)
-	if err != nil {
-		return Call{}, err
-	}
-	return Call{c, ctx, admitted}, nil
+// failures of this process to open the circuit. It waits for at most [Config.AcquireTimeout], and
+// for a tenth of the time until the call's deadline, or a quarter for a permit.
+func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
+	err = call.begin(ctx, c)
+	return call, err
 }
 
 // A Call is an admitted call. Only its first end counts, so it is safe to defer Ignore. A copy does
@@ -66,28 +62,96 @@ type Call struct {
 	circuit *Circuit // nil after the end.
 	ctx     context.Context
 	ticket  ticket
+	limit   *callLimit // nil without Settings.Timeout.
 }
+
+// A callLimit counts a call at its timeout, also if the call does not obey its context.
+type callLimit struct {
+	cancel   context.CancelFunc
+	stop     func() bool
+	expireAt instant
+	once     sync.Once
+	counted  kind
+}
+
+func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
+	if err = ctx.Err(); err != nil {
+		return err
+	}
+	if c.ticket, err = circuit.gate.admit(ctx, circuit.timeout); err != nil {
+		if _, isRejection := err.(*RejectedError); isRejection {
+			circuit.afterCall(rejected, 0)
+		}
+		return err
+	}
+	if c.circuit, c.ctx = circuit, ctx; c.isProbe() {
+		c.ctx = context.WithValue(ctx, probeKey{circuit.gate}, c.ticket.grant)
+	}
+	if circuit.timeout > 0 {
+		c.startLimit()
+	}
+	return nil
+}
+
+func (c *Call) startLimit() {
+	circuit, t := c.circuit, c.ticket
+	limit := &callLimit{expireAt: clock().add(circuit.timeout)}
+	c.ctx, limit.cancel = context.WithTimeout(c.ctx, circuit.timeout)
+	ctx := c.ctx
+	timer := time.AfterFunc(circuit.timeout, func() {
+		if !isCancelled(ctx) {
+			limit.once.Do(func() { limit.counted = circuit.gate.end(&t, circuit.timedOut("no result within", circuit.timeout)) })
+		}
+	})
+	c.limit, limit.stop = limit, timer.Stop
+}
+
+func (c *Call) isProbe() bool { return c.ticket.grant != nil && c.ticket.probing.Load() }
+
+// Context is the context for the work of the call. It has the deadline of [Settings.Timeout], and
+// then it ends with the call. During a probe, calls of the same circuit that have this context are
+// admitted, and count in the totals only.
+func (c *Call) Context() context.Context { return c.ctx }
 
 // Done ends the call with its error. The first of these rules that applies decides:
 //
-//   - A call with an error is ignored if its caller has cancelled it, so do not cancel the context
-//     of Allow before Done. A passed deadline is no cancellation.
+//   - A call that has passed [Settings.Timeout] is a failure of the class timeout.
+//   - A call with an error is ignored if its caller has cancelled it before [Settings.DropLimit], so
+//     do not cancel the context of Allow before Done. A passed deadline is no cancellation.
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
 //   - It is a success if IsSuccessful says so. Without that function, it is one if err is nil.
+//   - It is ignored if net/http or grpc-go has found the request invalid.
 //   - It is a failure. A [*Failure] in the chain of err says more about it.
+//
+// A failure of the class timeout is ignored if the wait of Allow and the stalls of the process have
+// taken over a tenth of the call's time.
 func (c *Call) Done(err error) {
-	circuit := c.circuit
+	if circuit := c.circuit; circuit == nil {
+		return
+	} else if err == nil && circuit.isExcluded == nil && circuit.isSuccessful == nil {
+		c.end(outcome{kind: succeeded})
+	} else {
+		c.end(c.judge(err))
+	}
+}
+
+func (c *Call) judge(err error) outcome {
+	circuit, found := c.circuit, inspect(err)
 	switch {
-	case circuit == nil:
-	case err != nil && (isCancelled(c.ctx, err) || errors.Is(err, ErrRejected)),
-		circuit.isExcluded != nil && circuit.isExcluded(err):
-		c.end(outcome{kind: ignored})
+	case err != nil && !found.deadline && (isCancelled(c.ctx) || (found.cancelled && c.ctx.Err() == nil)):
+		if limit := circuit.dropLimit; limit > 0 && clock().since(c.ticket.admittedAt) >= limit {
+			return circuit.timedOut("cancelled after at least", limit)
+		}
+		return outcome{kind: ignored}
+	case found.rejection, circuit.isExcluded != nil && circuit.isExcluded(err):
+		return outcome{kind: ignored}
 	case circuit.isSuccessful == nil && err == nil,
 		circuit.isSuccessful != nil && circuit.isSuccessful(err):
-		c.end(outcome{kind: succeeded})
-	default:
-		c.end(outcome{kind: failed, failure: describe(c.ctx, err)})
+		return outcome{kind: succeeded}
+	case found.mistake && found.class == "":
+		return outcome{kind: ignored}
 	}
+	return outcome{kind: failed, failure: circuit.describe(c.ctx, err, &found)}
 }
 
 // Ignore ends the call as neither a success nor a failure. A probe returns its permit.
@@ -100,19 +164,37 @@ func (c *Call) failIfRunning() {
 }
 
 func (c *Call) end(o outcome) {
-	if circuit := c.circuit; circuit != nil {
-		c.circuit = nil
-		circuit.gate.end(c.ticket, o)
+	circuit := c.circuit
+	if circuit == nil {
+		return
 	}
+	if c.circuit = nil; c.limit == nil {
+		circuit.afterCall(circuit.gate.end(&c.ticket, o), c.ticket.admittedAt)
+		return
+	}
+	limit := c.limit
+	limit.stop()
+	limit.once.Do(func() {
+		if clock() >= limit.expireAt && !isCancelled(c.ctx) {
+			o = circuit.timedOut("no result within", circuit.timeout)
+		}
+		limit.counted = circuit.gate.end(&c.ticket, o)
+	})
+	limit.cancel()
+	circuit.afterCall(limit.counted, c.ticket.admittedAt)
+}
+
+// timedOut is the outcome of a call that has passed a limit of the client.
+func (c *Circuit) timedOut(how string, limit time.Duration) outcome {
+	f := failure{reason: fmt.Sprint(how, " ", limit), class: classTimeout}
+	if c.gate.client.config.Reasons == ReasonsType {
+		f.reason = classTimeout
+	}
+	return outcome{kind: failed, failure: f}
 }
 
 // Libraries such as gRPC have an error of their own for a cancellation, so ctx matters too.
-func isCancelled(ctx context.Context, err error) bool {
-	switch {
-	case errors.Is(err, context.DeadlineExceeded):
-		return false
-	case ctx.Err() != nil:
-		return !errors.Is(ctx.Err(), context.DeadlineExceeded) && !errors.Is(context.Cause(ctx), context.DeadlineExceeded)
-	}
-	return errors.Is(err, context.Canceled)
+func isCancelled(ctx context.Context) bool {
+	err := ctx.Err()
+	return err != nil && !errors.Is(err, context.DeadlineExceeded) && !inspect(context.Cause(ctx)).deadline
 }

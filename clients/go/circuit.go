@@ -1,9 +1,11 @@
 package brama
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 )
@@ -34,27 +36,41 @@ type Settings struct {
 	IsSuccessful func(err error) bool
 	// IsExcluded reports whether a call is ignored. It is asked before IsSuccessful.
 	IsExcluded func(err error) bool
-	// OnStateChange follows each change of [Circuit.State], whichever process has caused it. One
-	// goroutine of the client makes all these calls, in order. It may use the circuit.
+	// Classify and Reason go before those of [Config].
+	Classify, Reason func(err error) string
+
+	// Timeout ends the context of each call, so long after its admission. The call is then a failure
+	// of the class timeout, whatever it returns. The default is no limit.
+	Timeout time.Duration
+	// DropLimit goes before that of [Config]. It can be Off.
+	DropLimit time.Duration
+
+	// OnStateChange follows each change of [Circuit.State], whichever process has caused it. The
+	// client makes these calls in the background, one at a time and in order. It may use the circuit.
 	OnStateChange func(name string, from, to State)
 }
 
 // A Circuit guards the calls of one dependency.
 type Circuit struct {
-	gate         *gate
-	isSuccessful func(error) bool
-	isExcluded   func(error) bool
+	gate               *gate
+	isSuccessful       func(error) bool
+	isExcluded         func(error) bool
+	classify, reason   func(error) string
+	timeout, dropLimit time.Duration
 }
 
 // Circuit declares a circuit, and registers it in the background. Each error matches [ErrConfig].
 //
-// All declarations of a name share one state. A later Policy, Metadata or OnStateChange replaces
-// the earlier one in this process. The client never forgets a circuit, so do not make names from
-// unbounded input.
+// All declarations of a name share one state. A later Policy or Metadata replaces the earlier one
+// in this process. Each OnStateChange is called, but of the closures of one function only the last.
+// The client never forgets a circuit, so do not make names from unbounded input.
 func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	circuit := name{settings.Scope, settings.Name}
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
 		return nil, configError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit)
+	}
+	if !isLimit(settings.Timeout) || !isLimit(settings.DropLimit) {
+		return nil, configError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)
 	}
 	g := c.findGate(circuit)
 	if g == nil {
@@ -62,7 +78,7 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 		if err != nil {
 			return nil, err
 		}
-		g = c.addGate(circuit, declared, settings.OnStateChange)
+		g = c.addGate(circuit, declared, withListener(nil, settings.OnStateChange))
 	}
 	if err := g.declare(&settings); err != nil {
 		return nil, err
@@ -70,7 +86,35 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	if settings.OnStateChange != nil {
 		c.startCallbacks()
 	}
-	return &Circuit{g, settings.IsSuccessful, settings.IsExcluded}, nil
+	if c.config.Standalone {
+		c.warnOfIgnoredOptions(g)
+	}
+	return &Circuit{
+		gate: g, isSuccessful: settings.IsSuccessful, isExcluded: settings.IsExcluded,
+		classify: settings.Classify, reason: settings.Reason,
+		timeout: max(settings.Timeout, 0), dropLimit: cmp.Or(settings.DropLimit, c.config.DropLimit),
+	}, nil
+}
+
+// warnOfIgnoredOptions keeps a test from passing by a rule that only a cluster has.
+func (c *Client) warnOfIgnoredOptions(g *gate) {
+	g.mu.Lock()
+	options := g.registration.clusterOnly
+	g.mu.Unlock()
+	for _, option := range options {
+		c.mu.Lock()
+		known := c.ignoredOptions[option]
+		c.ignoredOptions[option] = true
+		c.mu.Unlock()
+		if !known {
+			c.logger().Warn("brama: a standalone client ignores an option of the policy", "option", option, "circuit", g.name.String())
+		}
+	}
+}
+
+// A number without a unit is nanoseconds, and so is caught.
+func isLimit(limit time.Duration) bool {
+	return limit == 0 || limit == Off || limit >= time.Millisecond
 }
 
 // MustCircuit is like [Client.Circuit], but panics if the settings are invalid.
@@ -99,9 +143,7 @@ func (g *gate) declare(settings *Settings) error {
 	if err != nil {
 		return err
 	}
-	if settings.OnStateChange != nil {
-		g.onStateChange = settings.OnStateChange
-	}
+	g.listeners = withListener(g.listeners, settings.OnStateChange)
 	if g.registration = declared; g.view.missing() {
 		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults)
 		g.refresh(clock())
@@ -132,6 +174,7 @@ func (r registration) with(settings *Settings) (registration, error) {
 	if err != nil {
 		return r, err
 	}
+	r.clusterOnly = r.policy.clusterOnly(policy)
 	r.encoded = encode(object{"policy": policy, "metadata": r.metadata})
 	return r, nil
 }

@@ -3,10 +3,8 @@ package brama
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,8 +13,11 @@ import (
 // A Client connects the circuits of a process to the cluster. A program needs only one.
 type Client struct {
 	config Config
-	nodes  []endpoint
+	nodes  nodes
 	info   clientInfo
+	stalls stallMeter
+	// Tests shorten it. See returnDelay.
+	returnUnit time.Duration
 
 	network    *network
 	reporter   *reporter
@@ -34,9 +35,11 @@ type Client struct {
 
 	// The client is standalone or closed.
 	alone atomic.Bool
-	// The number of complete streams, and the index of the node that has begun the last one.
-	streams, streamNode atomic.Int32
-	// The goroutine for OnStateChange was started.
+	// The number of complete streams, and the node that has begun the last one.
+	streams    atomic.Int32
+	streamNode atomic.Pointer[node]
+	lastError  atomic.Pointer[ClusterError]
+	// The goroutine for OnStateChange and OnConnectivity was started.
 	hasCallbacks atomic.Bool
 	// These change only with applying held. The pointer to the id changes only with the id.
 	applying sync.Mutex
@@ -52,14 +55,11 @@ type Client struct {
 	subscriptions []*Subscription
 	goroutines    int
 	warnedAt      map[string]instant
-}
-
-// Health is what a client knows about itself.
-type Health struct {
-	// Connected says that there are circuits, and that a node with a quorum sends their updates.
-	Connected bool
-	// Dropped is the number of outcomes that the client has given up.
-	Dropped uint64
+	// The options of which a standalone client has warned.
+	ignoredOptions map[string]bool
+	// What OnConnectivity was told last, or nil.
+	online          *bool
+	offlineWatchers map[*watcher]bool
 }
 
 // NewClient returns a client without waiting for the cluster. It connects when it has a circuit.
@@ -74,84 +74,43 @@ func NewClient(config Config) (*Client, error) {
 		Instance: randomID(), Service: cmp.Or(config.Service, "go"), Host: cmp.Or(host, "unknown"), Version: "go/" + Version,
 	}
 	c := &Client{
-		config: config, info: info,
+		config: config, info: info, returnUnit: time.Second,
 		timekeeper: &timekeeper{wake: newSignal(), checks: map[*gate]instant{}},
 		callbacks:  newMailbox[func()](), acquiring: make(chan struct{}, maxAcquiring), done: make(chan struct{}),
 		gates: map[name]*gate{}, warnedAt: map[string]instant{},
+		ignoredOptions: map[string]bool{}, offlineWatchers: map[*watcher]bool{},
 	}
 	if !config.Standalone {
-		if c.nodes, err = config.nodes(); err != nil {
+		endpoints, err := config.nodes()
+		if err != nil {
 			return nil, err
 		}
-		if err := config.checkCredentials(c.nodes); err != nil {
+		if err := config.checkCredentials(endpoints); err != nil {
 			return nil, err
 		}
+		for _, e := range endpoints {
+			c.nodes.add(e)
+		}
+		first := c.nodes.first()
+		c.streamNode.Store(&first)
 	}
-	c.network = &network{client: c, idle: map[endpoint][]*connection{}}
+	c.network = &network{client: c, idle: map[node][]*connection{}}
 	c.reporter = newReporter(c)
 	c.registrar = &registrar{client: c, wake: newSignal(), queued: map[*gate]bool{}}
 	c.ctx, c.stop = context.WithCancelCause(context.Background())
 	c.cluster.Store(new(string))
 	c.pace.Store(&pace{MaxShare: 1})
 	c.alone.Store(config.Standalone)
+	c.stalls.start()
 	if !config.Standalone {
+		if config.OnConnectivity != nil {
+			c.startCallbacks()
+		}
 		c.spawn(c.reporter.run)
 		c.spawn(c.registrar.run)
 		c.spawn(c.timekeeper.run)
 	}
 	return c, nil
-}
-
-// Health needs no request.
-func (c *Client) Health() Health {
-	c.declaring.Lock()
-	defer c.declaring.Unlock()
-	offline := slices.ContainsFunc(c.watchers, func(w *watcher) bool { return !w.connected() })
-	return Health{len(c.watchers) > 0 && !offline && !c.alone.Load(), c.reporter.dropped.Load()}
-}
-
-// Flush reports all outcomes so far, and waits until the cluster has acknowledged them. If ctx
-// ends before that, the error matches its error, and the client keeps trying.
-func (c *Client) Flush(ctx context.Context) error {
-	if c.alone.Load() {
-		return nil
-	}
-	ctx, cancel := c.limit(ctx)
-	defer cancel()
-	return c.reporter.flush(ctx)
-}
-
-// Close flushes, ends all subscriptions, and returns when the goroutines and connections of the
-// client have ended. The error says that outcomes are lost, or that a callback still runs. Local
-// breakers decide about later calls. Close can be called more than once.
-func (c *Client) Close(ctx context.Context) (err error) {
-	ctx, cancel := c.withTimeout(ctx)
-	defer cancel()
-	if c.closing.CompareAndSwap(false, true) {
-		err = c.Flush(ctx)
-		c.shutDown()
-	}
-	sleep(ctx, forever, c.done)
-	// The flush can have used up the time. The goroutines end at once, unless a callback blocks.
-	sleep(context.Background(), time.Second, c.done)
-	select {
-	case <-c.done:
-		return err
-	default:
-		return cmp.Or(err, fmt.Errorf("brama: a callback or another Close still runs: %w", ctx.Err()))
-	}
-}
-
-func (c *Client) shutDown() {
-	c.network.close()
-	c.declaring.Lock()
-	defer c.declaring.Unlock()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.alone.Store(true)
-	if c.stop(ErrClosed); c.goroutines == 0 {
-		close(c.done)
-	}
 }
 
 // spawn runs work in a goroutine for which Close waits. It returns false after Close.
@@ -216,14 +175,14 @@ func (c *Client) allGates() []*gate {
 }
 
 // addGate returns the gate of the circuit. A new one is registered and watched.
-func (c *Client) addGate(circuit name, declared registration, onStateChange func(string, State, State)) *gate {
+func (c *Client) addGate(circuit name, declared registration, listeners []listener) *gate {
 	c.declaring.Lock()
 	defer c.declaring.Unlock()
 	if g := c.findGate(circuit); g != nil {
 		return g
 	}
 	g := newGate(c, circuit, declared)
-	if g.onStateChange = onStateChange; !c.alone.Load() {
+	if g.listeners = listeners; !c.alone.Load() {
 		g.offlineAt = clock().add(c.config.UnreachableAfter)
 	}
 	c.mu.Lock()
@@ -239,7 +198,7 @@ func (c *Client) addGate(circuit name, declared registration, onStateChange func
 func (c *Client) connect(g *gate) {
 	if count := len(c.watchers); count == 0 || !c.watchers[count-1].add(g) {
 		w := &watcher{
-			client: c, route: route{client: c, index: int(c.streamNode.Load())},
+			client: c, added: newSignal(), route: route{client: c, current: *c.streamNode.Load()},
 			offlineAt: clock().add(c.config.UnreachableAfter),
 		}
 		w.add(g)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
-	"net"
 	"runtime"
 	"strings"
 	"sync"
@@ -34,7 +33,7 @@ func TestTotalsAreExactWithManyGoroutines(t *testing.T) {
 	// Some calls pass the limit by chance, and the circuit changes its state all the time.
 	circuit := connected(t, Settings{Policy: Policy{
 		MaxAttempts: 3, Expiry: time.Millisecond, HalfOpenMaxProbes: 2, SlowCallDuration: 2 * time.Millisecond,
-		FailureRateThreshold: 0.9, WindowCalls: 50, Classes: map[string]int{"timeout": 2},
+		FailureRateThreshold: 0.9, WindowCalls: 50, Classes: map[string]int{"503": 2},
 	}})
 	var admitted, rejections atomic.Uint64
 	var group sync.WaitGroup
@@ -46,7 +45,7 @@ func TestTotalsAreExactWithManyGoroutines(t *testing.T) {
 				err := circuit.Do(background, func(context.Context) error {
 					admitted.Add(1)
 					time.Sleep(time.Duration(number%4) * time.Millisecond)
-					return []error{nil, nil, nil, errBoom, context.DeadlineExceeded}[(number+worker)%5]
+					return []error{nil, nil, nil, errBoom, &StatusError{503}}[(number+worker)%5]
 				})
 				if errors.Is(err, ErrRejected) {
 					rejections.Add(1)
@@ -98,6 +97,7 @@ func TestARefusedCircuitIsLoggedAndDecidedLocally(t *testing.T) {
 	equal(t, errors.As(circuit.Register(background), &refusal), true)
 	equal(t, refusal.Reason, "INVALID_ARGUMENT")
 	eventually(t, "the warning", func() bool { return strings.Contains(log.String(), "min_reporters") })
+	equal(t, strings.Contains(circuit.gate.client.Health().LastError.Error(), "min_reporters"), true)
 	matches(t, circuit.Do(background, fail), errBoom)
 	matches(t, circuit.Do(background, succeed), ErrOpenState)
 }
@@ -149,16 +149,11 @@ func TestCallsFromBeforeASuspensionOpenNothing(t *testing.T) {
 		calls[index], err = circuit.Allow(background)
 		must(t, err)
 	}
-	// This is how the timekeeper finds the clock after SIGSTOP and SIGCONT.
-	keeper := circuit.gate.client.timekeeper
-	eventually(t, "the timekeeper", func() bool { return keeper.lastTick.Load() != 0 })
-	keeper.mu.Lock()
-	keeper.lastTick.Add(-int64(2 * time.Minute))
-	keeper.mu.Unlock()
+	stall(circuit, 2*time.Minute)
 	fresh, err := circuit.Allow(background)
 	must(t, err)
 	for index := range calls {
-		calls[index].Done(context.DeadlineExceeded)
+		calls[index].Done(errBoom)
 	}
 	found := status(t, circuit)
 	equal(t, found.State, StateClosed)
@@ -171,17 +166,11 @@ func TestCallsFromBeforeASuspensionOpenNothing(t *testing.T) {
 }
 
 func TestCloseLeavesNoGoroutine(t *testing.T) {
-	// This node accepts connections, and never answers.
-	mute, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer mute.Close()
 	for title, config := range map[string]func(testing.TB) Config{
 		"cluster":     clusterConfig,
 		"unreachable": unreachableConfig,
 		"standalone":  func(testing.TB) Config { return Config{Standalone: true} },
-		"mute": func(testing.TB) Config {
-			return Config{Endpoints: []string{mute.Addr().String()}, Timeout: 50 * time.Millisecond, Logger: silent}
-		},
+		"mute":        muteConfig,
 	} {
 		t.Run(title, func(t *testing.T) {
 			config := config(t)
@@ -196,7 +185,8 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 			must(t, circuit.Do(background, succeed))
 
 			err = client.Close(background)
-			equal(t, errors.Is(err, context.DeadlineExceeded), title == "unreachable" || title == "mute")
+			equal(t, errors.Is(err, ErrDropped), title == "unreachable" || title == "mute")
+			equal(t, errors.Is(err, context.DeadlineExceeded) || title != "mute", true)
 			equal(t, err == nil, title == "cluster" || title == "standalone")
 			ctx, cancel := context.WithTimeout(background, patience)
 			defer cancel()

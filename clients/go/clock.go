@@ -7,18 +7,20 @@ import (
 	"time"
 )
 
-// An instant is a reading of the monotonic clock, in nanoseconds. All real ones are positive.
+// An instant is a reading of the monotonic clock, in nanoseconds. All readings are positive.
 type instant int64
 
 const (
 	never   = instant(math.MaxInt64)
 	forever = time.Duration(math.MaxInt64)
+	// The instant of clockStart. The fake time of testing/synctest begins decades before it.
+	clockOrigin = instant(100 * 365 * 24 * time.Hour)
 )
 
-var clockStart = time.Now().Add(-time.Nanosecond)
+var clockStart = time.Now()
 
 // clock is half as expensive as time.Now, which also reads the wall clock.
-func clock() instant { return instant(time.Since(clockStart)) }
+func clock() instant { return clockOrigin + instant(time.Since(clockStart)) }
 
 // add saturates at never.
 func (t instant) add(d time.Duration) instant {
@@ -37,10 +39,15 @@ func jitter(d time.Duration, low, high float64) time.Duration {
 
 // sleep ends after d, with ctx, or at a signal of wake, which can be nil.
 func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
+	var passed <-chan time.Time
+	// Fake time would jump to the end of an endless timer.
+	if d < time.Duration(clockOrigin) {
+		timer := time.NewTimer(d)
+		defer timer.Stop()
+		passed = timer.C
+	}
 	select {
-	case <-timer.C:
+	case <-passed:
 	case <-wake:
 	case <-ctx.Done():
 	}

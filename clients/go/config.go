@@ -24,6 +24,10 @@ type Config struct {
 	// Standalone makes the client work without a cluster (BRAMA_STANDALONE=1).
 	Standalone bool
 
+	// Stream can be Off for a proxy that buffers responses (BRAMA_STREAM=false). The client then asks
+	// for the states once a second.
+	Stream Switch
+
 	// CA is the PEM file of the cluster's certificate authority (BRAMA_CA). It turns TLS on.
 	// Without it, https:// trusts the authorities of the system.
 	CA string
@@ -32,10 +36,11 @@ type Config struct {
 	Cert, Key string
 	// TokenFile has a token with the role report (BRAMA_TOKEN_FILE). Each request reads it again.
 	TokenFile string
-	// Token takes the place of TokenFile (BRAMA_TOKEN).
+	// Token serves if there is no TokenFile (BRAMA_TOKEN). Either field goes before both variables.
 	Token string
 
-	// Service is the name of this client for the nodes. The default is the name of the program.
+	// Service is the name of this client for the nodes (BRAMA_SERVICE). The default is the name of
+	// the program.
 	Service string
 	// Timeout limits requests, Flush and Close if their context has no deadline (BRAMA_TIMEOUT).
 	// The default is 5 s.
@@ -52,7 +57,33 @@ type Config struct {
 	OnUnreachable Unreachable
 	// Logger gets the messages of the client. The default is that of package slog.
 	Logger *slog.Logger
+
+	// DropLimit makes a call that its caller cancels after so long a failure of the class timeout.
+	// By default, all cancelled calls are ignored.
+	DropLimit time.Duration
+	// Classify and Reason choose the class and the reason of a failure, or return "" for the usual
+	// one. The class of a [Failure] goes first. A reason still loses its secrets.
+	Classify, Reason func(err error) string
+	// Reasons says what the fleet reads about an error without a chosen reason (BRAMA_REASONS). The
+	// default is ReasonsText.
+	Reasons Reasons
+
+	// OnCall follows each call that was counted or rejected, in the goroutine that ends the call.
+	// duration is the time since the admission, or 0. A panic is logged.
+	OnCall func(circuit *Circuit, outcome Outcome, duration time.Duration)
+	// OnConnectivity follows the first connection, each change to OnUnreachable, and each return. It
+	// runs in the background, in order with all calls of OnStateChange.
+	OnConnectivity func(online bool)
 }
+
+// Reasons says what the fleet reads about an error.
+type Reasons string
+
+// The values of [Config.Reasons].
+const (
+	ReasonsText Reasons = "text" // The first line of its text, without secrets.
+	ReasonsType Reasons = "type" // Its first exported type, or else its class.
+)
 
 // Unreachable says how a client decides without the cluster.
 type Unreachable string
@@ -82,7 +113,19 @@ func (c Config) complete() (Config, error) {
 			*file = absolute
 		}
 	}
-	if c.Service == "" && len(os.Args) > 0 {
+	if c.Stream == 0 && slices.Contains([]string{"0", "false"}, os.Getenv("BRAMA_STREAM")) {
+		c.Stream = Off
+	} else if c.Stream != 0 && c.Stream != On && c.Stream != Off {
+		return c, configError("Stream must be On or Off, not %d", c.Stream)
+	}
+	c.Reasons = cmp.Or(c.Reasons, Reasons(os.Getenv("BRAMA_REASONS")), ReasonsText)
+	if c.Reasons != ReasonsText && c.Reasons != ReasonsType {
+		return c, configError("Reasons and BRAMA_REASONS must be text or type, not %q", c.Reasons)
+	}
+	if !isLimit(c.DropLimit) {
+		return c, configError("DropLimit must be at least 1ms, not %v", c.DropLimit)
+	}
+	if c.Service = cmp.Or(c.Service, os.Getenv("BRAMA_SERVICE")); c.Service == "" && len(os.Args) > 0 {
 		c.Service = filepath.Base(os.Args[0])
 	}
 	if text := os.Getenv("BRAMA_TIMEOUT"); c.Timeout == 0 && text != "" {
@@ -131,7 +174,7 @@ func (c Config) nodes() ([]endpoint, error) {
 		}
 		node, ok := parseEndpoint(text)
 		if !ok {
-			return nil, configError("the endpoint %q must be host:port or https://host:port", withoutSecrets(text))
+			return nil, configError("the endpoint %q must be host:port or https://host:port", publicReason(text))
 		}
 		node.tls = node.tls || c.CA != ""
 		if !slices.Contains(nodes, node) {

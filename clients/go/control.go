@@ -14,8 +14,19 @@ type Status struct {
 	// FailureCount is the number of consecutive failures.
 	FailureCount uint32 `json:"failure_count"`
 	Totals       Totals `json:"totals"`
+	// Shedding is nil unless the circuit sheds load. See [Policy.Adaptive].
+	Shedding *Shedding `json:"shedding"`
 	// Data has all fields of the message Circuit in types.proto. It is nil without a cluster.
 	Data json.RawMessage `json:"-"`
+}
+
+// Shedding says that a closed circuit admits only a part of the calls.
+type Shedding struct {
+	// Share is the part that it admits, from 0 to 1.
+	Share  float64   `json:"share"`
+	Cause  string    `json:"cause"`
+	Reason string    `json:"reason"`
+	Since  time.Time `json:"since"`
 }
 
 // Totals are the calls of the whole fleet since the circuit was registered.
@@ -125,7 +136,7 @@ func (c *Circuit) prepare(ctx context.Context) error {
 func (c *Circuit) syncView(ctx context.Context, entry func() wantedCircuit) error {
 	client := c.gate.client
 	var refused error
-	err := client.retry(ctx, true, func(node endpoint) *ClusterError {
+	err := client.retry(ctx, true, func(node node) *ClusterError {
 		message := syncRequest{ClusterID: client.clusterID(), Circuits: []wantedCircuit{entry()}}
 		response, err := client.sync(ctx, node, message)
 		if err == nil && len(response.Views) == 1 && response.Views[0].Error != nil {

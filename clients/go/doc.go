@@ -16,6 +16,8 @@ package brama
 //	reporter   sends outcomes, exactly once
 //	registrar  registers missing circuits
 //	network    makes the requests
+//	nodes      has the addresses of the endpoints, and knows which are down
+//	stallMeter measures the time in which the process does not run
 //
 // Locks are taken in this order: Client.declaring or Client.applying, watcher.mu, gate.mu, and
 // then any one other.

@@ -97,6 +97,13 @@ func (e *ClusterError) busy() bool {
 	return e.Status == http.StatusRequestTimeout || e.Status == http.StatusTooManyRequests
 }
 
+// isDown reports whether the connection was refused or reset, or the name has no address. A node
+// that is only silent can still answer.
+func (e *ClusterError) isDown() bool {
+	found := inspect(e.Err)
+	return e.Status == 0 && (e.Reason == reasonNotConnected || e.Reason == reasonUnknown) && !found.timeout && !found.deadline
+}
+
 // temporary reports whether the same request can succeed later, or on another node.
 func (e *ClusterError) temporary() bool {
 	return e.busy() || e.MaybeApplied() || e.Status == http.StatusUnauthorized

@@ -1,9 +1,8 @@
 package brama
 
 import (
+	"cmp"
 	"context"
-	"errors"
-	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -12,10 +11,9 @@ import (
 )
 
 const (
-	maxClassBytes  = 64
-	maxReasonBytes = 1024
-	// Secrets are removed from at most so much of a text.
-	maxTextBytes  = 2 * maxReasonBytes
+	classTimeout = "timeout"
+
+	maxClassBytes = 64
 	maxRetryAfter = 30 * 24 * time.Hour
 )
 
@@ -53,92 +51,69 @@ var statusClasses = func() (classes [600]string) {
 	return classes
 }()
 
-// describe allocates only for the methods of err, and to shorten a very long text.
-func describe(ctx context.Context, err error) failure {
+// describe allocates only for the functions of the program, and to shorten a very long text.
+func (c *Circuit) describe(ctx context.Context, err error, found *findings) failure {
 	if err == nil {
 		return failure{reason: "the call was not successful"}
 	}
-	var found findings
-	found.inspect(err, 0)
-	f := failure{reason: err.Error(), class: found.class, retryAfter: min(max(found.retryAfter, 0), maxRetryAfter)}
-	if len(f.reason) > maxTextBytes {
-		// Only the missing end of the last word could show that it is a password.
-		start := f.reason[:maxTextBytes]
-		f.reason = strings.Clone(start[:max(strings.LastIndexFunc(start, unicode.IsSpace), 0)])
+	client := c.gate.client
+	f := failure{class: found.class, retryAfter: min(max(found.retryAfter, 0), maxRetryAfter)}
+	if f.class == "" {
+		f.class = client.choose(err, c.classify, client.config.Classify)
 	}
-	switch deadline, hasDeadline := ctx.Deadline(); {
-	case f.class != "":
-		f.class = cut(f.class, maxClassBytes)
-	case found.timeout || (hasDeadline && time.Until(deadline) <= 0) || errors.Is(err, context.DeadlineExceeded):
-		f.class = "timeout"
-	case found.status >= 100 && found.status < len(statusClasses):
-		f.class = statusClasses[found.status]
+	if f.class == "" {
+		f.class = found.derivedClass(ctx)
+	}
+	f.class = cut(f.class, maxClassBytes)
+	switch f.reason = client.choose(err, c.reason, client.config.Reason); {
+	case f.reason != "":
+	case client.config.Reasons == ReasonsType:
+		f.reason = cmp.Or(found.typeName, f.class, "error")
 	default:
-		f.class = cut(found.typeName, maxClassBytes)
+		f.reason = found.text
 	}
+	f.reason = firstLine(f.reason)
 	return f
 }
 
-// findings are the first values of each kind in a tree of errors. errors.As would allocate.
-type findings struct {
-	class, typeName string
-	retryAfter      time.Duration
-	timeout         bool
-	status          int
+// choose is the first text that a function of the program returns, or "".
+func (c *Client) choose(err error, ofCircuit, ofClient func(error) string) (text string) {
+	if ofCircuit == nil && ofClient == nil {
+		return ""
+	}
+	defer c.logPanic()
+	if ofCircuit != nil {
+		text = ofCircuit(err)
+	}
+	if text == "" && ofClient != nil {
+		text = ofClient(err)
+	}
+	return text
 }
 
-func (f *findings) inspect(err error, depth int) {
-	if err == nil || depth > 32 {
-		return
+func (f *findings) derivedClass(ctx context.Context) string {
+	switch deadline, hasDeadline := ctx.Deadline(); {
+	case f.timeout || f.deadline || (hasDeadline && time.Until(deadline) <= 0):
+		return classTimeout
+	case f.status >= 100 && f.status < len(statusClasses):
+		return statusClasses[f.status]
 	}
-	if own, ok := err.(*Failure); ok {
-		if f.class == "" {
-			f.class = own.Class
-		}
-		if f.retryAfter == 0 {
-			f.retryAfter = own.RetryAfter
-		}
-	} else if f.typeName == "" {
-		f.typeName = exportedName(err)
-	}
-	if timed, ok := err.(interface{ Timeout() bool }); ok && timed.Timeout() {
-		f.timeout = true
-	}
-	if answer, ok := err.(interface{ StatusCode() int }); ok && f.status == 0 {
-		f.status = answer.StatusCode()
-	} else if answer, ok := err.(interface{ HTTPStatusCode() int }); ok && f.status == 0 {
-		f.status = answer.HTTPStatusCode()
-	}
-	switch wrapper := err.(type) {
-	case interface{ Unwrap() error }:
-		f.inspect(wrapper.Unwrap(), depth+1)
-	case interface{ Unwrap() []error }:
-		for _, inner := range wrapper.Unwrap() {
-			f.inspect(inner, depth+1)
-		}
-	}
+	return cmp.Or(f.grpcClass, f.typeName)
 }
 
-// exportedName is such as "net.OpError". It is "" for the types of errors.New and fmt.Errorf.
-func exportedName(err error) string {
-	qualified := strings.TrimPrefix(reflect.TypeOf(err).String(), "*")
-	_, short, _ := strings.Cut(qualified, ".")
-	if first, _ := utf8.DecodeRuneInString(short); unicode.IsUpper(first) {
-		return qualified
-	}
-	return ""
-}
-
-func publicReason(reason string) string { return cut(withoutSecrets(reason), maxReasonBytes) }
-
-// cut makes valid UTF-8 of at most size bytes, without control characters.
-func cut(text string, size int) string {
-	text = strings.Map(func(r rune) rune {
+// withoutControls also makes valid UTF-8.
+func withoutControls(text string) string {
+	return strings.Map(func(r rune) rune {
 		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
 	}, text)
+}
+
+// cut makes valid UTF-8 of at most size bytes, without control characters.
+func cut(text string, size int) string {
+	text = withoutControls(text)
 	if len(text) <= size {
 		return text
 	}

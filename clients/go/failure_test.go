@@ -2,35 +2,73 @@ package brama
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
 	"unicode/utf8"
 )
 
-func TestReasonsLoseTheirSecrets(t *testing.T) {
-	for text, expected := range map[string]string{
-		`Get "https://me:pw@bank/x?key=1": EOF`:    `Get "https://bank/x": EOF`,
-		"postgres://u:p/w#d@db:5432/shop is down":  "postgres://db:5432/shop is down",
-		"cannot open u:p@ss@tcp(db:3306)/shop":     "cannot open tcp(db:3306)/shop",
-		"host=db password='a b' user=u":            "host=db password=*** user=u",
-		"map[Authorization:[Basic dTpw]]":          "map[Authorization:[Basic ***",
-		`{"api_key": "k"} with Bearer abc.def`:     `{"api_key": ***} with Bearer ***`,
-		"https%3A%2F%2Fu%3Apw%40a%2Fb%3Fk%3D1":     "https://a/b",
-		"http://[::1]:80/a%20b: 100% of me@a.b, ?": "http://[::1]:80/a%20b: 100% of me@a.b, ?",
-		"two\nlines \xff":                          "two lines \uFFFD",
-	} {
-		equal(t, publicReason(text), expected)
+func TestReasonsFollowTheVectors(t *testing.T) {
+	content, err := os.ReadFile("../../tests/conformance/reasons.json")
+	must(t, err)
+	var vectors []struct{ Text, Reason string }
+	must(t, json.Unmarshal(content, &vectors))
+	equal(t, len(vectors) > 50, true)
+	for _, vector := range vectors {
+		if found := publicReason(described(t, Config{}, Settings{}, errors.New(vector.Text)).reason); found != vector.Reason {
+			t.Errorf("%q became %q, expected %q", vector.Text, found, vector.Reason)
+		}
 	}
+	equal(t, publicReason("bad \xff"), "bad \uFFFD")
+}
+
+func described(t *testing.T, config Config, settings Settings, err error) failure {
+	config.Standalone, config.Logger, settings.Name = true, silent, "pay"
+	found := inspect(err)
+	return newClient(t, config).MustCircuit(settings).describe(background, err, &found)
+}
+
+func TestTheProgramChoosesReasonAndClass(t *testing.T) {
+	says := func(text string) func(error) string { return func(error) string { return text } }
+	panics := func(error) string { panic("bang") }
+	ofClient, refused := Config{Classify: says("client"), Reason: says("of the client\nmore")}, &net.OpError{Op: "dial", Err: errBoom}
+	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), failure{reason: "of the client", class: "client"})
+	equal(t, described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), failure{reason: "b", class: "a"})
+	equal(t, described(t, ofClient, Settings{}, &Failure{Class: "own"}).class, "own")
+	equal(t, described(t, Config{Classify: panics, Reason: panics}, Settings{}, refused), failure{reason: "dial: boom", class: "net.OpError"})
+
+	t.Setenv("BRAMA_REASONS", "type")
+	equal(t, described(t, Config{}, Settings{}, fmt.Errorf("secret: %w", refused)).reason, "net.OpError")
+	equal(t, described(t, Config{}, Settings{}, context.DeadlineExceeded).reason, "timeout")
+	equal(t, described(t, Config{}, Settings{}, errBoom).reason, "error")
+	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, errBoom).reason, "boom")
+}
+
+type cycle struct{}
+
+func (cycle) Error() string   { return "cycle" }
+func (cycle) Unwrap() []error { return []error{cycle{}, cycle{}} }
+
+func TestBrokenErrorsFailNoGuard(t *testing.T) {
+	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off}})
+	for _, err := range []error{
+		(*url.Error)(nil), (*Failure)(nil), fmt.Errorf("a: %w", (*url.Error)(nil)), &url.Error{}, cycle{},
+		errors.Join((*net.DNSError)(nil), &RejectedError{}),
+	} {
+		equal(t, circuit.Do(background, func(context.Context) error { return err }) == err, true)
+	}
+	equal(t, status(t, circuit).Totals, Totals{Failures: 5, Ignored: 1})
 }
 
 func TestALongReasonIsCutBetweenCharactersAndBeforeASecret(t *testing.T) {
-	reason := publicReason(describe(background, errors.New(strings.Repeat("żółw 🐢 ", 1000))).reason)
-	equal(t, utf8.ValidString(reason) && len(reason) > 1020 && len(reason) <= 1024, true)
-	equal(t, describe(background, errors.New("to http://me:"+strings.Repeat("1", 3000)+"@bank")).reason, "to")
+	reason := publicReason(described(t, Config{}, Settings{}, errors.New(strings.Repeat("żółw 🐢 ", 1000))).reason)
+	equal(t, utf8.ValidString(reason) && len(reason) > 1015 && len(reason) <= 1024, true)
+	equal(t, described(t, Config{}, Settings{}, errors.New("to http://me:"+strings.Repeat("1", 3000)+"@bank")).reason, "to")
 }
 
 func TestClasses(t *testing.T) {
@@ -41,6 +79,6 @@ func TestClasses(t *testing.T) {
 		"net.OpError": fmt.Errorf("a: %w", &net.OpError{Op: "dial", Err: errBoom}),
 		"my own":      fmt.Errorf("a: %w", &Failure{Err: context.DeadlineExceeded, Class: "my\town"}),
 	} {
-		equal(t, describe(background, err).class, expected)
+		equal(t, described(t, Config{}, Settings{}, err).class, expected)
 	}
 }

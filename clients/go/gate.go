@@ -1,7 +1,6 @@
 package brama
 
 import (
-	"context"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -12,7 +11,8 @@ import (
 const retrySoon = 100 * time.Millisecond
 
 // A gate decides about the calls of one circuit in one process: "Decide" in docs/protocol.md.
-// gate_count.go has the ends of the calls, and gate_sync.go what concerns the cluster.
+// admit.go has the waits of the calls, gate_count.go their ends, and gate_sync.go what concerns
+// the cluster.
 //
 // The first methods of each file take the lock. The others need it held.
 type gate struct {
@@ -25,6 +25,8 @@ type gate struct {
 	rejections    atomic.Uint64
 	// The last pause of the process that the fast paths have taken into account.
 	lastPause atomic.Pointer[pause]
+	// The goroutines that run the function of a probe, or nil.
+	probeGoroutines atomic.Pointer[[]uint64]
 
 	mu sync.Mutex
 	// The grant of ordinary calls.
@@ -49,6 +51,9 @@ type gate struct {
 	outcomes     outcomes
 	timed        timedCalls
 	runs         []run
+	// With report.Rates: the calls of this generation, and when their rate causes the next report.
+	recent       window
+	rateReportAt instant
 	// Outcomes from before this time must not open the circuit.
 	recoveredAt       instant
 	reportNextSuccess bool
@@ -70,72 +75,33 @@ type gate struct {
 	registerAt     instant
 	awaitViewUntil instant
 
-	waiters       int
-	changes       broadcast
-	state         State
-	onStateChange func(name string, from, to State)
-	rejection     *RejectedError
+	changes   broadcast
+	state     State
+	listeners []listener
+	rejection *RejectedError
 }
 
-// A grant says under which terms calls were admitted. It never changes. Each probe has its own.
+// A grant says under which terms calls were admitted. They never change. Each probe has its own.
 type grant struct {
 	generation int64
 	// Calls of an earlier epoch count in the totals only. See beginEpoch.
 	epoch  uint64
 	permit string
+	// It belongs to a probe that has not ended.
+	probing atomic.Bool
 }
 
-// A ticket stands for one admitted call.
-type ticket struct {
-	*grant
-	timer timerID
+func newProbe(generation int64, epoch uint64, permit string) *grant {
+	probe := &grant{generation: generation, epoch: epoch, permit: permit}
+	probe.probing.Store(true)
+	return probe
 }
 
 func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
 		client: client, name: circuit, registration: declared,
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
-		holdUntil: never, state: StateClosed, settledPause: client.timekeeper.lastPause.Load(),
-	}
-}
-
-// admit waits for at most AcquireTimeout. Its error is a *RejectedError, or that of ctx.
-func (g *gate) admit(ctx context.Context) (ticket, error) {
-	now := clock()
-	if g.client.timekeeper.pauseBefore(now) != g.lastPause.Load() {
-		g.update(func(instant) {})
-	}
-	if current := g.fast.Load(); current != nil {
-		return ticket{grant: current}, nil
-	} else if rejection := g.fastRejection.Load(); rejection != nil {
-		g.rejections.Add(1)
-		return ticket{}, rejection
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.quiet != nil {
-		return g.start(g.quiet, now), nil
-	}
-	defer g.returnUnusedPermit()
-	deadline := now.add(g.client.config.AcquireTimeout)
-	for {
-		granted, waitUntil := g.decide(now, deadline)
-		if granted != nil {
-			return g.start(granted, now), nil
-		} else if waitUntil == 0 {
-			g.rejections.Add(1)
-			return ticket{}, g.rejection
-		}
-		changed := g.changes.channel()
-		g.waiters++
-		g.mu.Unlock()
-		sleep(ctx, waitUntil.since(now), changed)
-		g.mu.Lock()
-		g.waiters--
-		if err := ctx.Err(); err != nil {
-			return ticket{}, err
-		}
-		now = clock()
+		holdUntil: never, state: StateClosed, settledPause: client.stalls.lastPause.Load(),
 	}
 }
 
@@ -148,22 +114,22 @@ func (g *gate) currentState() State {
 
 // decide returns a grant, or the time until which the call waits for a change, or neither after
 // it has set g.rejection.
-func (g *gate) decide(now, deadline instant) (*grant, instant) {
+func (g *gate) decide(now instant, limits waitLimits) (*grant, instant) {
 	v := &g.view
 	if v.missing() && now < g.offlineAt {
-		if until := min(deadline, g.awaitRegistration(now)); now < until {
+		if until := min(limits.view, g.awaitRegistration(now)); now < until {
 			return nil, until
 		}
 	}
-	if until := min(deadline, g.staleUntil, g.offlineAt); now < until {
+	if until := min(limits.view, g.staleUntil, g.offlineAt); now < until {
 		return nil, until
 	}
 	g.refresh(now)
 	switch {
 	case g.breaker != nil:
 		return g.decideLocally(now)
-	case g.holdUntil != never && now < deadline:
-		return nil, min(deadline, g.holdUntil)
+	case g.holdUntil != never && now < limits.hold:
+		return nil, min(limits.hold, g.holdUntil)
 	case g.holdUntil != never:
 		return g.reject(g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
@@ -172,7 +138,9 @@ func (g *gate) decide(now, deadline instant) (*grant, instant) {
 		}
 		return nil, 0
 	case v.admit == admitAsk:
-		return g.decideProbe(now, deadline)
+		return g.decideProbe(now, limits.permit)
+	case v.shedding != nil && rand.Float64() >= v.shedding.Share:
+		return g.reject(v.shedding.Reason, retryHint{pause: retrySoon})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
 		return g.reject("the circuit has just closed", retryHint{pause: retrySoon})
 	}
@@ -185,11 +153,12 @@ func (g *gate) decideProbe(now, deadline instant) (*grant, instant) {
 		g.changes.send()
 		return permit, 0
 	}
+	// A call without time to wait asks, too: the next one takes the permit.
+	if now >= g.askAt && !g.acquiring {
+		g.acquiring = g.client.spawn(g.acquire)
+	}
 	if now < g.askAt || now >= deadline {
 		return g.reject(g.view.reason, retryHint{g.askAt, retrySoon})
-	}
-	if !g.acquiring {
-		g.acquiring = g.client.spawn(g.acquire)
 	}
 	return nil, deadline
 }
@@ -197,7 +166,8 @@ func (g *gate) decideProbe(now, deadline instant) (*grant, instant) {
 func (g *gate) decideLocally(now instant) (*grant, instant) {
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == UnreachableReject:
-		return g.reject("the cluster does not decide about this circuit now", retryHint{pause: time.Second})
+		// A call that cannot wait for the first view is rejected before the state is known.
+		return g.rejectIn(StateOpen, "the cluster does not decide about this circuit now", retryHint{pause: time.Second})
 	case choice == UnreachableAllow || b.state == StateClosed:
 		return g.current, 0
 	case b.state == StateOpen:
@@ -205,7 +175,7 @@ func (g *gate) decideLocally(now instant) (*grant, instant) {
 	case b.probe != nil:
 		return g.reject(b.reason, retryHint{pause: retrySoon})
 	default:
-		b.probe, b.retryAt = &grant{epoch: g.current.epoch}, now.add(localProbeTimeout)
+		b.probe, b.retryAt = newProbe(0, g.current.epoch, ""), now.add(localProbeTimeout)
 		return b.probe, 0
 	}
 }
@@ -217,21 +187,16 @@ func (g *gate) localChoice() Unreachable {
 	return g.client.config.OnUnreachable
 }
 
-// reject allocates only if the error differs from the last one.
 func (g *gate) reject(reason string, retry retryHint) (*grant, instant) {
-	if last := g.rejection; last == nil || last.State != g.state || last.Reason != reason || last.retry != retry {
-		g.rejection = &RejectedError{g.name.Identifier, g.name.Scope, g.state, reason, retry}
-	}
-	return nil, 0
+	return g.rejectIn(g.state, reason, retry)
 }
 
-func (g *gate) start(granted *grant, now instant) ticket {
-	if g.view.slow == 0 {
-		return ticket{grant: granted}
+// rejectIn allocates only if the error differs from the last one.
+func (g *gate) rejectIn(state State, reason string, retry retryHint) (*grant, instant) {
+	if last := g.rejection; last == nil || last.State != state || last.Reason != reason || last.retry != retry {
+		g.rejection = &RejectedError{g.name.Identifier, g.name.Scope, state, reason, retry}
 	}
-	slowAt := now.add(g.view.slow)
-	g.checkSlowCallsAt(slowAt)
-	return ticket{granted, g.timed.start(granted, slowAt)}
+	return nil, 0
 }
 
 // refresh derives from the other fields and the time: the breaker, the state and the fast paths.
@@ -240,7 +205,7 @@ func (g *gate) refresh(now instant) {
 	v, b := &g.view, g.breaker
 	state, reason := v.state, v.reason
 	steady := v.admit == admitAll && g.offlineAt == never && g.holdUntil == never &&
-		now >= max(v.rampUntil, g.staleUntil)
+		now >= max(v.rampUntil, g.staleUntil) && v.shedding == nil
 	if b != nil {
 		switch g.localChoice() {
 		case UnreachableLocal:
@@ -252,8 +217,8 @@ func (g *gate) refresh(now instant) {
 		}
 		steady = state == StateClosed && now >= g.offlineAt
 	}
-	// Without a view, a call waits for the cluster. So the state is not known yet.
-	if state != g.state && (!v.missing() || g.decidesWithoutView(now)) {
+	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
+	if state != g.state && (!v.missing() || g.decidesWithoutView(now) || b.state != StateClosed) {
 		g.client.announce(g, g.state, state, reason)
 		g.state = state
 	}
@@ -272,7 +237,7 @@ func (g *gate) refresh(now instant) {
 		g.lastPause.Store(g.settledPause)
 	}
 	g.quiet = nil
-	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) {
+	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) && !g.isFailing(now) {
 		g.quiet = g.current
 	}
 	g.share = 0
@@ -287,7 +252,7 @@ func (g *gate) refresh(now instant) {
 }
 
 func (g *gate) decidesWithoutView(now instant) bool {
-	return now >= g.offlineAt || g.unregistered || now < g.registerAt ||
+	return now >= g.offlineAt || g.unregistered || now < g.registerAt || g.client.nodes.unreachable.Load() ||
 		(g.awaitViewUntil != 0 && now >= g.awaitViewUntil)
 }
 

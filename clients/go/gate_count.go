@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// While the calls of this process reach the failure rate, their reports have this gap.
+const rateReportGap = 100 * time.Millisecond
+
 // A run is the consecutive failures of this process for one count of the hold.
 type run struct {
 	rule     string // A class with a rule of its own, or "" for all other failures.
@@ -13,18 +16,26 @@ type run struct {
 	unpicked uint64
 }
 
-// end counts the end of a call.
-func (g *gate) end(t ticket, o outcome) {
+// end counts the end of a call, and returns as what.
+func (g *gate) end(t *ticket, o outcome) kind {
 	var now instant
-	if t.timer.serial != 0 {
+	var stalled time.Duration
+	if t.timer.serial != 0 || o.class == classTimeout {
 		now = clock()
+		stalled = g.client.stalls.before(now)
+	}
+	if o.class == classTimeout && t.hasLostTime(now, stalled) {
+		o = outcome{kind: ignored}
+	}
+	if t.probing.Load() {
+		t.probing.Store(false)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	becomesSlow := false
 	if t.timer.serial != 0 {
 		slowAt, running := g.timed.stop(t.timer)
-		becomesSlow = running && now >= slowAt
+		becomesSlow = running && now.add(-stalled) >= slowAt
 		o.wasSlow = becomesSlow || !running
 	}
 	draw := 0.0
@@ -35,7 +46,7 @@ func (g *gate) end(t ticket, o outcome) {
 		if g.successes++; g.successes == 1 {
 			g.successesSince = clock()
 		}
-		return
+		return succeeded
 	}
 
 	now = clock()
@@ -49,13 +60,28 @@ func (g *gate) end(t ticket, o outcome) {
 		if b := g.breaker; b != nil && b.probe == t.grant {
 			b.probe = nil
 		}
-		if !o.wasSlow {
+		if o.kind = ignored; !o.wasSlow {
 			g.record(t.grant, &outcome{kind: ignored}, 1, now)
 		}
 	case !o.wasSlow || t.permit == "":
 		g.countResult(t.grant, &o, draw, now)
 	}
 	g.refresh(now)
+	return o.kind
+}
+
+// stopTiming makes sure that a call which is not slow yet does not become so.
+func (g *gate) stopTiming(t *ticket) {
+	if t.timer.serial == 0 {
+		return
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := clock()
+	if call := &g.timed.slots[t.timer.slot]; call.serial == t.timer.serial && now.add(-g.client.stalls.before(now)) < call.slowAt {
+		g.timed.stop(t.timer)
+		t.timer = timerID{}
+	}
 }
 
 // countSlowCalls counts the running calls that have passed their limit.
@@ -64,12 +90,13 @@ func (g *gate) countSlowCalls() {
 	defer g.mu.Unlock()
 	now, next := clock(), never
 	g.settle(now)
+	stalled := g.client.stalls.before(now)
 	for slot, call := range g.timed.slots {
-		if call.serial != 0 && call.slowAt <= now {
+		if slowAt := call.slowAt.add(stalled); call.serial != 0 && slowAt <= now {
 			g.timed.stop(timerID{slot, call.serial})
 			g.countSlow(call.grant, now)
 		} else if call.serial != 0 {
-			next = min(next, call.slowAt)
+			next = min(next, slowAt)
 		}
 	}
 	if g.timed.checkAt = 0; next != never {
@@ -129,9 +156,26 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 		g.reportNextSuccess, g.runs = false, g.runs[:0]
 	}
 	rules := &g.view.offline
-	if b != nil && b.state == StateClosed && rules.rate > 0 && b.reachesRate(isFailure, rules, now) {
-		b.open("too many calls fail", now.add(rules.open))
+	if b != nil && b.state == StateClosed && rules.rate > 0 {
+		if b.window.add(o.kind, 1, rules, now); b.window.reachesRate(rules, now) {
+			b.open("too many calls fail", now.add(rules.open))
+		}
 	}
+	// With a later rateReportAt, a report is planned already.
+	if g.watchesRate() && now >= g.rateReportAt && g.recent.reachesRate(rules, now) {
+		g.rateReportAt = max(now, g.rateReportAt.add(rateReportGap))
+		reporter.reportRateAt(g, g.rateReportAt)
+	}
+}
+
+func (g *gate) watchesRate() bool { return g.report.Rates && g.view.offline.rate > 0 }
+
+// isFailing reports whether a success can be the call that the rate of this process still needs.
+func (g *gate) isFailing(now instant) (failing bool) {
+	if g.watchesRate() {
+		failing, _ = g.recent.judge(&g.view.offline, now)
+	}
+	return failing
 }
 
 // isOrdinary reports whether the call counts for the rules of the current generation.
@@ -142,7 +186,8 @@ func (g *gate) isOrdinary(granted *grant) bool {
 
 // isOldProbe reports whether the call must only return its permit.
 func (g *gate) isOldProbe(granted *grant) bool {
-	return granted.permit != "" && granted.epoch != g.current.epoch
+	isProbe := granted.permit != "" || (g.breaker != nil && g.breaker.probe == granted)
+	return isProbe && granted.epoch != g.current.epoch
 }
 
 func (g *gate) ruleOf(o *outcome) string {
@@ -203,12 +248,12 @@ func (g *gate) endLocalProbe(o *outcome, now instant) {
 }
 
 // beginEpoch makes all calls so far count in the totals only, also those that still run. Their
-// failures say nothing about the present: the dependency has recovered, the process was
-// suspended, or the cluster was replaced.
+// failures say nothing about the present: the dependency has recovered, or the cluster was
+// replaced.
 func (g *gate) beginEpoch(now instant) {
 	g.settleSuccesses()
 	g.current = &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
-	g.recoveredAt, g.runs = now, g.runs[:0]
+	g.recoveredAt, g.runs, g.recent = now, g.runs[:0], window{}
 	g.outcomes.expire(never)
 }
 
@@ -216,7 +261,7 @@ func (g *gate) beginEpoch(now instant) {
 func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *item {
 	w, reporter := &g.outcomes, g.client.reporter
 	if g.isOldProbe(granted) {
-		granted, o = &grant{granted.generation, g.current.epoch, granted.permit}, &outcome{kind: ignored}
+		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome{kind: ignored}
 	}
 	// Late calls between current ones would use up the items.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
@@ -235,6 +280,9 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 			w.period.began = now
 		}
 		w.period.count(o, count, g.report.Order)
+		if o.kind <= failed && g.watchesRate() {
+			g.recent.add(o.kind, count, &g.view.offline, now)
+		}
 		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.calls() >= limit {
 			reporter.hurry(g, regular)
 		}
@@ -248,12 +296,14 @@ func (g *gate) settle(now instant) {
 	if g.rejections.Load() > 0 {
 		g.outcomes.old.calls.add(rejected, g.rejections.Swap(0))
 	}
-	if p := g.client.timekeeper.pauseBefore(now); p != g.settledPause {
-		if g.settledPause = p; p.length > g.maxAge() {
+	if p := g.client.stalls.pauseBefore(now); p != g.settledPause {
+		// The calls that run now count in the totals only. Those that have ended stay as they are.
+		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
+		if !g.client.alone.Load() {
 			g.staleUntil = now.add(g.client.config.AcquireTimeout)
-			g.beginEpoch(now)
 			g.endHold()
 		}
+		g.refresh(now)
 	}
 	g.outcomes.expire(g.oldBefore(now))
 }

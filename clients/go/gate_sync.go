@@ -14,6 +14,8 @@ type registration struct {
 	policy   Policy
 	metadata map[string]string
 	encoded  json.RawMessage
+	// The options that the local breaker lacks.
+	clusterOnly []string
 }
 
 // update runs change with the lock held and the outcomes settled. Then calls decide again.
@@ -58,6 +60,19 @@ func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
 	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
 	g.refresh(now)
 	return items, g.report.limit(forever)
+}
+
+// discard removes all outcomes, and returns their number.
+func (g *gate) discard() uint64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.settle(clock())
+	count := g.outcomes.old.calls.total()
+	for index := range g.outcomes.items {
+		count += g.outcomes.items[index].calls.total()
+	}
+	g.outcomes = outcomes{}
+	return count
 }
 
 // age gives generation 0 to the items of a batch that have become old.
@@ -139,6 +154,7 @@ func (g *gate) replaceView(v view, now instant) {
 	}
 	if isNew {
 		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
+		g.recent = window{}
 	}
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
 		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))
@@ -146,7 +162,9 @@ func (g *gate) replaceView(v view, now instant) {
 	if g.view = v; !v.missing() {
 		g.seen = v.revision
 	}
-	g.returnUnusedPermit()
+	if g.permit != nil && g.permit.generation != v.generation {
+		g.returnPermit()
+	}
 }
 
 func (g *gate) obey(s *suspension, now instant) {

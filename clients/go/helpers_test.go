@@ -97,7 +97,10 @@ func reservePort(offsets ...int) (first int, release func()) {
 			address := fmt.Sprintf("127.0.0.1:%d", first+offset)
 			if mark, err := net.ListenPacket("udp", address); err == nil {
 				marks = append(marks, mark)
-				if trial, err := net.Listen("tcp", address); err == nil && trial.Close() == nil {
+				// A trial listener could live on in a child that another goroutine starts.
+				if trial, err := net.Dial("tcp", address); err == nil {
+					trial.Close()
+				} else {
 					free++
 				}
 			}
@@ -161,6 +164,22 @@ func connected(t testing.TB, settings Settings) *Circuit {
 		return circuit.gate.streamed && circuit.gate.offlineAt == never
 	})
 	return circuit
+}
+
+// stall lets the client find its clock as after SIGSTOP and SIGCONT.
+func stall(circuit *Circuit, length time.Duration) {
+	meter := &circuit.gate.client.stalls
+	meter.mu.Lock()
+	defer meter.mu.Unlock()
+	meter.lastTick.Add(-int64(length))
+}
+
+// muteConfig names a node that accepts connections and never answers.
+func muteConfig(t testing.TB) Config {
+	mute, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { mute.Close() })
+	return Config{Endpoints: []string{mute.Addr().String()}, Timeout: 50 * time.Millisecond, Logger: silent}
 }
 
 func succeed(context.Context) error { return nil }

@@ -30,7 +30,7 @@ type network struct {
 
 	mu sync.Mutex
 	// It is nil after close.
-	idle map[endpoint][]*connection
+	idle map[node][]*connection
 	// These serve while a file is being replaced.
 	lastToken string
 	lastTLS   *tls.Config
@@ -53,7 +53,9 @@ type request struct {
 }
 
 // exchange makes one attempt, and decodes the response into answer.
-func (n *network) exchange(ctx context.Context, node endpoint, r request, answer any) *ClusterError {
+func (n *network) exchange(ctx context.Context, node node, r request, answer any) (failed *ClusterError) {
+	began := clock()
+	defer func() { n.client.noteAttempt(ctx, node, began, failed) }()
 	// A node can have closed an idle connection, which only the next request shows.
 	if conn := n.takeIdle(node, r); conn != nil {
 		err := n.exchangeOn(ctx, conn, node, r, answer)
@@ -68,7 +70,7 @@ func (n *network) exchange(ctx context.Context, node endpoint, r request, answer
 	return n.exchangeAnew(ctx, node, r, answer)
 }
 
-func (n *network) exchangeAnew(ctx context.Context, node endpoint, r request, answer any) *ClusterError {
+func (n *network) exchangeAnew(ctx context.Context, node node, r request, answer any) *ClusterError {
 	conn, err := n.dial(ctx, node)
 	if err != nil {
 		return err
@@ -76,7 +78,7 @@ func (n *network) exchangeAnew(ctx context.Context, node endpoint, r request, an
 	return n.exchangeOn(ctx, conn, node, r, answer)
 }
 
-func (n *network) exchangeOn(ctx context.Context, conn *connection, node endpoint, r request, answer any) *ClusterError {
+func (n *network) exchangeOn(ctx context.Context, conn *connection, node node, r request, answer any) *ClusterError {
 	release := conn.closeWith(ctx)
 	response, err := n.send(conn, node, r)
 	var body []byte
@@ -100,7 +102,7 @@ func (n *network) exchangeOn(ctx context.Context, conn *connection, node endpoin
 	return nil
 }
 
-func (n *network) send(conn *connection, node endpoint, r request) (*http.Response, error) {
+func (n *network) send(conn *connection, node node, r request) (*http.Response, error) {
 	message, err := http.NewRequest(r.method, "http://"+node.address+r.path, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, err
@@ -115,11 +117,20 @@ func (n *network) send(conn *connection, node endpoint, r request) (*http.Respon
 	if err := message.Write(conn); err != nil {
 		return nil, err
 	}
-	return http.ReadResponse(conn.reader, message)
+	for {
+		// A proxy can send answers such as 103 Early Hints first.
+		response, err := http.ReadResponse(conn.reader, message)
+		if err != nil || response.StatusCode/100 != 1 {
+			return response, err
+		}
+	}
 }
 
-func (n *network) dial(ctx context.Context, node endpoint) (*connection, *ClusterError) {
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", node.address)
+func (n *network) dial(ctx context.Context, node node) (*connection, *ClusterError) {
+	if node.socket == "" {
+		return nil, &ClusterError{Node: node.address, Reason: reasonNotConnected, Err: n.client.nodes.lookupError(node)}
+	}
+	socket, err := new(net.Dialer).DialContext(ctx, "tcp", node.socket)
 	if err != nil {
 		return nil, &ClusterError{Node: node.address, Reason: reasonNotConnected, Err: err}
 	}
@@ -134,7 +145,7 @@ func (n *network) dial(ctx context.Context, node endpoint) (*connection, *Cluste
 	return conn, nil
 }
 
-func (n *network) handshake(ctx context.Context, socket net.Conn, node endpoint) (net.Conn, error) {
+func (n *network) handshake(ctx context.Context, socket net.Conn, node node) (net.Conn, error) {
 	config, err := n.client.config.readTLS()
 	n.mu.Lock()
 	n.lastTLS = cmp.Or(config, n.lastTLS)
@@ -161,7 +172,7 @@ func (n *network) token() string {
 	return n.lastToken
 }
 
-func (n *network) takeIdle(node endpoint, r request) *connection {
+func (n *network) takeIdle(node node, r request) *connection {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for r.repeatable && len(n.idle[node]) > 0 {
@@ -175,7 +186,7 @@ func (n *network) takeIdle(node endpoint, r request) *connection {
 	return nil
 }
 
-func (n *network) keepIdle(node endpoint, conn *connection) {
+func (n *network) keepIdle(node node, conn *connection) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.idle == nil || len(n.idle[node]) >= idlePerNode {
@@ -183,6 +194,15 @@ func (n *network) keepIdle(node endpoint, conn *connection) {
 		return
 	}
 	conn.usedAt, n.idle[node] = clock(), append(n.idle[node], conn)
+	// The addresses of a name change, and no request would come for the old ones.
+	for other, idle := range n.idle {
+		if len(idle) == 0 || conn.usedAt.since(idle[len(idle)-1].usedAt) >= idleLimit {
+			for _, old := range idle {
+				old.close()
+			}
+			delete(n.idle, other)
+		}
+	}
 }
 
 func (n *network) close() {
@@ -217,7 +237,7 @@ func (c *connection) closeWith(ctx context.Context) (release func() bool) {
 }
 
 // broken is the error of a request that was perhaps sent, and has no valid answer.
-func broken(node endpoint, cause error) *ClusterError {
+func broken(node node, cause error) *ClusterError {
 	if errors.Is(cause, os.ErrDeadlineExceeded) {
 		cause = fmt.Errorf("the node is silent: %w", cause)
 	}
@@ -225,13 +245,17 @@ func broken(node endpoint, cause error) *ClusterError {
 }
 
 // refusal reads an error as in RFC 9457. The status of a stream's error is only in its body.
-func refusal(node endpoint, status int, body []byte) *ClusterError {
+func refusal(node node, status int, body []byte) *ClusterError {
 	var problem struct {
 		Reason, Detail string
 		Status         int
 	}
-	_ = json.Unmarshal(body, &problem) // The answer of a proxy can be anything.
+	isJSON := json.Unmarshal(body, &problem) == nil
 	status = cmp.Or(status, problem.Status, http.StatusServiceUnavailable)
 	detail := cmp.Or(problem.Detail, fmt.Sprintf("%d %s", status, http.StatusText(status)))
+	// A node with TLS refuses in plain text. The answer of a proxy can be anything.
+	if text := bytes.TrimSpace(body); !isJSON && len(text) > 0 && text[0] != '<' {
+		detail += ": " + cut(publicReason(string(text)), 300)
+	}
 	return &ClusterError{Node: node.address, Reason: problem.Reason, Status: status, Err: errors.New(detail)}
 }

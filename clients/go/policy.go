@@ -3,6 +3,7 @@ package brama
 import (
 	"cmp"
 	"math"
+	"slices"
 	"time"
 )
 
@@ -76,6 +77,8 @@ type Policy struct {
 	RampMin float64
 	// HonorRetryAfter lets a failure with a RetryAfter open the circuit for that time (off).
 	HonorRetryAfter Switch
+	// Adaptive sheds load by the results of the whole fleet, instead of opening for all.
+	Adaptive Switch
 }
 
 // encode is the message Policy of types.proto.
@@ -102,6 +105,7 @@ func (p Policy) encode() (object, error) {
 	e.choice("expiry_strategy", p.ProgressiveExpiry, "progressive", "fixed")
 	e.choice("slow_as_failure", p.SlowAsFailure, true, false)
 	e.choice("honor_retry_after", p.HonorRetryAfter, true, false)
+	e.choice("adaptive", p.Adaptive, true, false)
 	setOption(&e, "expiry", p.Expiry, p.Expiry >= time.Millisecond, object{"ms": p.Expiry.Milliseconds()},
 		object{"never": true}, durationRule)
 	setOption(&e, "window", p.Window, p.Window >= time.Millisecond, object{"ms": p.Window.Milliseconds()},
@@ -185,6 +189,25 @@ func (p Policy) offlineRules(rules offlineRules) offlineRules {
 		rules.open = forever
 	}
 	return rules
+}
+
+// clusterOnly are the encoded options that the local breaker lacks, unless they are off.
+func (p Policy) clusterOnly(encoded object) (options []string) {
+	for option, value := range encoded {
+		switch option {
+		case "max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes":
+		case "window":
+			if p.WindowCalls != 0 {
+				options = append(options, "window_calls")
+			}
+		default:
+			if value != 0 && value != false && value != "fixed" {
+				options = append(options, option)
+			}
+		}
+	}
+	slices.Sort(options)
+	return options
 }
 
 func (p Policy) classRules() map[string]classRule {

@@ -10,13 +10,15 @@ const (
 	maxAcquiring = 16
 	// The shortest pause after a request that has brought no permit.
 	minAskPause = 20 * time.Millisecond
+	// A permit waits so long for a call. Meanwhile no other process can use it.
+	permitPatience = time.Second
 )
 
 // acquire asks for one permit: "Probes" in docs/protocol.md. It has a goroutine of its own, since
 // the answer is needed also if the caller has left.
-func (g *gate) acquire(ctx context.Context) {
+func (g *gate) acquire(life context.Context) {
 	c, id := g.client, randomID()
-	ctx, cancel := context.WithTimeout(ctx, c.config.AcquireTimeout)
+	ctx, cancel := context.WithTimeout(life, c.config.AcquireTimeout)
 	defer cancel()
 	var result permitResult
 	unsure := false
@@ -27,19 +29,38 @@ func (g *gate) acquire(ctx context.Context) {
 	case <-ctx.Done():
 	}
 
+	var permit *grant
+	var taken <-chan struct{}
 	g.update(func(now instant) {
 		answer, wait := result.Answer, minAskPause
 		switch {
 		case answer != nil && answer.Admitted:
-			g.permit, wait = &grant{answer.Generation, g.current.epoch, answer.PermitID}, 0
-			g.returnUnusedPermit()
+			permit, wait = newProbe(answer.Generation, g.current.epoch, answer.PermitID), 0
+			permit.probing.Store(answer.PermitID != "")
+			if g.permit = permit; permit.generation != g.current.generation || g.view.admit != admitAsk {
+				g.returnPermit()
+			}
 		case answer != nil && answer.Generation == g.current.generation:
 			wait = max(wait, result.Pause.duration())
 		case answer == nil && unsure:
-			g.record(&grant{noGeneration, g.current.epoch, id}, &outcome{kind: ignored}, 1, now)
+			g.record(&grant{generation: noGeneration, epoch: g.current.epoch, permit: id}, &outcome{kind: ignored}, 1, now)
 		}
 		g.acquiring, g.askAt = false, now.add(wait)
 	})
+
+	// If the caller has left, the next one can take the permit. Otherwise calls with deadlines
+	// that are short beside a round trip would never probe.
+	for until := clock().add(permitPatience); permit != nil; sleep(life, until.since(clock()), taken) {
+		g.mu.Lock()
+		if g.permit == permit && (clock() >= until || life.Err() != nil) {
+			g.returnPermit()
+		}
+		if taken = g.changes.channel(); g.permit != permit {
+			g.mu.Unlock()
+			return
+		}
+		g.mu.Unlock()
+	}
 }
 
 // requestPermit also reports whether an attempt without an answer can have taken a permit.
@@ -48,7 +69,7 @@ func (c *Client) requestPermit(ctx context.Context, g *gate, id string) (result 
 		ClusterID: c.clusterID(), Circuits: []wantedCircuit{g.wanted()}, Acquire: []acquireRequest{{g.name, id}},
 	}
 	for route := c.route(); ctx.Err() == nil; {
-		response, err := c.sync(ctx, route.node(), request)
+		response, err := c.sync(ctx, route.node(ctx), request)
 		if err == nil {
 			result = response.Permits[0]
 			return result, unsure || (result.Error != nil && result.Error.Reason == reasonUnknown)
@@ -62,13 +83,23 @@ func (c *Client) requestPermit(ctx context.Context, g *gate, id string) (result 
 	return result, unsure
 }
 
-// returnUnusedPermit needs the lock.
-func (g *gate) returnUnusedPermit() {
-	permit := g.permit
-	if permit == nil || (g.waiters > 0 && permit.generation == g.current.generation) {
-		return
+// giveUpPermit waits for the answer to a request for a permit, and returns an unused one.
+func (g *gate) giveUpPermit(ctx context.Context) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for askAt := g.askAt; g.acquiring && g.askAt == askAt && ctx.Err() == nil; {
+		changed := g.changes.channel()
+		g.mu.Unlock()
+		sleep(ctx, forever, changed)
+		g.mu.Lock()
 	}
-	if g.permit = nil; permit.permit != "" {
+	g.returnPermit()
+}
+
+// returnPermit needs the lock.
+func (g *gate) returnPermit() {
+	permit := g.permit
+	if g.permit = nil; permit != nil && permit.permit != "" {
 		now := clock()
 		g.settle(now)
 		g.record(permit, &outcome{kind: ignored}, 1, now)

@@ -44,7 +44,7 @@ func (r *registrar) registerSome(ctx context.Context) bool {
 		if len(gates) == 0 {
 			return false
 		}
-		_, err := c.sync(ctx, route.node(), syncRequest{ClusterID: c.clusterID(), Circuits: entries})
+		_, err := c.sync(ctx, route.node(ctx), syncRequest{ClusterID: c.clusterID(), Circuits: entries})
 		if err != nil && err.temporary() {
 			route.next(ctx, err)
 			continue

@@ -29,12 +29,16 @@ const (
 
 // The reporter sends outcomes exactly once: "Report" in docs/protocol.md.
 type reporter struct {
-	client  *Client
-	wake    signal
+	client *Client
+	wake   signal
+	// A flush ends the pause between two rounds of attempts.
+	retry   signal
 	dropped atomic.Uint64
 
-	mu        sync.Mutex
-	due       map[*gate]urgency
+	mu  sync.Mutex
+	due map[*gate]urgency
+	// The times of the reports that the rates of this process cause.
+	planned   map[*gate]instant
 	isUrgent  bool
 	regularAt instant
 	earlyAt   instant
@@ -56,8 +60,8 @@ type batch struct {
 
 func newReporter(c *Client) *reporter {
 	return &reporter{
-		client: c, wake: newSignal(), due: map[*gate]urgency{}, session: session{randomID(), 1},
-		regularAt: clock().add(jitter(c.config.ReportInterval, 0, 1)),
+		client: c, wake: newSignal(), retry: newSignal(), due: map[*gate]urgency{}, planned: map[*gate]instant{},
+		session: session{randomID(), 1}, regularAt: clock().add(jitter(c.config.ReportInterval, 0, 1)),
 	}
 }
 
@@ -66,6 +70,16 @@ func (r *reporter) hurry(g *gate, why urgency) {
 	defer r.mu.Unlock()
 	if before := r.due[g]; before&why == 0 {
 		r.due[g], r.isUrgent = before|why, r.isUrgent || why == urgent
+		r.wake.send()
+	}
+}
+
+// reportRateAt sends a regular report of g at that time.
+func (r *reporter) reportRateAt(g *gate, at instant) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if _, isPlanned := r.planned[g]; !isPlanned {
+		r.planned[g] = at
 		r.wake.send()
 	}
 }
@@ -98,6 +112,7 @@ func (r *reporter) flush(ctx context.Context) error {
 	defer r.mu.Unlock()
 	r.flushes++
 	r.wake.send()
+	r.retry.send()
 	for wanted := r.flushes; r.flushed < wanted; {
 		if ctx.Err() != nil {
 			return fmt.Errorf("brama: the cluster has not acknowledged all outcomes: %w", context.Cause(ctx))
@@ -119,13 +134,31 @@ func (r *reporter) run(ctx context.Context) {
 			sleep(ctx, wait, r.wake)
 		}
 	}
+	r.dropWaiting(r.client.allGates()...)
+}
+
+// dropWaiting gives up the outcomes that a closed client has of these gates.
+func (r *reporter) dropWaiting(gates ...*gate) (count uint64) {
+	for _, g := range gates {
+		count += g.discard()
+	}
+	r.dropped.Add(count)
+	return count
 }
 
 // step sends what is due, or returns the time until something is.
 func (r *reporter) step(ctx context.Context) time.Duration {
 	r.mu.Lock()
 	now, flushes := clock(), r.flushes
-	isFlush := flushes > r.flushed
+	isFlush, plannedAt := flushes > r.flushed, never
+	for g, at := range r.planned {
+		if at <= now {
+			r.due[g], r.isUrgent = r.due[g]|urgent|regular, true
+			delete(r.planned, g)
+		} else {
+			plannedAt = min(plannedAt, at)
+		}
+	}
 	canWait, next := !isFlush && !r.isUrgent, r.regularAt
 	if len(r.due) > 0 {
 		next = min(next, r.earlyAt)
@@ -135,7 +168,7 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 	}
 	if now < next && !isFlush {
 		r.mu.Unlock()
-		return next.since(now)
+		return min(next, plannedAt).since(now)
 	}
 	isRegular, due := isFlush || now >= r.regularAt, r.due
 	r.due, r.isUrgent = map[*gate]urgency{}, false
@@ -207,7 +240,8 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 	c, giveUpAt, stamp := r.client, never, r.session
 	b.request.Session = &stamp
 	var cause error = ErrClosed
-	for route := c.route(); ctx.Err() == nil && clock() < giveUpAt; {
+	route := c.route()
+	for route.wake = r.retry; ctx.Err() == nil && clock() < giveUpAt; {
 		b.request.Circuits = b.request.Circuits[:0]
 		for index, g := range b.gates {
 			if items := b.items[index]; len(items) > 0 {
@@ -216,12 +250,12 @@ func (r *reporter) deliver(ctx context.Context, b *batch) {
 			}
 		}
 		sentAt := clock()
-		response, err := c.sync(ctx, route.node(), b.request)
+		response, err := c.sync(ctx, route.node(ctx), b.request)
 		if err == nil {
 			r.setSession(session{stamp.ID, stamp.Sequence + 1})
 			for index, result := range response.Results {
 				if result.Error != nil {
-					r.drop(b.request.Items[index:index+1], result.Error.from(route.node()))
+					r.drop(b.request.Items[index:index+1], result.Error.from(route.current))
 				}
 			}
 			return
@@ -257,5 +291,8 @@ func (r *reporter) drop(items []*reportItem, cause error) {
 		count += i.Summary.total()
 	}
 	r.dropped.Add(count)
-	r.client.warn("outcomes are dropped", "count", count, "error", cause)
+	// Close logs its sum.
+	if r.client.ctx.Err() == nil {
+		r.client.warn("outcomes are dropped", "count", count, "error", cause)
+	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // sync makes one attempt of a Sync, and applies the views of the response.
-func (c *Client) sync(ctx context.Context, node endpoint, message syncRequest) (*syncResponse, *ClusterError) {
+func (c *Client) sync(ctx context.Context, node node, message syncRequest) (*syncResponse, *ClusterError) {
 	ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout())
 	defer cancel()
 	deadline, _ := ctx.Deadline()
@@ -26,7 +26,7 @@ func (c *Client) sync(ctx context.Context, node endpoint, message syncRequest) (
 		c.warn("the cluster warns", "warning", response.Warning)
 	}
 	if response.HasQuorum {
-		c.apply(&response, false)
+		c.apply(node, &response, false)
 	} else if len(message.Items) == 0 && len(message.Acquire) == 0 {
 		return nil, noQuorum(node)
 	}
@@ -34,7 +34,7 @@ func (c *Client) sync(ctx context.Context, node endpoint, message syncRequest) (
 }
 
 // apply passes the views of a message with a quorum to their gates. It returns c.cluster.
-func (c *Client) apply(message *syncResponse, fromStream bool) *string {
+func (c *Client) apply(from node, message *syncResponse, fromStream bool) *string {
 	var refused *circuitView
 	c.applying.Lock()
 	cluster := c.cluster.Load()
@@ -51,7 +51,7 @@ func (c *Client) apply(message *syncResponse, fromStream bool) *string {
 		c.cluster.Store(cluster)
 	}
 	next := message.Pace
-	if !fromStream {
+	if !fromStream && c.config.Stream != Off {
 		next = *c.pace.Load()
 		next.MaxShare = message.Pace.MaxShare
 	}
@@ -73,6 +73,7 @@ func (c *Client) apply(message *syncResponse, fromStream bool) *string {
 		c.warn("the cluster was replaced", "cluster_id", id)
 	}
 	if refused != nil {
+		c.noteError(refused.Error.from(from))
 		c.warn("the cluster refuses a circuit", "circuit", refused.Name.String(), "error", refused.Error.Message)
 	}
 	return cluster
@@ -80,16 +81,16 @@ func (c *Client) apply(message *syncResponse, fromStream bool) *string {
 
 // retry repeats attempt on the nodes until it succeeds, fails for good, or ctx ends. ctx comes
 // from limit.
-func (c *Client) retry(ctx context.Context, repeatable bool, attempt func(endpoint) *ClusterError) error {
+func (c *Client) retry(ctx context.Context, repeatable bool, attempt func(node) *ClusterError) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	for route := c.route(); ; {
-		err := attempt(route.node())
+		err := attempt(route.node(ctx))
 		if err == nil {
 			return nil
 		}
-		refusedByAll := err.Status == http.StatusUnauthorized && route.failures >= len(c.nodes)-1
+		refusedByAll := err.Status == http.StatusUnauthorized && route.endsRound()
 		if !err.temporary() || refusedByAll || (err.MaybeApplied() && !repeatable) || ctx.Err() != nil {
 			return err
 		}
@@ -102,7 +103,7 @@ func (c *Client) retry(ctx context.Context, repeatable bool, attempt func(endpoi
 
 // call makes a request of the general API.
 func (c *Client) call(ctx context.Context, r request, answer any) error {
-	return c.retry(ctx, r.repeatable, func(node endpoint) *ClusterError {
+	return c.retry(ctx, r.repeatable, func(node node) *ClusterError {
 		if !r.repeatable {
 			return c.network.exchange(ctx, node, r, answer)
 		}

@@ -1,17 +1,26 @@
 package brama
 
 import (
+	"context"
 	"errors"
 	"net/http"
+	"net/http/httptrace"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"time"
 )
 
-// Transport is an [http.RoundTripper] that guards each request. A call ends with the head of the
-// response. The caller gets each response unchanged, also one that counts as a failure.
+// Transport is an [http.RoundTripper] that guards each request. The caller gets each response,
+// also one that counts as a failure.
 //
-// Errors count as in [Call.Done]. A failed response is a [*StatusError] for the circuit's
-// IsSuccessful and IsExcluded. Its class is the status, and it has the time of Retry-After.
+// A call ends when the body of its response ends, fails or is closed. After a second, it ends as
+// soon as the caller does not wait for the body. A failed response and a stream of server-sent events
+// end their calls with the head.
+//
+// Errors count as in [Call.Done]. A request is ignored if its own body fails, or if its time ends in
+// the queue of [http.Transport.MaxConnsPerHost]. A failed response is a [*StatusError] for the
+// circuit's functions. Its class is the status, and it has the time of Retry-After.
 type Transport struct {
 	// Circuit guards all requests.
 	Circuit *Circuit
@@ -45,14 +54,67 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		}
 		return nil, err
 	}
-	defer call.failIfRunning()
-	response, err := t.base().RoundTrip(request)
-	if err == nil && t.isFailure(response) {
-		call.Done(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)})
-	} else {
-		call.Done(err)
+	if call.circuit == nil {
+		return t.base().RoundTrip(request)
 	}
-	return response, err
+	defer call.failIfRunning()
+	if call.isProbe() {
+		defer call.circuit.gate.markGoroutine()()
+	}
+	sent, isOwnFault := t.prepare(call.ctx, request)
+	response, err := t.base().RoundTrip(sent)
+	if err != nil {
+		if isOwnFault() {
+			call.Ignore()
+		}
+		call.Done(err)
+		return response, err
+	}
+	if response.Request == sent {
+		response.Request = request
+	}
+	t.follow(&call, response)
+	return response, nil
+}
+
+// prepare copies the request. isOwnFault reports whether its error comes from this process.
+func (t *Transport) prepare(ctx context.Context, request *http.Request) (_ *http.Request, isOwnFault func() bool) {
+	var uploadFailed, queued atomic.Bool
+	if base, ok := t.base().(*http.Transport); ok && base.MaxConnsPerHost > 0 {
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+			GetConn:      func(string) { queued.Store(true) },
+			DNSStart:     func(httptrace.DNSStartInfo) { queued.Store(false) },
+			ConnectStart: func(string, string) { queued.Store(false) },
+			GotConn:      func(httptrace.GotConnInfo) { queued.Store(false) },
+		})
+	}
+	sent := request.WithContext(ctx)
+	if canFail(sent) {
+		watchUpload(sent, &uploadFailed)
+	}
+	return sent, func() bool {
+		deadline, hasDeadline := ctx.Deadline()
+		hasEnded := ctx.Err() != nil || (hasDeadline && time.Until(deadline) <= 0)
+		return uploadFailed.Load() || (queued.Load() && hasEnded)
+	}
+}
+
+// follow ends the call with the head of the response, or leaves that to the body.
+func (t *Transport) follow(call *Call, response *http.Response) {
+	hasBody := response.Body != nil && response.Body != http.NoBody && response.StatusCode != http.StatusSwitchingProtocols
+	isFailure, isLimited, cancel := t.isFailure(response), call.limit != nil, func() {}
+	if hasBody && isLimited {
+		cancel, call.limit.cancel = call.limit.cancel, cancel
+	}
+	switch {
+	case isFailure:
+		call.Done(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: retryAfter(response.Header)})
+	case !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream"):
+		call.Done(nil)
+	}
+	if hasBody && (isLimited || call.circuit != nil) {
+		response.Body = newDownload(response.Body, call, cancel)
+	}
 }
 
 // CloseIdleConnections is that of Base, for [http.Client.CloseIdleConnections].

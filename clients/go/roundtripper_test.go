@@ -58,10 +58,10 @@ func TestTheTimeoutOfAnHTTPClientIsAFailure(t *testing.T) {
 	url := dependency(t, func() {})
 	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
 	client := &http.Client{Transport: &Transport{Circuit: circuit}, Timeout: 20 * time.Millisecond}
-	// The time can be over before the call begins.
+	// The time can be over before the call begins, and the process can stall.
 	eventually(t, "a call", func() bool {
 		_, err := client.Get(url + "/hang")
-		return err != nil && status(t, circuit).Totals != Totals{}
+		return err != nil && status(t, circuit).Totals.Failures > 0
 	})
 	equal(t, circuit.State(), StateOpen)
 }

@@ -16,27 +16,34 @@ const (
 // A route chooses the nodes for the attempts of one request or stream.
 type route struct {
 	client   *Client
-	index    int
+	current  node
 	failures int
 	// The route of a request begins at the node of the stream. In a crowd it stays there.
 	followsStream bool
 	token         string
+	// It ends a pause, and can be nil.
+	wake signal
 }
 
 func (c *Client) route() route {
-	return route{client: c, index: int(c.streamNode.Load()), followsStream: true}
+	return route{client: c, current: *c.streamNode.Load(), followsStream: true}
 }
 
-func (r *route) node() endpoint { return r.client.nodes[r.index] }
+// node is that of the next attempt. It can wait for the lookup of a name.
+func (r *route) node(ctx context.Context) node {
+	r.current = r.client.nodes.confirm(ctx, r.current)
+	return r.current
+}
 
 // next follows a failed attempt. It pauses after each round.
 func (r *route) next(ctx context.Context, err *ClusterError) {
 	c := r.client
 	c.logger().Debug("brama: a request has failed", "error", err)
 	r.failures++
+	next, count := c.nodes.after(r.current)
 	stays := r.followsStream && err.Reason == reasonNoLeader && c.crowdDelay() > 0 && c.streams.Load() > 0
-	if rounds := r.failures / len(c.nodes); stays || r.failures%len(c.nodes) == 0 {
-		sleep(ctx, jitter(min(firstPause<<min(max(rounds-1, 0), 5), longestPause), 0.5, 1), nil)
+	if rounds := r.failures / count; stays || r.failures%count == 0 {
+		sleep(ctx, jitter(min(firstPause<<min(max(rounds-1, 0), 5), longestPause), 0.5, 1), r.wake)
 	}
 	if err.Status == http.StatusUnauthorized {
 		c.warn("the cluster does not accept the token", "error", err)
@@ -46,9 +53,15 @@ func (r *route) next(ctx context.Context, err *ClusterError) {
 			r.token = token
 		}
 	}
-	if r.index = (r.index + 1) % len(c.nodes); stays {
-		r.index = int(c.streamNode.Load())
+	if r.current = next; stays {
+		r.current = *c.streamNode.Load()
 	}
+}
+
+// endsRound reports whether the current attempt is at least the last one of the first round.
+func (r *route) endsRound() bool {
+	_, count := r.client.nodes.after(r.current)
+	return r.failures >= count-1
 }
 
 // crowdDelay is what a client of a large fleet adds to its timeouts, and else 0.

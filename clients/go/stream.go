@@ -13,7 +13,7 @@ import (
 
 // A stream reads server-sent events from a connection of its own.
 type stream struct {
-	node    endpoint
+	node    node
 	conn    *connection
 	release func() bool
 	lines   *bufio.Scanner
@@ -24,7 +24,7 @@ type stream struct {
 
 // openStream waits for the head of the response for at most timeout. The stream ends with ctx.
 func (n *network) openStream(
-	ctx context.Context, node endpoint, method, path string, body []byte, timeout time.Duration,
+	ctx context.Context, node node, method, path string, body []byte, timeout time.Duration,
 ) (*stream, *ClusterError) {
 	dialing, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -84,7 +84,7 @@ func (s *stream) setDeadline(field *instant, at instant) {
 	defer s.mu.Unlock()
 	*field = at
 	// This fails only for a closed connection, and then so does the next read.
-	_ = s.conn.SetDeadline(clockStart.Add(time.Duration(min(s.silentAt, s.endsAt))))
+	_ = s.conn.SetDeadline(time.Now().Add(min(s.silentAt, s.endsAt).since(clock())))
 }
 
 func (s *stream) close() {

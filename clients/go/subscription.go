@@ -3,6 +3,7 @@ package brama
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -12,6 +13,9 @@ import (
 
 // A node sends its progress every three seconds.
 const eventSilence = 7 * time.Second
+
+// Nodes and proxies limit the length of a URL. The client itself applies a longer filter.
+const maxFilterBytes = 4 << 10
 
 // EventGap is the type of an [Event] that stands for lost ones: the cluster has removed them, or
 // was replaced.
@@ -48,9 +52,13 @@ type Filter struct {
 type Subscription struct {
 	client   *Client
 	callback func(Event)
-	names    []name
-	query    url.Values
-	local    *mailbox[Event]
+	// The filter. An empty set chooses all.
+	names  map[name]bool
+	scopes map[string]bool
+	query  url.Values
+	local  *mailbox[Event]
+	// The query chooses more circuits than the filter.
+	filtersItself bool
 
 	stop        context.CancelFunc
 	started     chan struct{}
@@ -115,15 +123,24 @@ func (s *Subscription) Err() error {
 
 func newSubscription(c *Client, filter Filter, callback func(Event)) *Subscription {
 	s := &Subscription{
-		client: c, callback: callback, query: url.Values{"scopes": slices.Clone(filter.Scopes)},
+		client: c, callback: callback, query: url.Values{}, names: map[name]bool{}, scopes: map[string]bool{},
 		local: newMailbox[Event](), started: make(chan struct{}), done: make(chan struct{}),
 	}
 	s.markStarted = sync.OnceFunc(func() { close(s.started) })
+	ofNames := map[string]bool{}
 	for _, circuit := range filter.Circuits {
-		s.names = append(s.names, circuit.gate.name)
+		s.names[circuit.gate.name], ofNames[circuit.Scope()] = true, true
 	}
-	if len(s.names) > 0 {
-		s.query.Set("names", string(encode(s.names)))
+	for _, scope := range filter.Scopes {
+		s.scopes[scope] = true
+	}
+	if s.query["scopes"] = slices.Clone(filter.Scopes); len(s.names) > 0 {
+		s.query.Set("names", string(encode(slices.Collect(maps.Keys(s.names)))))
+	}
+	if s.filtersItself = len(s.query.Encode()) > maxFilterBytes; s.filtersItself {
+		if s.query = (url.Values{"scopes": slices.Collect(maps.Keys(ofNames))}); len(s.query.Encode()) > maxFilterBytes {
+			clear(s.query)
+		}
 	}
 	if !filter.AllTypes {
 		if s.query["events"] = slices.Clone(filter.Types); len(filter.Types) == 0 {
@@ -173,7 +190,7 @@ func (s *Subscription) end() {
 
 // follow reads one stream. It returns nil only after the end of ctx.
 func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
-	c, node := s.client, route.node()
+	c, node := s.client, route.node(ctx)
 	events, err := c.network.openStream(ctx, node, http.MethodGet, "/v1/events?"+s.query.Encode(), nil, c.attemptTimeout())
 	if err != nil {
 		return err
@@ -209,7 +226,7 @@ func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
 		s.query.Set("from", "after:"+message.Cursor)
 		route.failures = 0
 		s.markStarted()
-		if fields.Type != "" {
+		if fields.Type != "" && (!s.filtersItself || s.chooses(fields.Name)) {
 			s.deliver(Event{
 				fields.Type, fields.Name.Identifier, fields.Name.Scope, fields.PreviousState, fields.NewState,
 				fields.Reason, message.Cursor, message.Event,
@@ -219,15 +236,17 @@ func (s *Subscription) follow(ctx context.Context, route *route) *ClusterError {
 	return nil
 }
 
+func (s *Subscription) chooses(circuit name) bool {
+	return (len(s.names) == 0 || s.names[circuit]) && (len(s.scopes) == 0 || s.scopes[circuit.Scope])
+}
+
 var transitions = map[State]string{
 	StateOpen: "circuit_opened", StateHalfOpen: "circuit_half_opened", StateClosed: "circuit_closed",
 }
 
 // offer takes a change of a standalone client's circuit.
 func (s *Subscription) offer(circuit name, from, to State, reason string) {
-	scopes, types := s.query["scopes"], s.query["events"]
-	if (len(s.names) == 0 || slices.Contains(s.names, circuit)) &&
-		(len(scopes) == 0 || slices.Contains(scopes, circuit.Scope)) &&
+	if types := s.query["events"]; s.chooses(circuit) &&
 		(len(types) == 0 || slices.Contains(types, "state_change") || slices.Contains(types, transitions[to])) {
 		s.local.put(Event{
 			Type: transitions[to], Circuit: circuit.Identifier, Scope: circuit.Scope,

@@ -12,6 +12,7 @@ type timedCalls struct {
 
 type timedCall struct {
 	serial uint64 // 0 in a free slot.
+	// The sum of the stalls is left out of this time, so that no call is slow by one.
 	slowAt instant
 	grant  *grant
 }

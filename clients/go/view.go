@@ -28,6 +28,7 @@ type view struct {
 	rampUntil  instant
 	rampTotal  time.Duration
 	rampMin    float64
+	shedding   *shedding
 	holdAfter  int
 	slow       time.Duration
 	classes    map[string]classRule
@@ -69,7 +70,10 @@ func newView(message *circuitView, own *Policy, now instant) view {
 		rampTotal: ramp.Total.duration(), rampMin: ramp.Min,
 		holdAfter: toInt(message.HoldAfter), slow: message.Slow.duration(), classes: message.Classes, offline: rules,
 	}
-	if ramp.Elapsed < ramp.Total {
+	// With shedding, the ramp is only for clients that do not know it.
+	if v.admit == admitAll && message.Shedding != nil {
+		v.shedding = message.Shedding
+	} else if ramp.Elapsed < ramp.Total {
 		v.rampUntil = now.add((ramp.Total - ramp.Elapsed).duration())
 	}
 	if message.Mode != nil {

@@ -3,9 +3,7 @@ package brama
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -15,13 +13,13 @@ const (
 	watchedCircuits = 1000
 	watchedBytes    = 800 << 10
 	noQuorumLimit   = 500 * time.Millisecond
-	// A new stream names all circuits again. So a stream lasts at least this long for each one.
-	lifePerCircuit = 2 * time.Millisecond
 )
 
-// A watcher keeps the views of some circuits current: "Watch" in docs/protocol.md.
+// A watcher keeps the views of some circuits current: "Watch" in docs/protocol.md. watch.go opens
+// its streams, and poll.go works without them.
 type watcher struct {
 	client *Client
+	added  signal
 	// These belong to the watcher's goroutine.
 	route      route
 	spread     time.Duration
@@ -33,10 +31,6 @@ type watcher struct {
 	gates     []*gate
 	size      int
 	offlineAt instant // never while there is a stream.
-	// The current stream once it has sent all views, and the number of its circuits.
-	stream   *stream
-	watched  int
-	reopenAt instant
 }
 
 // add reports whether the watcher had room.
@@ -48,10 +42,15 @@ func (w *watcher) add(g *gate) bool {
 	}
 	w.gates, w.size = append(w.gates, g), w.size+len(encode(g.name))
 	g.setOfflineAt(w.offlineAt)
-	if w.stream != nil && len(w.gates) == w.watched+1 {
-		w.stream.endAt(w.reopenAt)
-	}
+	w.added.send()
 	return true
+}
+
+// watched are the gates so far. Later ones are only appended.
+func (w *watcher) watched() []*gate {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clip(w.gates)
 }
 
 func (w *watcher) connected() bool {
@@ -62,67 +61,62 @@ func (w *watcher) connected() bool {
 
 func (w *watcher) run(ctx context.Context) {
 	defer w.setOfflineAt(0)
-	for ctx.Err() == nil {
-		if err := w.follow(ctx); err != nil && ctx.Err() == nil {
+	// A stream that follow returns is followed also after the end of ctx, which closes it.
+	for next := (*watch)(nil); ctx.Err() == nil || next != nil; {
+		var err *ClusterError
+		if w.client.config.Stream == Off {
+			err = w.poll(ctx)
+		} else if next == nil {
+			w.notePause(clock())
+			next, err = w.open(ctx, w.route.node(ctx))
+		} else {
+			next, err = w.follow(ctx, next)
+		}
+		if err != nil && ctx.Err() == nil && !w.notePause(clock()) {
 			w.leave(ctx, err)
 		}
 	}
 }
 
-// follow reads one stream. It returns nil if the client itself wants another one.
-func (w *watcher) follow(ctx context.Context) *ClusterError {
-	c, node := w.client, w.route.node()
-	w.mu.Lock()
-	gates := slices.Clone(w.gates)
-	w.mu.Unlock()
-	timeout := c.attemptTimeout()
-	w.notePause(clock())
-	request := syncRequest{Client: c.identity(), ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
-	for _, g := range gates {
-		request.Circuits = append(request.Circuits, g.watched())
-	}
-	s, err := c.network.openStream(ctx, node, http.MethodPost, "/v1/client/watch", encode(request), timeout)
-	if err != nil {
-		return err
-	}
-	defer w.close(s)
-
-	silentAt, leaveAt := clock().add(timeout), never
-	goHomeAt := clock().add(jitter(time.Second, 5, 30))
-	for cluster, complete := (*string)(nil), false; ; {
-		data, err := s.next(min(silentAt, leaveAt))
+// follow reads one stream, and returns the one that replaces it. It returns neither that nor an
+// error if the stream is out of date.
+func (w *watcher) follow(ctx context.Context, s *watch) (*watch, *ClusterError) {
+	c, message := w.client, s.first
+	defer s.close()
+	w.route.current = s.node
+	var cluster *string
+	var replacing *replacement
+	var err *ClusterError
+	for silentAt, leaveAt := never, never; ; message, err = s.read(min(silentAt, leaveAt)) {
 		now := clock()
-		if w.notePause(now) || s.hasEnded(now) || (cluster != nil && cluster != c.cluster.Load()) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		var message syncResponse
-		if err := json.Unmarshal(data, &message); err != nil {
-			return broken(node, err)
-		}
-		if !message.HasQuorum {
+		switch {
+		case w.notePause(now) || (cluster != nil && cluster != c.cluster.Load()):
+			return nil, nil
+		case s.hasEnded(now):
+			return replacing.take(), nil
+		case err != nil:
+			c.noteAttempt(ctx, s.node, now, err)
+			return nil, err
+		case !message.HasQuorum:
 			// The node does not send the views of this message again.
 			leaveAt = min(leaveAt, now.add(noQuorumLimit+c.crowdDelay()))
-			if !complete || len(message.Views) > 0 || now >= leaveAt {
-				return noQuorum(node)
+			if replacing == nil || len(message.Views) > 0 || now >= leaveAt {
+				return nil, noQuorum(s.node)
 			}
 			continue
 		}
 		heartbeat := cmp.Or(message.Pace.Heartbeat.duration(), time.Second)
 		w.spread, w.expectedAt = message.Pace.Spread.duration(), now.add(heartbeat)
 		silentAt, leaveAt = w.expectedAt.add(heartbeat).add(w.spread), never
-		cluster = c.apply(&message, true)
-		switch {
-		case message.More:
-		case !complete:
-			complete = true
-			w.onComplete(s, len(gates), now)
-		case w.spread > 0 && now >= goHomeAt && w.route.index != 0:
-			w.route.index, w.spread = 0, 0
-			return nil
-		default:
+		c.noteAttempt(ctx, s.node, now, nil)
+		if cluster = c.apply(s.node, message, true); replacing != nil {
 			w.route.failures = 0
+		} else if !message.More {
+			c.streams.Add(1)
+			defer c.streams.Add(-1)
+			w.onCurrent(s.node)
+			replacing = w.replace(ctx, s)
+			defer replacing.discard()
 		}
 	}
 }
@@ -130,7 +124,7 @@ func (w *watcher) follow(ctx context.Context) *ClusterError {
 // notePause reports whether the process was suspended since the last call. Then the node is not at
 // fault, but the messages of its stream are old, and the gates wait for all views.
 func (w *watcher) notePause(now instant) bool {
-	p := w.client.timekeeper.pauseBefore(now)
+	p := w.client.stalls.pauseBefore(now)
 	if p == w.lastPause {
 		return false
 	}
@@ -140,31 +134,16 @@ func (w *watcher) notePause(now instant) bool {
 	return true
 }
 
-// onComplete follows the last of the first messages.
-func (w *watcher) onComplete(s *stream, circuits int, now instant) {
-	w.client.streamNode.Store(int32(w.route.index))
-	w.client.streams.Add(1)
+// onCurrent follows the last of the views that a node sends at first.
+func (w *watcher) onCurrent(at node) {
+	c := w.client
+	c.streamNode.Store(&at)
 	w.setOfflineAt(never)
-	w.mu.Lock()
-	w.stream, w.watched, w.reopenAt = s, circuits, now.add(time.Duration(circuits)*lifePerCircuit)
-	if len(w.gates) > circuits {
-		s.endAt(w.reopenAt)
-	}
-	w.mu.Unlock()
+	c.noteConnectivity(w, true)
 	if w.warned {
 		w.warned = false
-		w.client.logger().Info("brama: the cluster decides again", "node", w.route.node().address)
+		c.logger().Info("brama: the cluster decides again", "node", at.address)
 	}
-}
-
-func (w *watcher) close(s *stream) {
-	w.mu.Lock()
-	if w.stream != nil {
-		w.stream = nil
-		w.client.streams.Add(-1)
-	}
-	w.mu.Unlock()
-	s.close()
 }
 
 func (w *watcher) leave(ctx context.Context, err *ClusterError) {
@@ -172,9 +151,13 @@ func (w *watcher) leave(ctx context.Context, err *ClusterError) {
 	if w.connected() {
 		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter + c.crowdDelay()))
 	}
+	if c.noteError(err); !err.temporary() {
+		c.warn("the node refuses the client", "error", err)
+	}
 	if now >= w.offlineAt && !w.warned {
 		w.warned = true
 		c.logger().Warn("brama: deciding without the cluster", "on_unreachable", c.config.OnUnreachable, "error", err)
+		c.noteConnectivity(w, false)
 		// A state that changes by the time alone is announced now.
 		w.setOfflineAt(now)
 	}
@@ -198,6 +181,6 @@ func (w *watcher) setOfflineAt(at instant) {
 	}
 }
 
-func noQuorum(node endpoint) *ClusterError {
-	return &ClusterError{Node: node.address, Reason: reasonNoLeader, Err: errors.New("the node has no quorum")}
+func noQuorum(at node) *ClusterError {
+	return &ClusterError{Node: at.address, Reason: reasonNoLeader, Err: errors.New("the node has no quorum")}
 }

@@ -148,7 +148,7 @@ type entryError struct {
 	Message string `json:"message"`
 }
 
-func (e *entryError) from(node endpoint) *ClusterError {
+func (e *entryError) from(node node) *ClusterError {
 	return &ClusterError{Node: node.address, Reason: e.Reason, Err: errors.New(e.Message)}
 }
 
@@ -169,6 +169,7 @@ type circuitView struct {
 		Total   millis  `json:"total_ms"`
 		Min     float64 `json:"min"`
 	} `json:"ramp"`
+	Shedding   *shedding            `json:"shedding"`
 	Suspension *suspension          `json:"suspension"`
 	HoldAfter  uint32               `json:"hold_after"`
 	Slow       millis               `json:"slow_ms"`
@@ -183,6 +184,11 @@ type circuitView struct {
 	} `json:"offline"`
 	Unregistered bool        `json:"unregistered"`
 	Error        *entryError `json:"error"`
+}
+
+type shedding struct {
+	Share  float64 `json:"share"`
+	Reason string  `json:"reason"`
 }
 
 type suspension struct {

@@ -25,22 +25,30 @@ func (m millis) duration() time.Duration { return time.Duration(m) * time.Millis
 
 type circuitName struct{ Identifier, Scope string }
 
+type policy struct {
+	MaxAttempts          int     `json:"max_attempts"`
+	Expiry               millis  `json:"expiry_ms"`
+	FailureRateThreshold float64 `json:"failure_rate_threshold"`
+	InitialExpiry        millis  `json:"initial_expiry_ms"`
+	MaxExpiry            millis  `json:"max_expiry_ms"`
+	HalfOpenSuccesses    int     `json:"half_open_successes"`
+}
+
 // A command has the fields of all operations.
 type command struct {
 	Op, Outcomes, Error, Call, Outcome, Reason, Class string
 
-	Name   circuitName
-	Policy struct {
-		MaxAttempts int    `json:"max_attempts"`
-		Expiry      millis `json:"expiry_ms"`
-	}
-	Standalone       bool
-	OnUnreachable    brama.Unreachable `json:"on_unreachable"`
-	ReportInterval   millis            `json:"report_interval_ms"`
-	AcquireTimeout   millis            `json:"acquire_timeout_ms"`
-	UnreachableAfter millis            `json:"unreachable_after_ms"`
-	RetryAfter       millis            `json:"retry_after_ms"`
-	Timeout          millis            `json:"timeout_ms"`
+	Name               circuitName
+	Policy             policy
+	Standalone, Nested bool
+	DropLimit          millis            `json:"drop_limit_ms"`
+	Takes              millis            `json:"takes_ms"`
+	OnUnreachable      brama.Unreachable `json:"on_unreachable"`
+	ReportInterval     millis            `json:"report_interval_ms"`
+	AcquireTimeout     millis            `json:"acquire_timeout_ms"`
+	UnreachableAfter   millis            `json:"unreachable_after_ms"`
+	RetryAfter         millis            `json:"retry_after_ms"`
+	Timeout            millis            `json:"timeout_ms"`
 }
 
 type openCall struct {
@@ -53,12 +61,17 @@ type driver struct {
 	circuits map[circuitName]*brama.Circuit
 	calls    map[string]*openCall
 
-	mu     sync.Mutex
-	events []string
+	mu           sync.Mutex
+	events       []string
+	outcomes     map[brama.Outcome]int
+	connectivity []bool
 }
 
 func main() {
-	d := driver{circuits: map[circuitName]*brama.Circuit{}, calls: map[string]*openCall{}, events: []string{}}
+	d := driver{
+		circuits: map[circuitName]*brama.Circuit{}, calls: map[string]*openCall{},
+		events: []string{}, outcomes: map[brama.Outcome]int{}, connectivity: []bool{},
+	}
 	input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {
 		var c command
@@ -79,22 +92,33 @@ func main() {
 
 func (d *driver) run(ctx context.Context, c *command) (result answer, err error) {
 	result, circuit := answer{}, d.circuits[c.Name]
+	if circuit == nil && c.Name.Identifier != "" && c.Op != "register" {
+		if circuit, err = d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope}); err != nil {
+			return nil, err
+		}
+		d.circuits[c.Name] = circuit
+	}
 	switch c.Op {
 	case "features":
-		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes"}
+		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes", "v2"}
 	case "create":
 		d.client, err = brama.NewClient(brama.Config{
 			Standalone: c.Standalone, OnUnreachable: c.OnUnreachable, Timeout: 30 * time.Second,
 			ReportInterval: c.ReportInterval.duration(), AcquireTimeout: c.AcquireTimeout.duration(),
-			UnreachableAfter: c.UnreachableAfter.duration(),
+			UnreachableAfter: c.UnreachableAfter.duration(), DropLimit: c.DropLimit.duration(),
+			OnCall: func(_ *brama.Circuit, outcome brama.Outcome, _ time.Duration) {
+				d.mu.Lock()
+				defer d.mu.Unlock()
+				d.outcomes[outcome]++
+			},
+			OnConnectivity: func(online bool) {
+				d.mu.Lock()
+				defer d.mu.Unlock()
+				d.connectivity = append(d.connectivity, online)
+			},
 		})
 	case "register":
-		policy := brama.Policy{MaxAttempts: c.Policy.MaxAttempts, Expiry: c.Policy.Expiry.duration()}
-		d.circuits[c.Name], err = d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, Policy: policy})
-		// The first time, this is left to the client, as in most programs.
-		if circuit != nil && err == nil {
-			err = circuit.Register(ctx)
-		}
+		err = d.register(ctx, c)
 	case "calls":
 		result = makeCalls(ctx, circuit, c)
 	case "begin":
@@ -116,6 +140,18 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		result["events"] = slices.Clone(d.events)
+	case "health":
+		health := d.client.Health()
+		if result = (answer{"connected": health.Connected, "dropped": health.Dropped, "last_error": nil}); health.LastError != nil {
+			result["last_error"] = health.LastError.Error()
+		}
+	case "hooks":
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		result["connectivity"] = slices.Clone(d.connectivity)
+		for _, outcome := range []brama.Outcome{brama.OutcomeSuccess, brama.OutcomeFailure, brama.OutcomeIgnored, brama.OutcomeRejected} {
+			result[string(outcome)] = d.outcomes[outcome]
+		}
 	case "close":
 		ctx, cancel := context.WithTimeout(ctx, c.Timeout.duration())
 		defer cancel()
@@ -128,18 +164,64 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 	return result, err
 }
 
-func makeCalls(ctx context.Context, circuit *brama.Circuit, c *command) answer {
-	admitted := 0
-	for _, letter := range c.Outcomes {
-		made, _ := brama.ExecuteWithFallback(ctx, circuit, func(context.Context) (int, error) {
-			if letter == 'f' {
-				return 1, errors.New(c.Error)
-			}
-			return 1, nil
-		}, func(context.Context, *brama.RejectedError) (int, error) { return 0, nil })
-		admitted += made
+func (d *driver) register(ctx context.Context, c *command) error {
+	p, isKnown := c.Policy, d.circuits[c.Name] != nil
+	circuit, err := d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, Policy: brama.Policy{
+		MaxAttempts: p.MaxAttempts, Expiry: p.Expiry.duration(), FailureRateThreshold: p.FailureRateThreshold,
+		InitialExpiry: p.InitialExpiry.duration(), MaxExpiry: p.MaxExpiry.duration(), HalfOpenSuccesses: p.HalfOpenSuccesses,
+	}})
+	if err != nil {
+		return err
 	}
-	return answer{"admitted": admitted, "rejected": len(c.Outcomes) - admitted}
+	d.circuits[c.Name] = circuit
+	// As in most programs, the client registers a new circuit with a simple policy by itself.
+	if !isKnown && p == (policy{MaxAttempts: p.MaxAttempts, Expiry: p.Expiry}) {
+		return nil
+	}
+	if err := circuit.Register(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	return nil
+}
+
+func makeCalls(ctx context.Context, circuit *brama.Circuit, c *command) answer {
+	admitted, rejected := 0, 0
+	var call func(ctx context.Context, letter rune, nested bool) error
+	call = func(ctx context.Context, letter rune, nested bool) error {
+		if c.Timeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, c.Timeout.duration())
+			defer cancel()
+		}
+		_, err := brama.ExecuteWithFallback(ctx, circuit, func(ctx context.Context) (int, error) {
+			if admitted++; nested {
+				return 0, call(ctx, letter, false)
+			}
+			return 0, work(ctx, letter, c)
+		}, func(context.Context, *brama.RejectedError) (int, error) {
+			rejected++
+			return 0, errors.New("the call was rejected")
+		})
+		return err
+	}
+	for _, letter := range c.Outcomes {
+		_ = call(ctx, letter, c.Nested) // The counts say all.
+	}
+	return answer{"admitted": admitted, "rejected": rejected}
+}
+
+func work(ctx context.Context, letter rune, c *command) error {
+	if c.Takes > 0 {
+		select {
+		case <-time.After(c.Takes.duration()):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if letter == 'f' {
+		return errors.New(c.Error)
+	}
+	return nil
 }
 
 func (d *driver) begin(ctx context.Context, circuit *brama.Circuit, id string) (answer, error) {

@@ -1,0 +1,106 @@
+package brama
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// A call waits for at most these parts of its time: for a view or a hold, and for a permit.
+	viewPart, permitPart = 10, 4
+	// A timeout is ignored if the call has lost so much time, and more than lostPart of it.
+	leastLostTime, lostPart = 10 * time.Millisecond, 10
+)
+
+// A ticket stands for one admitted call.
+type ticket struct {
+	*grant
+	timer timerID
+	// Between these, the call has waited for the client.
+	askedAt, admittedAt instant
+	// The sum of the stalls of the process at admittedAt.
+	stalled time.Duration
+}
+
+// hasLostTime reports whether the wait and the stalls can be why the call has timed out.
+func (t *ticket) hasLostTime(now instant, stalled time.Duration) bool {
+	lost := t.admittedAt.since(t.askedAt) + stalled - t.stalled
+	return lost >= leastLostTime && lost > now.since(t.askedAt)/lostPart
+}
+
+// waitLimits say until when one call waits.
+type waitLimits struct{ view, hold, permit instant }
+
+// waitLimits takes 0 as no timeout.
+func (c *Client) waitLimits(ctx context.Context, timeout time.Duration, now instant) waitLimits {
+	longest, available := c.config.AcquireTimeout, forever
+	if timeout > 0 {
+		available = timeout
+	}
+	deadline, hasDeadline := ctx.Deadline()
+	if hasDeadline {
+		available = min(available, time.Until(deadline))
+	}
+	short := now.add(min(longest, available/viewPart))
+	limits := waitLimits{view: short, hold: short, permit: now.add(min(longest, available/permitPart))}
+	if !hasDeadline && ctx.Done() != nil {
+		// A timer can be behind the cancellation, such as that of a server's client.
+		limits.view = min(short, now.add(longest/4))
+	}
+	return limits
+}
+
+// admit decides about a call. Its error is a *RejectedError, or that of ctx.
+func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error) {
+	now, stalls := clock(), &g.client.stalls
+	t := ticket{askedAt: now, admittedAt: now, stalled: stalls.before(now)}
+	if stalls.lastPause.Load() != g.lastPause.Load() {
+		g.update(func(instant) {})
+	}
+	if t.grant = g.fast.Load(); t.grant != nil {
+		return t, nil
+	} else if g.isInsideProbe(ctx) {
+		t.grant = nestedGrant
+		return t, nil
+	} else if rejection := g.fastRejection.Load(); rejection != nil {
+		g.rejections.Add(1)
+		return ticket{}, rejection
+	}
+	limits := g.client.waitLimits(ctx, timeout, now)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.quiet != nil {
+		return g.start(t, g.quiet), nil
+	}
+	for {
+		if g.client.nodes.unreachable.Load() {
+			limits = waitLimits{}
+		}
+		granted, waitUntil := g.decide(now, limits)
+		if granted != nil {
+			return g.start(t, granted), nil
+		} else if waitUntil == 0 {
+			g.rejections.Add(1)
+			return ticket{}, g.rejection
+		}
+		changed := g.changes.channel()
+		g.mu.Unlock()
+		sleep(ctx, waitUntil.since(now), changed)
+		err := ctx.Err()
+		if g.mu.Lock(); err != nil {
+			return ticket{}, err
+		}
+		now = clock()
+		t.admittedAt, t.stalled = now, stalls.before(now)
+	}
+}
+
+// start needs the lock.
+func (g *gate) start(t ticket, granted *grant) ticket {
+	if t.grant = granted; g.view.slow != 0 {
+		slowAt := t.admittedAt.add(g.view.slow)
+		g.checkSlowCallsAt(slowAt)
+		t.timer = g.timed.start(granted, slowAt.add(-t.stalled))
+	}
+	return t
+}

@@ -1,0 +1,86 @@
+package brama
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// Flush reports all outcomes so far, and waits until the cluster has acknowledged them. If ctx
+// ends before that, the error matches its error, and the client keeps trying.
+func (c *Client) Flush(ctx context.Context) error {
+	if c.alone.Load() {
+		return nil
+	}
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	// The process can be frozen or ended next. A permit that it keeps would block the fleet.
+	for _, g := range c.allGates() {
+		g.giveUpPermit(ctx)
+	}
+	return c.reporter.flush(ctx)
+}
+
+// Close flushes, ends all subscriptions, and returns when the goroutines and connections of the
+// client have ended. The error says that outcomes are lost, or that a callback still runs. Local
+// breakers decide about later calls. Close can be called more than once.
+//
+// If ctx has ended already, as after a signal, [Config.Timeout] takes its place. The flush gives up
+// when each node has refused one more attempt.
+func (c *Client) Close(ctx context.Context) (err error) {
+	if ctx.Err() != nil {
+		ctx = context.WithoutCancel(ctx)
+	}
+	ctx, cancel := c.withTimeout(ctx)
+	defer cancel()
+	dropped, isFirst := c.reporter.dropped.Load(), c.closing.CompareAndSwap(false, true)
+	if isFirst {
+		err = c.flushLast(ctx)
+		c.shutDown()
+	}
+	sleep(ctx, forever, c.done)
+	// The flush can have used up the time. The goroutines end at once, unless a callback blocks.
+	sleep(context.Background(), time.Second, c.done)
+	if dropped = c.reporter.dropped.Load() - dropped; isFirst && dropped > 0 {
+		c.logger().Warn("brama: outcomes are dropped at the close", "count", dropped, "error", err)
+		if err == nil || err == ErrDropped {
+			return ErrDropped
+		}
+		return fmt.Errorf("%w: %w", ErrDropped, err)
+	}
+	select {
+	case <-c.done:
+		return nil
+	default:
+		return fmt.Errorf("brama: a callback or another Close still runs: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded))
+	}
+}
+
+func (c *Client) flushLast(ctx context.Context) error {
+	if c.alone.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	began := clock()
+	c.spawn(func(context.Context) {
+		c.nodes.awaitAllDown(ctx, began)
+		cancel(cmp.Or(c.Health().LastError, errors.New("no node can be reached")))
+	})
+	return c.Flush(ctx)
+}
+
+func (c *Client) shutDown() {
+	c.network.close()
+	c.stalls.stop()
+	c.declaring.Lock()
+	defer c.declaring.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.alone.Store(true)
+	if c.stop(ErrClosed); c.goroutines == 0 {
+		close(c.done)
+	}
+}

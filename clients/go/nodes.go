@@ -1,0 +1,194 @@
+package brama
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// A name is looked up again after a failed attempt, but not more often than this.
+	lookupGap = 250 * time.Millisecond
+	// The limits for a lookup without and with earlier addresses.
+	firstLookup, laterLookup = 2 * time.Second, 500 * time.Millisecond
+)
+
+// A node is one address of an endpoint.
+type node struct {
+	endpoint
+	// It is ip:port, or "" while the name has no address.
+	socket string
+}
+
+// nodes are the addresses of all endpoints, and what the latest attempts have shown about them.
+type nodes struct {
+	// The latest attempt on each node was refused or reset, or has found no address.
+	unreachable atomic.Bool
+
+	mu      sync.Mutex
+	entries []*nodeEntry
+	changes broadcast
+}
+
+type nodeEntry struct {
+	endpoint
+	// There is at least one, which can be "".
+	sockets []string
+	// When the latest attempt on a socket began, if it has not reached the node.
+	downAt map[string]instant
+
+	isName, stale bool
+	lookedUpAt    instant
+	lookupError   error
+}
+
+func (n *nodes) add(e endpoint) {
+	entry := &nodeEntry{endpoint: e, sockets: []string{e.address}, downAt: map[string]instant{}}
+	if _, err := netip.ParseAddr(e.host); err != nil {
+		entry.sockets[0], entry.isName, entry.stale = "", true, true
+	}
+	n.entries = append(n.entries, entry)
+}
+
+// The list of entries does not change after the start, so this needs no lock.
+func (n *nodes) indexOf(at node) int {
+	return slices.IndexFunc(n.entries, func(entry *nodeEntry) bool { return entry.endpoint == at.endpoint })
+}
+
+// first is the node at which the client begins, and to which it returns.
+func (n *nodes) first() node {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return node{n.entries[0].endpoint, n.entries[0].sockets[0]}
+}
+
+// after is the next node in a round. It also returns the number of nodes.
+func (n *nodes) after(at node) (next node, count int) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, entry := range n.entries {
+		count += len(entry.sockets)
+	}
+	index := n.indexOf(at)
+	entry := n.entries[index]
+	entry.stale = entry.isName
+	if position := slices.Index(entry.sockets, at.socket) + 1; position < len(entry.sockets) {
+		return node{entry.endpoint, entry.sockets[position]}, count
+	}
+	entry = n.entries[(index+1)%len(n.entries)]
+	return node{entry.endpoint, entry.sockets[0]}, count
+}
+
+// confirm looks the name up if that is due. It returns at, or else a current address of the name.
+func (n *nodes) confirm(ctx context.Context, at node) node {
+	entry := n.entries[n.indexOf(at)]
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if entry.stale && clock().since(entry.lookedUpAt) >= lookupGap {
+		limit := laterLookup
+		if entry.sockets[0] == "" {
+			limit = firstLookup
+		}
+		n.mu.Unlock()
+		sockets, err := lookUp(ctx, entry.endpoint, limit)
+		n.mu.Lock()
+		if ctx.Err() == nil {
+			entry.lookedUpAt, entry.lookupError, entry.stale = clock(), err, err != nil && entry.sockets[0] == ""
+		}
+		if len(sockets) > 0 {
+			entry.replace(sockets)
+			n.unreachable.Store(n.allDownSince(1))
+		}
+	}
+	if !slices.Contains(entry.sockets, at.socket) {
+		at.socket = entry.sockets[0]
+	}
+	return at
+}
+
+// lookUp returns the addresses in a random order, so that clients spread over them. Those of IPv4
+// go first, since a network without IPv6 can let each attempt time out.
+func lookUp(ctx context.Context, e endpoint, limit time.Duration) (sockets []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", e.host)
+	rand.Shuffle(len(found), func(i, j int) { found[i], found[j] = found[j], found[i] })
+	slices.SortStableFunc(found, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
+	_, port, _ := net.SplitHostPort(e.address) // parseEndpoint has joined them.
+	for _, address := range found {
+		if socket := net.JoinHostPort(address.Unmap().String(), port); !slices.Contains(sockets, socket) {
+			sockets = append(sockets, socket)
+		}
+	}
+	return sockets, err
+}
+
+// replace keeps the order of the addresses that stay, so that a round reaches each of them.
+func (e *nodeEntry) replace(found []string) {
+	e.sockets = slices.DeleteFunc(e.sockets, func(socket string) bool {
+		gone := !slices.Contains(found, socket)
+		if gone {
+			delete(e.downAt, socket)
+		}
+		return gone
+	})
+	for _, socket := range found {
+		if !slices.Contains(e.sockets, socket) {
+			e.sockets = append(e.sockets, socket)
+		}
+	}
+}
+
+// lookupError says why a node has no socket.
+func (n *nodes) lookupError(at node) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err := n.entries[n.indexOf(at)].lookupError; err != nil {
+		return err
+	}
+	return errors.New("the name has no address")
+}
+
+// note takes the result of an attempt. It reports whether the cluster has become unreachable.
+func (n *nodes) note(at node, began instant, down bool) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if entry := n.entries[n.indexOf(at)]; down && slices.Contains(entry.sockets, at.socket) {
+		entry.downAt[at.socket] = max(entry.downAt[at.socket], began)
+		n.changes.send()
+	} else {
+		delete(entry.downAt, at.socket)
+	}
+	unreachable := n.allDownSince(1)
+	return !n.unreachable.Swap(unreachable) && unreachable
+}
+
+// allDownSince needs the lock.
+func (n *nodes) allDownSince(since instant) bool {
+	for _, entry := range n.entries {
+		for _, socket := range entry.sockets {
+			if entry.downAt[socket] < since {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// awaitAllDown waits until no node was reached by an attempt from that time on, or until ctx ends.
+func (n *nodes) awaitAllDown(ctx context.Context, since instant) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for ctx.Err() == nil && !n.allDownSince(since) {
+		changed := n.changes.channel()
+		n.mu.Unlock()
+		sleep(ctx, forever, changed)
+		n.mu.Lock()
+	}
+}

@@ -1,0 +1,130 @@
+package brama
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"time"
+)
+
+// A new stream names all circuits again. So a stream lasts at least this long for each one.
+const lifePerCircuit = 2 * time.Millisecond
+
+// A watch is a stream of views whose first message has a quorum.
+type watch struct {
+	*stream
+	first    *syncResponse
+	circuits int
+	// It ends the context that a replacement was opened with.
+	cancel context.CancelFunc
+}
+
+// open uses no field that belongs to the watcher's goroutine.
+func (w *watcher) open(ctx context.Context, at node) (s *watch, err *ClusterError) {
+	c, gates, began := w.client, w.watched(), clock()
+	defer func() { c.noteAttempt(ctx, at, began, err) }()
+	timeout := c.attemptTimeout()
+	request := syncRequest{Client: c.identity(), ClusterID: c.clusterID(), TimeoutMs: nodeTimeout(timeout)}
+	for _, g := range gates {
+		request.Circuits = append(request.Circuits, g.watched())
+	}
+	s = &watch{circuits: len(gates), cancel: func() {}}
+	if s.stream, err = c.network.openStream(ctx, at, http.MethodPost, "/v1/client/watch", encode(request), timeout); err != nil {
+		return nil, err
+	}
+	if s.first, err = s.read(clock().add(timeout)); err == nil && !s.first.HasQuorum {
+		err = noQuorum(at)
+	}
+	if err != nil {
+		s.close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *watch) read(silentAt instant) (*syncResponse, *ClusterError) {
+	data, err := s.next(silentAt)
+	if err != nil {
+		return nil, err
+	}
+	var message syncResponse
+	if err := json.Unmarshal(data, &message); err != nil {
+		return nil, broken(s.node, err)
+	}
+	return &message, nil
+}
+
+func (s *watch) close() {
+	s.stream.close()
+	s.cancel()
+}
+
+// A replacement opens the next stream while the current one works, and then ends the current one.
+type replacement struct {
+	cancel context.CancelFunc
+	// It is closed after at most one stream.
+	opened chan *watch
+}
+
+func (w *watcher) replace(ctx context.Context, current *watch) *replacement {
+	ctx, cancel := context.WithCancel(ctx)
+	r := &replacement{cancel, make(chan *watch, 1)}
+	go func() {
+		defer close(r.opened)
+		if next := w.openNext(ctx, current); next != nil {
+			r.opened <- next
+			current.endAt(0)
+		}
+	}()
+	return r
+}
+
+// take is the next stream, after the replacement has ended the current one.
+func (r *replacement) take() *watch {
+	next := <-r.opened
+	next.cancel, r.cancel = r.cancel, func() {}
+	return next
+}
+
+// discard waits for the goroutine, and closes a stream that was not taken.
+func (r *replacement) discard() {
+	r.cancel()
+	for next := range r.opened {
+		next.close()
+	}
+}
+
+// openNext opens a stream with the new circuits, or one to the first node. It returns nil only
+// after the end of ctx.
+func (w *watcher) openNext(ctx context.Context, current *watch) *watch {
+	c := w.client
+	sleep(ctx, time.Duration(current.circuits)*lifePerCircuit, nil)
+	route, returnAt := route{client: c, current: current.node}, clock().add(c.returnDelay())
+	for polledAt := clock(); ctx.Err() == nil; {
+		if added := w.watched()[current.circuits:]; len(added) > 0 {
+			next, err := w.open(ctx, route.node(ctx))
+			if err == nil {
+				return next
+			}
+			// A node that is full still answers requests. If this fails too, the next round follows.
+			if clock().since(polledAt) >= pollInterval {
+				_ = w.readViews(ctx, current.node, added, true)
+				polledAt = clock()
+			}
+			route.next(ctx, err)
+		} else if now := clock(); now < returnAt {
+			sleep(ctx, returnAt.since(now), w.added)
+		} else {
+			if home := c.nodes.first(); home != current.node && c.pace.Load().Spread > 0 {
+				if next, err := w.open(ctx, c.nodes.confirm(ctx, home)); err == nil {
+					return next
+				}
+			}
+			returnAt = clock().add(c.returnDelay())
+		}
+	}
+	return nil
+}
+
+// returnDelay is the time until the next attempt to return to the first node.
+func (c *Client) returnDelay() time.Duration { return jitter(c.returnUnit, 5, 30) }
