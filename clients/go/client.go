@@ -3,7 +3,6 @@ package brama
 import (
 	"cmp"
 	"context"
-	"log/slog"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -16,15 +15,15 @@ type Client struct {
 	nodes  nodes
 	info   clientInfo
 	stalls stallMeter
-	// Tests shorten it. See returnDelay.
-	returnUnit time.Duration
 
 	network    *network
 	reporter   *reporter
 	registrar  *registrar
 	timekeeper *timekeeper
 	callbacks  *mailbox[func()]
-	acquiring  chan struct{}
+	logs       *mailbox[func()]
+	// These limit the concurrent requests for permits, and those of the program.
+	acquiring, requesting chan struct{}
 
 	// The life of the goroutines.
 	ctx  context.Context
@@ -74,9 +73,10 @@ func NewClient(config Config) (*Client, error) {
 		Instance: randomID(), Service: cmp.Or(config.Service, "go"), Host: cmp.Or(host, "unknown"), Version: "go/" + Version,
 	}
 	c := &Client{
-		config: config, info: info, returnUnit: time.Second,
+		config: config, info: info,
 		timekeeper: &timekeeper{wake: newSignal(), checks: map[*gate]instant{}},
-		callbacks:  newMailbox[func()](), acquiring: make(chan struct{}, maxAcquiring), done: make(chan struct{}),
+		callbacks:  newMailbox[func()](), logs: newMailbox[func()](), done: make(chan struct{}),
+		acquiring: make(chan struct{}, maxAcquiring), requesting: make(chan struct{}, maxRequests),
 		gates: map[name]*gate{}, warnedAt: map[string]instant{},
 		ignoredOptions: map[string]bool{}, offlineWatchers: map[*watcher]bool{},
 	}
@@ -106,6 +106,7 @@ func NewClient(config Config) (*Client, error) {
 		if config.OnConnectivity != nil {
 			c.startCallbacks()
 		}
+		c.spawn(c.writeLogs)
 		c.spawn(c.reporter.run)
 		c.spawn(c.registrar.run)
 		c.spawn(c.timekeeper.run)
@@ -218,18 +219,4 @@ func (c *Client) clusterID() string { return *c.cluster.Load() }
 
 func (c *Client) reportInterval() time.Duration {
 	return max(c.config.ReportInterval, c.pace.Load().Report.duration())
-}
-
-func (c *Client) logger() *slog.Logger { return cmp.Or(c.config.Logger, slog.Default()) }
-
-// warn logs each message at most once in ten seconds, and else at the level debug. A handler is
-// code of the program, so no lock may be held.
-func (c *Client) warn(message string, attributes ...any) {
-	level, now := slog.LevelDebug, clock()
-	c.mu.Lock()
-	if last, known := c.warnedAt[message]; !known || now.since(last) >= 10*time.Second {
-		level, c.warnedAt[message] = slog.LevelWarn, now
-	}
-	c.mu.Unlock()
-	c.logger().Log(context.Background(), level, "brama: "+message, attributes...)
 }

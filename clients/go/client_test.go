@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
+	"net"
 	"runtime"
 	"strings"
 	"sync"
@@ -141,6 +143,50 @@ func TestASubscriptionContinuesAfterACursor(t *testing.T) {
 	equal(t, errors.As(err, &refusal), true)
 }
 
+func TestASubscriptionCanNameAThousandCircuits(t *testing.T) {
+	chosen, other := connected(t, Settings{}), connected(t, Settings{})
+	// Only their names matter, so the cluster need not have them.
+	alone, circuits := newClient(t, Config{Standalone: true}), []*Circuit{chosen}
+	for len(circuits) < 1000 {
+		circuits = append(circuits, alone.MustCircuit(Settings{Name: randomID() + randomID()}))
+	}
+	events := make(chan Event, 10)
+	_, err := chosen.gate.client.Subscribe(background, Filter{Circuits: circuits}, func(event Event) { events <- event })
+	must(t, err)
+	must(t, other.Open(background, "", Never))
+	must(t, chosen.Open(background, "", Never))
+	equal(t, receive(t, events).Circuit, chosen.Name())
+}
+
+func TestManyReadersShareFewConnections(t *testing.T) {
+	config := clusterConfig(t)
+	proxy, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer proxy.Close()
+	var connections atomic.Int32
+	go func(address string) {
+		for near, err := proxy.Accept(); err == nil; near, err = proxy.Accept() {
+			connections.Add(1)
+			if far, err := net.Dial("tcp", address); err == nil {
+				go func() { io.Copy(far, near); far.Close() }()
+				go func() { io.Copy(near, far); near.Close() }()
+			}
+		}
+	}(config.Endpoints[0])
+	config.Endpoints = []string{proxy.Addr().String()}
+	circuit, results := connectedWith(t, config, Settings{}), make(chan error, 200)
+	for range cap(results) {
+		go func() {
+			_, err := circuit.Status(background)
+			results <- err
+		}()
+	}
+	for range cap(results) {
+		must(t, receive(t, results))
+	}
+	equal(t, connections.Load() < 60, true)
+}
+
 func TestCallsFromBeforeASuspensionOpenNothing(t *testing.T) {
 	circuit := connected(t, Settings{Policy: Policy{MaxAttempts: 2}})
 	var calls [3]Call
@@ -169,7 +215,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 	for title, config := range map[string]func(testing.TB) Config{
 		"cluster":     clusterConfig,
 		"unreachable": unreachableConfig,
-		"standalone":  func(testing.TB) Config { return Config{Standalone: true} },
+		"standalone":  func(testing.TB) Config { return Config{Standalone: true, Logger: silent} },
 		"mute":        muteConfig,
 	} {
 		t.Run(title, func(t *testing.T) {

@@ -22,6 +22,8 @@ func TestInvalidConfigsAreRefused(t *testing.T) {
 		"token file":            {Endpoints: local, TokenFile: "missing"},
 		"PEM format":            {Endpoints: local, CA: "go.mod"},
 		"AcquireTimeout":        {Endpoints: local, AcquireTimeout: 5},
+		"BRAMA_REASONS":         {Endpoints: local, Reasons: "none"},
+		"DropLimit":             {Endpoints: local, DropLimit: 5},
 		"OnUnreachable":         {Endpoints: local, OnUnreachable: "guess"},
 	} {
 		_, err := NewClient(config)
@@ -36,10 +38,14 @@ func TestFieldsGoBeforeVariables(t *testing.T) {
 	t.Setenv("BRAMA_ENDPOINTS", "https://a, [::1]:7401,")
 	t.Setenv("BRAMA_TIMEOUT", "2 sec 500ms")
 	t.Setenv("BRAMA_TOKEN_FILE", "other")
-	config, err := Config{Token: "own"}.complete()
+	t.Setenv("BRAMA_SERVICE", "checkout")
+	t.Setenv("BRAMA_STREAM", "false")
+	config, err := Config{Stream: On, Token: "own"}.complete()
 	must(t, err)
 	equal(t, config.Timeout, 2500*time.Millisecond)
 	equal(t, config.TokenFile, "")
+	equal(t, config.Service, "checkout")
+	equal(t, config.Stream, On)
 	nodes, err := config.nodes()
 	must(t, err)
 	equal(t, len(nodes), 2)
@@ -56,6 +62,7 @@ func TestInvalidCircuitsAreRefused(t *testing.T) {
 		{Name: "\xff"},
 		{Name: "a", Scope: strings.Repeat("x", 256)},
 		{Name: "a", Metadata: map[string]string{"": "x"}},
+		{Name: "a", Timeout: 30},
 		{Name: "a", Policy: Policy{Expiry: 30}},
 		{Name: "a", Policy: Policy{MinimumCalls: Off}},
 		{Name: "a", Policy: Policy{FailureRateThreshold: 50}},

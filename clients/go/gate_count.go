@@ -79,8 +79,7 @@ func (g *gate) stopTiming(t *ticket) {
 	defer g.mu.Unlock()
 	now := clock()
 	if call := &g.timed.slots[t.timer.slot]; call.serial == t.timer.serial && now.add(-g.client.stalls.before(now)) < call.slowAt {
-		g.timed.stop(t.timer)
-		t.timer = timerID{}
+		call.slowAt = never
 	}
 }
 

@@ -33,19 +33,13 @@ func (c *Client) noteAttempt(ctx context.Context, at node, began instant, err *C
 	if err != nil && ctx.Err() == context.Canceled {
 		return
 	} else if err != nil {
-		c.noteError(err)
+		c.lastError.Store(err)
 	}
 	if c.nodes.note(at, began, err != nil && err.isDown()) {
 		for _, g := range c.allGates() {
 			g.update(func(instant) {})
 		}
 	}
-}
-
-// noteError keeps a copy, since a request adds to its last error.
-func (c *Client) noteError(err *ClusterError) {
-	kept := *err
-	c.lastError.Store(&kept)
 }
 
 // noteConnectivity follows each stream that is complete, and each watcher that is offline.

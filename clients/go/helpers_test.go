@@ -152,7 +152,12 @@ func standalone(t testing.TB, settings Settings) *Circuit {
 // connected is a new circuit of a new client, once the stream has brought its view.
 func connected(t testing.TB, settings Settings) *Circuit {
 	t.Helper()
-	client := newClient(t, clusterConfig(t))
+	return connectedWith(t, clusterConfig(t), settings)
+}
+
+func connectedWith(t testing.TB, config Config, settings Settings) *Circuit {
+	t.Helper()
+	client := newClient(t, config)
 	if settings.Name == "" {
 		settings.Name = randomID()
 	}

@@ -20,7 +20,7 @@ import (
 const (
 	maxResponse = 32 << 20
 	idleLimit   = 30 * time.Second
-	idlePerNode = 4
+	idlePerNode = maxRequests
 )
 
 // The network makes HTTP/1.1 requests, each in the goroutine of its caller. An http.Transport has

@@ -20,6 +20,8 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"os/signal"
+	"syscall"
 	"testing"
 	"time"
 
@@ -41,7 +43,10 @@ func TestTheReadmeWorksAfterAnInstallation(t *testing.T) {
 	must(t, err)
 	blocks := func(language string) (texts []string) {
 		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(readme, -1) {
-			texts = append(texts, string(match[1]))
+			// The module in integration/ runs the examples that need other libraries.
+			if text := string(match[1]); !strings.Contains(text, "grpc.") && !strings.Contains(text, "metric.") {
+				texts = append(texts, text)
+			}
 		}
 		return texts
 	}

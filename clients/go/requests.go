@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// Further requests of the program wait for their turn, so that a client has few connections.
+const maxRequests = 8
+
 // sync makes one attempt of a Sync, and applies the views of the response.
 func (c *Client) sync(ctx context.Context, node node, message syncRequest) (*syncResponse, *ClusterError) {
 	ctx, cancel := context.WithTimeout(ctx, c.attemptTimeout())
@@ -73,7 +76,7 @@ func (c *Client) apply(from node, message *syncResponse, fromStream bool) *strin
 		c.warn("the cluster was replaced", "cluster_id", id)
 	}
 	if refused != nil {
-		c.noteError(refused.Error.from(from))
+		c.lastError.Store(refused.Error.from(from))
 		c.warn("the cluster refuses a circuit", "circuit", refused.Name.String(), "error", refused.Error.Message)
 	}
 	return cluster
@@ -86,8 +89,13 @@ func (c *Client) retry(ctx context.Context, repeatable bool, attempt func(node) 
 		return context.Cause(ctx)
 	}
 	for route := c.route(); ; {
+		select {
+		case c.requesting <- struct{}{}:
+		case <-ctx.Done():
+			return fmt.Errorf("brama: earlier requests have no answer: %w", context.Cause(ctx))
+		}
 		err := attempt(route.node(ctx))
-		if err == nil {
+		if <-c.requesting; err == nil {
 			return nil
 		}
 		refusedByAll := err.Status == http.StatusUnauthorized && route.endsRound()
@@ -95,8 +103,7 @@ func (c *Client) retry(ctx context.Context, repeatable bool, attempt func(node) 
 			return err
 		}
 		if route.next(ctx, err); ctx.Err() != nil {
-			err.Err = fmt.Errorf("%w (%w)", err.Err, context.Cause(ctx))
-			return err
+			return &ClusterError{err.Node, err.Reason, err.Status, fmt.Errorf("%w (%w)", err.Err, context.Cause(ctx))}
 		}
 	}
 }

@@ -9,16 +9,22 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 )
 
-// dependency answers with the status in the path. With another path, it calls onHang and hangs.
+// dependency answers with the status in the path. With another path, it calls onHang and hangs,
+// for /body after the head.
 func dependency(t *testing.T, onHang func()) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
 		if code, err := strconv.Atoi(request.URL.Path[1:]); err == nil {
 			w.Header().Set("Retry-After", request.URL.Query().Get("retry"))
 			w.WriteHeader(code)
 			return
+		}
+		io.Copy(io.Discard, request.Body)
+		if request.URL.Path == "/body" {
+			w.(http.Flusher).Flush()
 		}
 		onHang()
 		<-request.Context().Done()
@@ -64,6 +70,92 @@ func TestTheTimeoutOfAnHTTPClientIsAFailure(t *testing.T) {
 		return err != nil && status(t, circuit).Totals.Failures > 0
 	})
 	equal(t, circuit.State(), StateOpen)
+}
+
+func TestMistakesOfTheCallerAreIgnored(t *testing.T) {
+	url, circuit := dependency(t, func() {}), standalone(t, Settings{})
+	mistakes := []func(*http.Request){
+		func(r *http.Request) { r.Header.Set("X-Api-Key", "a\nb") },
+		func(r *http.Request) { r.Header.Set("a b", "c") },
+		func(r *http.Request) { r.Method = "a b" },
+		func(r *http.Request) { r.URL.Scheme = "htp" },
+		func(r *http.Request) { r.URL.Host = "" },
+		func(r *http.Request) { r.URL.RawQuery = "a\x00" },
+		func(r *http.Request) { r.ContentLength = 5 },
+		func(r *http.Request) { r.ContentLength, r.Body = 5, io.NopCloser(strings.NewReader("a")) },
+	}
+	newRequest := func(mistake func(*http.Request)) *http.Request {
+		request, err := http.NewRequest(http.MethodPost, url+"/hang", nil)
+		must(t, err)
+		request.Body = nil
+		mistake(request)
+		return request
+	}
+	for index, mistake := range append(mistakes, func(r *http.Request) { r.Body = io.NopCloser(iotest.ErrReader(errBoom)) }) {
+		_, err := (&Transport{Circuit: circuit}).RoundTrip(newRequest(mistake))
+		if found := status(t, circuit).Totals; found != (Totals{Ignored: uint64(index) + 1}) {
+			t.Fatal(found, err)
+		}
+	}
+	for _, mistake := range mistakes {
+		Execute(background, circuit, func(context.Context) (*http.Response, error) { return http.DefaultClient.Do(newRequest(mistake)) })
+	}
+	equal(t, status(t, circuit).Totals, Totals{Ignored: uint64(2*len(mistakes) + 1)})
+}
+
+func TestATimeoutInTheLocalPoolIsIgnored(t *testing.T) {
+	busy := make(chan struct{})
+	url, circuit := dependency(t, func() { close(busy) }), standalone(t, Settings{})
+	base := &http.Transport{MaxConnsPerHost: 1}
+	ctx, cancel := context.WithCancel(background)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url+"/hang", nil)
+	must(t, err)
+	go base.RoundTrip(request)
+	receive(t, busy)
+	client := &http.Client{Transport: &Transport{Circuit: circuit, Base: base}, Timeout: 20 * time.Millisecond}
+	eventually(t, "a call", func() bool {
+		client.Get(url + "/200")
+		return status(t, circuit).Totals != Totals{}
+	})
+	equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
+}
+
+func TestABodyThatHangsIsATimeout(t *testing.T) {
+	url := dependency(t, func() {})
+	for title, limits := range map[string][2]time.Duration{"client": {100 * time.Millisecond, 0}, "circuit": {0, 100 * time.Millisecond}} {
+		t.Run(title, func(t *testing.T) {
+			circuit := standalone(t, Settings{Timeout: limits[1], Policy: Policy{MaxAttempts: Off, Classes: map[string]int{"timeout": 1}}})
+			client := &http.Client{Transport: &Transport{Circuit: circuit}, Timeout: limits[0]}
+			eventually(t, "a failure", func() bool {
+				if response, err := client.Get(url + "/body"); err == nil {
+					io.ReadAll(response.Body)
+					response.Body.Close()
+				}
+				return circuit.State() == StateOpen
+			})
+		})
+	}
+}
+
+func TestABodyThatIsReadClosedOrForgottenIsASuccess(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 1<<20)) }))
+	defer server.Close()
+	circuit := standalone(t, Settings{Timeout: time.Hour})
+	var bodies [3]io.ReadCloser
+	for index := range bodies {
+		response, err := (&http.Client{Transport: &Transport{Circuit: circuit}}).Get(server.URL)
+		must(t, err)
+		defer response.Body.Close()
+		bodies[index] = response.Body
+	}
+	_, err := io.ReadAll(bodies[0])
+	must(t, errors.Join(err, bodies[1].Close()))
+	equal(t, status(t, circuit).Totals.Successes >= 2, true)
+	eventually(t, "the third", func() bool { return status(t, circuit).Totals == Totals{Successes: 3} })
+	// The end of the call does not end its body.
+	_, err = io.ReadAll(bodies[2])
+	must(t, err)
 }
 
 type closeRecorder struct {

@@ -2,6 +2,7 @@ package brama
 
 import (
 	"context"
+	"log/slog"
 	"net/http"
 	"time"
 )
@@ -38,7 +39,7 @@ func (r *route) node(ctx context.Context) node {
 // next follows a failed attempt. It pauses after each round.
 func (r *route) next(ctx context.Context, err *ClusterError) {
 	c := r.client
-	c.logger().Debug("brama: a request has failed", "error", err)
+	c.log(slog.LevelDebug, "a request has failed", "error", err)
 	r.failures++
 	next, count := c.nodes.after(r.current)
 	stays := r.followsStream && err.Reason == reasonNoLeader && c.crowdDelay() > 0 && c.streams.Load() > 0

@@ -99,7 +99,7 @@ func (r *replacement) discard() {
 func (w *watcher) openNext(ctx context.Context, current *watch) *watch {
 	c := w.client
 	sleep(ctx, time.Duration(current.circuits)*lifePerCircuit, nil)
-	route, returnAt := route{client: c, current: current.node}, clock().add(c.returnDelay())
+	route, returnAt := route{client: c, current: current.node}, clock().add(returnDelay())
 	for polledAt := clock(); ctx.Err() == nil; {
 		if added := w.watched()[current.circuits:]; len(added) > 0 {
 			next, err := w.open(ctx, route.node(ctx))
@@ -120,11 +120,11 @@ func (w *watcher) openNext(ctx context.Context, current *watch) *watch {
 					return next
 				}
 			}
-			returnAt = clock().add(c.returnDelay())
+			returnAt = clock().add(returnDelay())
 		}
 	}
 	return nil
 }
 
 // returnDelay is the time until the next attempt to return to the first node.
-func (c *Client) returnDelay() time.Duration { return jitter(c.returnUnit, 5, 30) }
+func returnDelay() time.Duration { return jitter(time.Second, 5, 30) }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -142,7 +143,7 @@ func (w *watcher) onCurrent(at node) {
 	c.noteConnectivity(w, true)
 	if w.warned {
 		w.warned = false
-		c.logger().Info("brama: the cluster decides again", "node", at.address)
+		c.log(slog.LevelInfo, "the cluster decides again", "node", at.address)
 	}
 }
 
@@ -151,12 +152,12 @@ func (w *watcher) leave(ctx context.Context, err *ClusterError) {
 	if w.connected() {
 		w.setOfflineAt(min(now, w.expectedAt).add(c.config.UnreachableAfter + c.crowdDelay()))
 	}
-	if c.noteError(err); !err.temporary() {
+	if c.lastError.Store(err); !err.temporary() {
 		c.warn("the node refuses the client", "error", err)
 	}
 	if now >= w.offlineAt && !w.warned {
 		w.warned = true
-		c.logger().Warn("brama: deciding without the cluster", "on_unreachable", c.config.OnUnreachable, "error", err)
+		c.log(slog.LevelWarn, "deciding without the cluster", "on_unreachable", c.config.OnUnreachable, "error", err)
 		c.noteConnectivity(w, false)
 		// A state that changes by the time alone is announced now.
 		w.setOfflineAt(now)

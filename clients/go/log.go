@@ -1,0 +1,38 @@
+package brama
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+)
+
+func (c *Client) logger() *slog.Logger { return cmp.Or(c.config.Logger, slog.Default()) }
+
+// log hands the message to a goroutine of its own. A handler is code of the program, so no report
+// may wait for it.
+func (c *Client) log(level slog.Level, message string, attributes ...any) {
+	logger := c.logger()
+	write := func() { logger.Log(context.Background(), level, "brama: "+message, attributes...) }
+	if c.alone.Load() {
+		write()
+	} else if logger.Enabled(context.Background(), level) {
+		c.logs.put(write)
+	}
+}
+
+func (c *Client) writeLogs(ctx context.Context) {
+	c.logs.drain(ctx, func(write func()) { write() }, func() { c.logger().Warn("brama: the log is too slow, and lacks messages") })
+}
+
+// warn logs each message at most once in ten seconds, and else at the level debug. No lock may be
+// held.
+func (c *Client) warn(message string, attributes ...any) {
+	level, now := slog.LevelDebug, clock()
+	c.mu.Lock()
+	if last, known := c.warnedAt[message]; !known || now.since(last) >= 10*time.Second {
+		level, c.warnedAt[message] = slog.LevelWarn, now
+	}
+	c.mu.Unlock()
+	c.log(level, message, attributes...)
+}
