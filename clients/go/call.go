@@ -116,8 +116,8 @@ func (c *Call) Context() context.Context { return c.ctx }
 // Done ends the call with its error. The first of these rules that applies decides:
 //
 //   - A call that has passed [Settings.Timeout] is a failure of the class timeout.
-//   - A call with an error is ignored if its caller has cancelled it before [Settings.DropLimit], so
-//     do not cancel the context of Allow before Done. A passed deadline is no cancellation.
+//   - A call with an error is ignored if its caller has cancelled it before [Settings.DropLimit].
+//     So do not cancel the context of Allow before Done. A passed deadline is no cancellation.
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
 //   - It is a success if IsSuccessful says so. Without that function, it is one if err is nil.
 //   - It is ignored if net/http or grpc-go has found the request invalid.

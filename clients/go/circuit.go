@@ -39,14 +39,14 @@ type Settings struct {
 	// Classify and Reason go before those of [Config].
 	Classify, Reason func(err error) string
 
-	// Timeout ends the context of each call, so long after its admission. The call is then a failure
-	// of the class timeout, whatever it returns. The default is no limit.
+	// Timeout ends the context of each call, so long after its admission. The call is then a
+	// failure of the class timeout, whatever it returns. The default is no limit.
 	Timeout time.Duration
 	// DropLimit goes before that of [Config]. It can be Off.
 	DropLimit time.Duration
 
-	// OnStateChange follows each change of [Circuit.State], whichever process has caused it. The
-	// client makes these calls in the background, one at a time and in order. It may use the circuit.
+	// OnStateChange follows each change of [Circuit.State], whichever process has caused it. These
+	// calls run in the background, one at a time and in order. They may use the circuit.
 	OnStateChange func(name string, from, to State)
 }
 

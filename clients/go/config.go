@@ -24,8 +24,8 @@ type Config struct {
 	// Standalone makes the client work without a cluster (BRAMA_STANDALONE=1).
 	Standalone bool
 
-	// Stream can be Off for a proxy that buffers responses (BRAMA_STREAM=false). The client then asks
-	// for the states once a second.
+	// Stream can be Off for a proxy that buffers responses (BRAMA_STREAM=false). The client then
+	// asks for the states once a second.
 	Stream Switch
 
 	// CA is the PEM file of the cluster's certificate authority (BRAMA_CA). It turns TLS on.
@@ -71,8 +71,8 @@ type Config struct {
 	// OnCall follows each call that was counted or rejected, in the goroutine that ends the call.
 	// duration is the time since the admission, or 0. A panic is logged.
 	OnCall func(circuit *Circuit, outcome Outcome, duration time.Duration)
-	// OnConnectivity follows the first connection, each change to OnUnreachable, and each return. It
-	// runs in the background, in order with all calls of OnStateChange.
+	// OnConnectivity follows the first connection, each change to OnUnreachable, and each return.
+	// It runs in the background, in order with all calls of OnStateChange.
 	OnConnectivity func(online bool)
 }
 

@@ -28,7 +28,7 @@ var (
 	hostForm   = regexp.MustCompile(`^(\[[^\]]*\]|[^:]*)(:[0-9]*)?$`)
 	escape     = regexp.MustCompile(`(?i)%(?:2[35F]|3[ABDF]|40)|\\/`)
 	dataSource = regexp.MustCompile(`^([^:]*?)[\w.-]*:.*@((?:tcp[46]?|unix)\()`)
-	// In each of these, the secret follows group 1. A program without failures does not compile them.
+	// The secret follows group 1. A program without failures does not compile these.
 	labels = sync.OnceValue(func() []*regexp.Regexp {
 		return []*regexp.Regexp{
 			regexp.MustCompile(`(Command )'(?:.*'( (?:returned|timed out|died) )|.*)`),

@@ -15,11 +15,11 @@ import (
 // also one that counts as a failure.
 //
 // A call ends when the body of its response ends, fails or is closed. After a second, it ends as
-// soon as the caller does not wait for the body. A failed response and a stream of server-sent events
-// end their calls with the head.
+// soon as the caller does not wait for the body. A failed response and a stream of server-sent
+// events end their calls with the head.
 //
-// Errors count as in [Call.Done]. A request is ignored if its own body fails, or if its time ends in
-// the queue of [http.Transport.MaxConnsPerHost]. A failed response is a [*StatusError] for the
+// Errors count as in [Call.Done]. A request is ignored if its own body fails, or if its time ends
+// in the queue of [http.Transport.MaxConnsPerHost]. A failed response is a [*StatusError] for the
 // circuit's functions. Its class is the status, and it has the time of Retry-After.
 type Transport struct {
 	// Circuit guards all requests.

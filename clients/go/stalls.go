@@ -10,7 +10,7 @@ const (
 	tickInterval = 100 * time.Millisecond
 	// A time between two ticks that is at least so long is a stall.
 	shortestStall = tickInterval + 250*time.Millisecond
-	// A stall of this length is a pause: the process was suspended, and its connections can be broken.
+	// A stall of this length is a pause, after which connections can be broken.
 	shortestPause = 3 * time.Second
 )
 

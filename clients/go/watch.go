@@ -106,7 +106,7 @@ func (w *watcher) openNext(ctx context.Context, current *watch) *watch {
 			if err == nil {
 				return next
 			}
-			// A node that is full still answers requests. If this fails too, the next round follows.
+			// A node that is full still answers requests. After an error, the next poll follows.
 			if clock().since(polledAt) >= pollInterval {
 				_ = w.readViews(ctx, current.node, added, true)
 				polledAt = clock()
