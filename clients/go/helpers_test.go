@@ -97,7 +97,10 @@ func reservePort(offsets ...int) (first int, release func()) {
 			address := fmt.Sprintf("127.0.0.1:%d", first+offset)
 			if mark, err := net.ListenPacket("udp", address); err == nil {
 				marks = append(marks, mark)
-				if trial, err := net.Listen("tcp", address); err == nil && trial.Close() == nil {
+				// A trial listener could live on in a child that another goroutine starts.
+				if trial, err := net.Dial("tcp", address); err == nil {
+					trial.Close()
+				} else {
 					free++
 				}
 			}
@@ -149,7 +152,12 @@ func standalone(t testing.TB, settings Settings) *Circuit {
 // connected is a new circuit of a new client, once the stream has brought its view.
 func connected(t testing.TB, settings Settings) *Circuit {
 	t.Helper()
-	client := newClient(t, clusterConfig(t))
+	return connectedWith(t, clusterConfig(t), settings)
+}
+
+func connectedWith(t testing.TB, config Config, settings Settings) *Circuit {
+	t.Helper()
+	client := newClient(t, config)
 	if settings.Name == "" {
 		settings.Name = randomID()
 	}
@@ -161,6 +169,22 @@ func connected(t testing.TB, settings Settings) *Circuit {
 		return circuit.gate.streamed && circuit.gate.offlineAt == never
 	})
 	return circuit
+}
+
+// stall lets the client find its clock as after SIGSTOP and SIGCONT.
+func stall(circuit *Circuit, length time.Duration) {
+	meter := &circuit.gate.client.stalls
+	meter.mu.Lock()
+	defer meter.mu.Unlock()
+	meter.lastTick.Add(-int64(length))
+}
+
+// muteConfig names a node that accepts connections and never answers.
+func muteConfig(t testing.TB) Config {
+	mute, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { mute.Close() })
+	return Config{Endpoints: []string{mute.Addr().String()}, Timeout: 50 * time.Millisecond, Logger: silent}
 }
 
 func succeed(context.Context) error { return nil }
