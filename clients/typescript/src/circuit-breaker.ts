@@ -12,7 +12,9 @@ import {
   type State,
   type TimeoutError,
 } from "./errors.js";
-import type { Admission, Gate, Ticket } from "./gate.js";
+import type { Decision } from "./gate/admission.js";
+import type { Gate } from "./gate/gate.js";
+import type { Ticket } from "./gate/ticket.js";
 import type { Policy } from "./policy.js";
 import { now } from "./time.js";
 import { type Running, Timeouts } from "./timeouts.js";
@@ -158,7 +160,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
 
   /** @internal */
   override [captureRejectionSymbol](...[error]: unknown[]): void {
-    this.circuit.client.runtime.log.warn("a listener of a breaker failed", messageOf(error));
+    this.circuit.client.runtime.context.log.warn("a listener of a breaker failed", messageOf(error));
   }
 
   /** A breaker with listeners for the state follows the circuit, also without calls. */
@@ -186,13 +188,13 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
   #admit(context: unknown, args: Args): Promise<Result> {
     if (this.#hasListeners) this.#emit("fire", args);
     const { gate } = this.circuit;
-    const answer = gate.admit();
+    const answer = gate.admission.admit();
     if (answer instanceof Promise)
       return answer.then((admission) => this.#obey(gate, admission, context, args));
     return this.#obey(gate, answer, context, args);
   }
 
-  #obey(gate: Gate, admission: Admission, context: unknown, args: Args): Promise<Result> {
+  #obey(gate: Gate, admission: Decision, context: unknown, args: Args): Promise<Result> {
     if (!(admission instanceof RejectedError)) return this.#run(gate, admission, context, args);
     this.#emit("reject", admission);
     return this.#recover(admission, args);
@@ -221,7 +223,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     return outcome.then(
       (result) => {
         if (running) timeouts?.remove(running);
-        const latency = gate.end(ticket, "successes") - ticket.began;
+        const latency = gate.recorder.end(ticket, "successes") - ticket.began;
         if (this.#hasListeners) this.#emit("success", result, latency);
         return result;
       },

@@ -3,8 +3,11 @@
 import type { Client } from "./client.js";
 import { ClusterError, ConfigError, messageOf, RejectedError, type State } from "./errors.js";
 import { describeError, isCancellation } from "./failure.js";
-import type { Declaration, Gate, Ticket } from "./gate.js";
+import type { Gate } from "./gate/gate.js";
+import type { Declaration } from "./gate/registration.js";
+import type { Ticket } from "./gate/ticket.js";
 import { encodePolicy, type Policy } from "./policy.js";
+import type { Runtime } from "./runtime.js";
 import { awaited, now, Signal } from "./time.js";
 import * as wire from "./wire.js";
 
@@ -69,20 +72,20 @@ export class Circuit {
   /** What this process knows, without a request. */
   get state(): State {
     const { gate } = this;
-    const time = gate.runtime.time();
-    gate.feed?.need(time);
-    return gate.state(time);
+    const time = gate.context.clock.now();
+    gate.state.feed?.need(time);
+    return gate.state.at(time);
   }
 
   /** Guards one call. Rejects with its error, or with a `RejectedError` if it is not made. */
   async call<Result>(action: () => Result | PromiseLike<Result>): Promise<Result> {
     const { gate } = this;
-    const answer = gate.admit();
+    const answer = gate.admission.admit();
     const ticket = answer instanceof Promise ? await answer : answer;
     if (ticket instanceof RejectedError) throw ticket;
     try {
       const result = await action();
-      gate.end(ticket, "successes");
+      gate.recorder.end(ticket, "successes");
       return result;
     } catch (error) {
       this.endWithError(gate, ticket, error, []);
@@ -97,7 +100,7 @@ export class Circuit {
   async acquire(options: { signal?: AbortSignal | null | undefined } = {}): Promise<Call> {
     options.signal?.throwIfAborted();
     const { gate } = this;
-    const ticket = await gate.admit(options.signal);
+    const ticket = await gate.admission.admit(options.signal);
     if (ticket instanceof RejectedError) throw ticket;
     return new Call(this, gate, ticket);
   }
@@ -108,17 +111,22 @@ export class Circuit {
    */
   async register(): Promise<void> {
     const { gate } = this;
-    const { runtime } = gate;
-    gate.forgetRemoval();
+    const { runtime } = this.client;
+    if (gate.view.missing) gate.registration.forgetRemoval();
     const wanted = { name: gate.name, register: this.declaration.registration };
-    if (!runtime.alone) await fetchView(gate, wanted, now() + runtime.settings.timeout);
+    if (!runtime.context.alone)
+      await fetchView(runtime, gate, wanted, now() + runtime.context.settings.timeout);
   }
 
   /** Reports the outcomes so far, and reads the status. Rejects with a `ClusterError`. */
   async status(): Promise<Status> {
     const { gate } = this;
-    const data = gate.runtime.alone
-      ? { state: this.state, failure_count: gate.failureCount, totals: gate.outcomes.old.summary.counts() }
+    const data = gate.context.alone
+      ? {
+          state: this.state,
+          failure_count: gate.state.failureCount,
+          totals: gate.recorder.outcomes.old.summary.counts(),
+        }
       : await this.#request("");
     const { successes = 0, failures = 0, ignored = 0, rejected = 0 } = data.totals ?? {};
     const failureCount = data.failure_count ?? 0;
@@ -132,28 +140,29 @@ export class Circuit {
   async open(options: { reason?: string; expiry?: number | "never" } = {}): Promise<void> {
     const { reason, expiry } = options;
     const policy = encodePolicy({ expiry });
-    if (this.gate.runtime.alone) this.gate.force("open", reason, expiry === "never" ? Infinity : expiry);
+    if (this.gate.context.alone)
+      this.gate.state.force("open", reason, expiry === "never" ? Infinity : expiry);
     else await this.#request("/open", { reason, ...policy });
   }
 
   /** Closes the circuit and clears its failure count. Role and errors are as for `open`. */
   async reset({ reason }: { reason?: string } = {}): Promise<void> {
-    if (this.gate.runtime.alone) this.gate.force("closed", reason);
+    if (this.gate.context.alone) this.gate.state.force("closed", reason);
     else await this.#request("/reset", { reason });
   }
 
   /** @internal */
   get gate(): Gate {
     const { runtime } = this.client;
-    if (this.#gate?.runtime !== runtime) this.#gate = runtime.gate(this.declaration);
+    if (this.#gate?.context !== runtime.context) this.#gate = runtime.gate(this.declaration);
     return this.#gate;
   }
 
   /** @internal Counts a call that has thrown, and says how. */
   endWithError(gate: Gate, ticket: Ticket, error: unknown, args: unknown[]): Verdict {
     const verdict = this.#judge(error, args);
-    if (verdict === "failure") gate.end(ticket, "failures", describeError(error));
-    else gate.end(ticket, verdict === "success" ? "successes" : "ignored");
+    if (verdict === "failure") gate.recorder.end(ticket, "failures", describeError(error));
+    else gate.recorder.end(ticket, verdict === "success" ? "successes" : "ignored");
     return verdict;
   }
 
@@ -163,23 +172,26 @@ export class Circuit {
       if (error instanceof RejectedError || holds(this.#ignore, error, args)) return "ignored";
       if (holds(this.#errorFilter, error, args)) return "success";
     } catch (trouble) {
-      this.client.runtime.log.warn("an error counts as a failure, as its filter failed", messageOf(trouble));
+      this.client.runtime.context.log.warn(
+        "an error counts as a failure, as its filter failed",
+        messageOf(trouble),
+      );
     }
     return "failure";
   }
 
   async #request(action: string, command?: object): Promise<wire.Status> {
     const { gate } = this;
-    const { runtime } = gate;
-    const deadline = now() + runtime.settings.timeout;
-    if (gate.view.missing) await fetchView(gate, gate.wanted(), deadline);
+    const { runtime } = this.client;
+    const deadline = now() + runtime.context.settings.timeout;
+    if (gate.view.missing) await fetchView(runtime, gate, gate.wanted(), deadline);
     if (!(await runtime.reporter.flush(deadline - now())) && now() >= deadline) {
       throw new ClusterError("the cluster has not acknowledged the outcomes in time");
     }
     const query = this.scope === undefined ? "" : `?scope=${encodeURIComponent(this.scope)}`;
     const path = `/v1/circuits/${encodeURIComponent(this.name)}${action}${query}`;
-    const body = command && { ...command, actor: runtime.settings.service };
-    const { circuit } = await runtime.request(
+    const body = command && { ...command, actor: runtime.context.settings.service };
+    const { circuit } = await runtime.cluster.request(
       (connection, left) => connection.request<{ circuit: wire.Status }>(path, body, left),
       deadline,
       !command,
@@ -187,7 +199,7 @@ export class Circuit {
     // The next call must not decide by an older state than the caller has seen.
     const isBehind = (): boolean => (gate.view.generation ?? 0) < (circuit.generation ?? 0);
     while (isBehind() && now() < deadline) {
-      await fetchView(gate, gate.wanted(), deadline);
+      await fetchView(runtime, gate, gate.wanted(), deadline);
       if (isBehind()) await awaited(new Signal().wait(10));
     }
     return circuit;
@@ -212,19 +224,20 @@ export class Call {
 
   succeed(): void {
     const ticket = this.#take();
-    if (ticket) this.#gate.end(ticket, "successes");
+    if (ticket) this.#gate.recorder.end(ticket, "successes");
   }
 
   /** Counts a failure. `reason` is a text or an error. */
   fail(reason: unknown, { errorClass, retryAfter }: FailureDetails = {}): void {
     const ticket = this.#take();
-    if (ticket) this.#gate.end(ticket, "failures", describeError(reason, errorClass?.toString(), retryAfter));
+    if (ticket)
+      this.#gate.recorder.end(ticket, "failures", describeError(reason, errorClass?.toString(), retryAfter));
   }
 
   /** Counts the call as one that says nothing about the dependency. */
   ignore(): void {
     const ticket = this.#take();
-    if (ticket) this.#gate.end(ticket, "ignored");
+    if (ticket) this.#gate.recorder.end(ticket, "ignored");
   }
 
   /** @internal Like `fail`, but with the filters of the circuit. */
@@ -248,10 +261,9 @@ function holds(filter: Filter | undefined, error: unknown, args: unknown[]): boo
   throw new TypeError("a filter must not be async");
 }
 
-async function fetchView(gate: Gate, wanted: wire.Wanted, deadline: number): Promise<void> {
-  const { runtime } = gate;
-  const { views } = await runtime.request(
-    (connection, left) => runtime.sync(connection, { circuits: [wanted] }, left),
+async function fetchView(runtime: Runtime, gate: Gate, wanted: wire.Wanted, deadline: number): Promise<void> {
+  const { views } = await runtime.cluster.request(
+    (connection, left) => runtime.cluster.sync(connection, { circuits: [wanted] }, left),
     deadline,
   );
   const error = views?.[0]?.error;

@@ -3,7 +3,7 @@
 import { Circuit, type CircuitOptions } from "./circuit.js";
 import { checkNumber, ConfigError, refuseUnknown } from "./errors.js";
 import { NO_TEXT } from "./failure.js";
-import type { Declaration } from "./gate.js";
+import type { Declaration } from "./gate/registration.js";
 import { encodePolicy } from "./policy.js";
 import { Runtime } from "./runtime.js";
 import { type ClientOptions, Settings } from "./settings.js";
@@ -87,13 +87,14 @@ export class Client {
     const { circuits = [], scope, events = ["state_change"], after } = options;
     const names = circuits.map((circuit) => circuit.declaration.name);
     const filter = { names, scopes: scope === undefined ? [] : [scope], events: [events].flat() };
-    return new Subscription(this.runtime, callback, filter, after).start();
+    const { context, subscriptions } = this.runtime;
+    return new Subscription(context, callback, filter, after).start(subscriptions);
   }
 
   /** What this process knows, without a request. */
   health(): Health {
-    const { connected, reporter } = this.runtime;
-    return { connected, dropped: reporter.dropped };
+    const { connected, context } = this.runtime;
+    return { connected, dropped: context.dropped };
   }
 
   /** Reports all outcomes so far. Says whether the cluster took them within `timeout` ms. */
@@ -109,12 +110,12 @@ export class Client {
   /** @internal */
   get runtime(): Runtime {
     if (!isolated) return this.#runtime;
-    const runtime = isolated.get(this) ?? new Runtime(this.#runtime.settings, true);
+    const runtime = isolated.get(this) ?? new Runtime(this.#runtime.context.settings, true);
     isolated.set(this, runtime);
     return runtime;
   }
 
-  #limit(timeout = this.#runtime.settings.timeout): number {
+  #limit(timeout = this.#runtime.context.settings.timeout): number {
     return checkNumber("timeout", timeout, 0, Infinity);
   }
 }

@@ -3,9 +3,9 @@
 import { Agent, type IncomingMessage, request } from "node:http";
 import type { Socket } from "node:net";
 
+import type { Context } from "./context.js";
 import { dial, dialDelay } from "./dialer.js";
 import { ClusterError, messageOf } from "./errors.js";
-import type { Runtime } from "./runtime.js";
 import type { Endpoint } from "./settings.js";
 import { between, later, now, Signal } from "./time.js";
 
@@ -27,10 +27,10 @@ export class Connection {
   private readonly closing = new Signal();
 
   constructor(
-    private readonly runtime: Runtime,
-    public node: Endpoint,
+    private readonly context: Context,
+    public node = context.nodes.preferred,
   ) {
-    runtime.connections.add(this);
+    context.connections.add(this);
   }
 
   use(node: Endpoint): void {
@@ -40,12 +40,13 @@ export class Connection {
 
   /** Chooses the next node, and pauses after each round, but not beyond `deadline`. */
   async failOver(error: ClusterError, deadline = Infinity): Promise<void> {
-    const { runtime } = this;
-    runtime.explain(error);
+    const { context } = this;
+    context.explain(error);
     // If all clients of a crowded node left it during an election, they would overload the next.
-    const stays = runtime.patience > 0 && error.reason === "NO_LEADER" && this.node === runtime.streamNode;
-    if (!stays) this.use(runtime.nodeAfter(this.node));
-    const rounds = ++this.failures / (stays ? 1 : runtime.nodes.length);
+    const stays =
+      context.patience > 0 && error.reason === "NO_LEADER" && this.node === context.nodes.streaming;
+    if (!stays) this.use(context.nodes.after(this.node));
+    const rounds = ++this.failures / (stays ? 1 : context.nodes.count);
     let pause = Number.isInteger(rounds) ? Math.min(10 * 2 ** rounds, 500) * between(0.5, 1) : 0;
     if ([401, 403, 404, 501].includes(error.status) && !this.reloadToken()) pause = 1000;
     if (pause > 0) await this.pause(Math.min(pause, deadline - now()));
@@ -72,7 +73,7 @@ export class Connection {
   /** Gives the ids and data of server-sent events. Their end is a `ClusterError`, too. */
   async *stream<T>(path: string, body?: object): AsyncGenerator<[id: string, data: T], never> {
     try {
-      const response = await this.exchange(path, body, this.runtime.attemptTimeout);
+      const response = await this.exchange(path, body, this.context.attemptTimeout);
       const fields = new Map<string, string>();
       let rest = "";
       for await (const chunk of response.setEncoding("utf8") as AsyncIterable<string>) {
@@ -103,7 +104,7 @@ export class Connection {
   /** Fails the running request, and all later ones. */
   close(): void {
     this.closed = true;
-    this.runtime.connections.delete(this);
+    this.context.connections.delete(this);
     this.closing.notify();
     this.disconnect();
   }
@@ -149,8 +150,8 @@ export class Connection {
     if (this.closed) throw new Error("the client is closed");
     if (dialDelay() > 0) throw new Error("no connection in time");
     this.reloadToken();
-    const context = this.node.tls ? this.runtime.settings.readTls() : undefined;
-    const socket = dial(this.node, context, this.runtime.attemptTimeout).unref();
+    const context = this.node.tls ? this.context.settings.readTls() : undefined;
+    const socket = dial(this.node, context, this.context.attemptTimeout).unref();
     const agent = Object.assign(new Agent({ keepAlive: true, maxSockets: 1 }), {
       createConnection: () => socket,
     });
@@ -169,9 +170,9 @@ export class Connection {
   private reloadToken(): boolean {
     const previous = this.token;
     try {
-      this.token = this.runtime.settings.readToken() || previous;
+      this.token = this.context.settings.readToken() || previous;
     } catch (error) {
-      this.runtime.log.warn("the client keeps its token", messageOf(error));
+      this.context.log.warn("the client keeps its token", messageOf(error));
     }
     return this.token !== previous;
   }

@@ -1,8 +1,9 @@
 /** What the two ways to get views have in common. */
 
+import type { Cluster } from "./cluster.js";
+import type { Context } from "./context.js";
 import type { ClusterError } from "./errors.js";
-import type { Gate } from "./gate.js";
-import type { Runtime } from "./runtime.js";
+import type { Gate } from "./gate/gate.js";
 import type { Endpoint } from "./settings.js";
 import { now, Signal } from "./time.js";
 
@@ -18,9 +19,11 @@ export abstract class Feed {
   protected awaitUntil = 0;
   protected readonly work = new Signal();
   private warned = false;
+  protected readonly context: Context;
 
-  constructor(protected readonly runtime: Runtime) {
-    this.offlineAt = now() + runtime.settings.unreachableAfter;
+  constructor(protected readonly cluster: Cluster) {
+    this.context = cluster.context;
+    this.offlineAt = now() + this.context.settings.unreachableAfter;
   }
 
   /** One round of the feed's task. */
@@ -34,25 +37,25 @@ export abstract class Feed {
 
   add(gate: Gate): void {
     this.gates.push(gate);
-    gate.feed = this;
+    gate.state.feed = this;
     this.work.notify();
   }
 
   stop(): void {
-    for (const gate of this.gates) gate.feed = undefined;
+    for (const gate of this.gates) gate.state.feed = undefined;
     this.setOfflineAt(-Infinity);
     this.work.notify();
   }
 
   /** The views are old, which is not the fault of the cluster. It gets its full time to answer. */
   protected awaitViews(now: number): void {
-    const { acquireTimeout, unreachableAfter } = this.runtime.settings;
+    const { acquireTimeout, unreachableAfter } = this.context.settings;
     this.awaitUntil = now + acquireTimeout;
     this.setOfflineAt(now + unreachableAfter);
   }
 
   protected onCurrent(node: Endpoint): void {
-    if (this.warned) this.runtime.log.write("info", `the cluster decides again, through ${node.label}`);
+    if (this.warned) this.context.log.write("info", `the cluster decides again, through ${node.label}`);
     this.warned = false;
     this.awaitUntil = 0;
     this.setOfflineAt(Infinity);
@@ -60,7 +63,7 @@ export abstract class Feed {
 
   /** `since` is when the node was last expected to answer. */
   protected onLost(error: ClusterError, since: number): void {
-    const { settings, log, alone, patience } = this.runtime;
+    const { settings, log, alone, patience } = this.context;
     if (alone) return;
     if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + patience);
     if (now() >= this.offlineAt && !this.warned) {
@@ -74,7 +77,7 @@ export abstract class Feed {
     this.offlineAt = at;
     for (const gate of this.gates) {
       gate.streamed &&= at === Infinity;
-      gate.changed();
+      gate.state.changed();
     }
   }
 }

@@ -11,7 +11,7 @@ const MAX_AGE = 1000;
 const REFRESH_AGE = 750;
 
 export class Poller extends Feed {
-  private readonly connection = new Connection(this.runtime, this.runtime.node);
+  private readonly connection = new Connection(this.context);
   private askedAt = -Infinity;
   private wanted = true;
 
@@ -31,18 +31,18 @@ export class Poller extends Feed {
 
   async step(): Promise<void> {
     if (!this.wanted) return this.work.wait();
-    const { runtime, connection } = this;
+    const { context, connection } = this;
     const askedAt = clock();
     // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
     const circuits = this.gates.map((gate) => ({ ...gate.wanted(), register: undefined }));
     try {
-      await runtime.sync(connection, { circuits });
+      await this.cluster.sync(connection, { circuits });
       // The answer is old if the process has stood still since.
-      if (askedAt < runtime.resumedAt) return;
+      if (askedAt < context.clock.resumedAt) return;
       this.askedAt = askedAt;
       this.wanted = false;
-      runtime.node = connection.node;
-      if (!runtime.alone) this.onCurrent(connection.node);
+      context.nodes.preferred = connection.node;
+      if (!context.alone) this.onCurrent(connection.node);
     } catch (thrown) {
       const error = asClusterError(thrown);
       this.onLost(error, clock());

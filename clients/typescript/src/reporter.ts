@@ -1,12 +1,12 @@
 /** Reports outcomes exactly once: "Report" in docs/protocol.md. */
 
-import { randomBytes } from "node:crypto";
-
+import type { Cluster } from "./cluster.js";
 import type { Connection } from "./connection.js";
+import { type Context, randomId } from "./context.js";
 import { asClusterError, messageOf } from "./errors.js";
-import type { Gate } from "./gate.js";
-import { KINDS, type Taken } from "./outcomes.js";
-import type { Runtime } from "./runtime.js";
+import type { Gate } from "./gate/gate.js";
+import { KINDS, type Taken } from "./gate/outcomes.js";
+import type { Urgency } from "./gate/recorder.js";
 import { awaited, between, now as clock, Signal } from "./time.js";
 import type * as wire from "./wire.js";
 
@@ -19,15 +19,7 @@ const BATCH_BYTES = 150_000;
 
 type Batch = Map<Gate, Taken[]>;
 
-/** 16 random bytes, as sessions, permits and instances have them. */
-export function randomId(): string {
-  return randomBytes(16).toString("hex");
-}
-
 export class Reporter {
-  /** The current session, and the previous one. */
-  sessions: [string, ...string[]] = [randomId()];
-  dropped = 0;
   private sequence = 1;
   /** The value says whether the report is a regular one. */
   private due = new Map<Gate, boolean>();
@@ -41,20 +33,18 @@ export class Reporter {
   private stuck = false;
   private readonly work = new Signal();
   private readonly progress = new Signal();
+  private readonly context: Context;
 
-  constructor(private readonly runtime: Runtime) {
-    this.regularAt = clock() + Math.random() * runtime.settings.reportInterval;
-  }
-
-  get interval(): number {
-    return Math.max(this.runtime.settings.reportInterval, this.runtime.pace);
+  constructor(private readonly cluster: Cluster) {
+    this.context = cluster.context;
+    this.regularAt = clock() + Math.random() * this.context.settings.reportInterval;
   }
 
   get hasWork(): boolean {
-    return this.sending || [...this.runtime.gates.values()].some((gate) => !gate.outcomes.isEmpty);
+    return this.sending || [...this.cluster.gates.values()].some((gate) => !gate.recorder.outcomes.isEmpty);
   }
 
-  hurry(gate: Gate, { canWait = false, regular = false } = {}): void {
+  hurry(gate: Gate, { canWait = false, regular = false }: Urgency = {}): void {
     if (this.due.size === 0 || (this.canWait && !canWait)) this.work.notify();
     this.due.set(gate, regular || !!this.due.get(gate));
     this.canWait &&= canWait;
@@ -68,15 +58,16 @@ export class Reporter {
 
   /** Whether the cluster took all outcomes in time. Without patience, it tries each node once. */
   async flush(timeout: number, patient = true): Promise<boolean> {
-    const { runtime, dropped } = this;
-    if (runtime.alone || runtime.gates.size === 0) return true;
+    const { context } = this;
+    const { dropped } = context;
+    if (context.alone || this.cluster.gates.size === 0) return true;
     const deadline = clock() + timeout;
     const wanted = ++this.flushes;
     this.work.notify();
-    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck) && !this.runtime.alone) {
+    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck) && !this.context.alone) {
       await awaited(this.progress.wait(deadline - clock()));
     }
-    return this.flushed >= wanted && dropped === this.dropped;
+    return this.flushed >= wanted && dropped === this.context.dropped;
   }
 
   stop(): void {
@@ -97,7 +88,7 @@ export class Reporter {
       const items = [...batch.values()].flat().map((taken) => taken.item);
       if (items.length === 0) break;
       try {
-        await this.deliver(connection, batch, { items, cluster_id: this.runtime.cluster, can_wait: canWait });
+        await this.deliver(connection, batch, { items, cluster_id: this.context.cluster, can_wait: canWait });
       } catch (error) {
         this.drop(items, messageOf(error));
         this.beginSession();
@@ -112,12 +103,12 @@ export class Reporter {
   /** Returns the time until there is work, or 0 if `due` is to be sent now. */
   private schedule(now: number): number {
     const flushing = this.flushes > this.flushed;
-    if (this.canWait && !flushing && now < this.runtime.reconnectAt) return this.runtime.reconnectAt - now;
+    if (this.canWait && !flushing && now < this.context.reconnectAt) return this.context.reconnectAt - now;
     if (flushing || now >= this.regularAt) {
-      let interval = this.interval;
-      for (const gate of this.runtime.gates.values()) {
+      let interval = this.context.reportInterval;
+      for (const gate of this.cluster.gates.values()) {
         this.due.set(gate, true);
-        interval = Math.min(interval, gate.report.every);
+        interval = Math.min(interval, gate.state.report.every);
       }
       this.regularAt = now + interval * between(0.75, 1);
       return 0;
@@ -130,15 +121,15 @@ export class Reporter {
   }
 
   private async deliver(connection: Connection, batch: Batch, request: wire.SyncRequest): Promise<void> {
-    const { runtime } = this;
+    const { context } = this;
     let giveUpAt = Infinity;
     for (;;) {
-      const sentAt = runtime.time();
+      const sentAt = context.clock.now();
       age(batch, sentAt);
       request.circuits = Array.from(batch.keys(), (gate) => gate.wanted());
-      request.session = { id: this.sessions[0], sequence: this.sequence };
+      request.session = { id: this.context.sessions[0], sequence: this.sequence };
       try {
-        const { results } = await runtime.sync(connection, request);
+        const { results } = await this.cluster.sync(connection, request);
         this.sequence++;
         request.items?.forEach((item, index) => {
           const error = results?.[index]?.error;
@@ -152,8 +143,8 @@ export class Reporter {
           this.beginSession();
           continue;
         }
-        if (!error.temporary || runtime.alone || clock() >= giveUpAt) throw error;
-        this.stuck = connection.failures + 1 >= runtime.nodes.length;
+        if (!error.temporary || context.alone || clock() >= giveUpAt) throw error;
+        this.stuck = connection.failures + 1 >= context.nodes.count;
         this.progress.notify();
         await connection.failOver(error);
         if (request.can_wait) await this.awaitReconnection();
@@ -163,20 +154,20 @@ export class Reporter {
 
   /** After the loss of a crowded node, a batch that can wait does so until something cannot. */
   private async awaitReconnection(): Promise<void> {
-    const { runtime } = this;
-    while (clock() < runtime.reconnectAt && this.canWait && this.flushes === this.flushed && !runtime.alone) {
-      await this.work.wait(runtime.reconnectAt - clock());
+    const { context } = this;
+    while (clock() < context.reconnectAt && this.canWait && this.flushes === this.flushed && !context.alone) {
+      await this.work.wait(context.reconnectAt - clock());
     }
   }
 
   private beginSession(): void {
-    this.sessions = [randomId(), this.sessions[0]];
+    this.context.sessions = [randomId(), this.context.sessions[0]];
     this.sequence = 1;
   }
 
   private drop(items: wire.Item[], cause: string): void {
-    for (const { summary } of items) for (const kind of KINDS) this.dropped += summary[kind] ?? 0;
-    this.runtime.log.warn("outcomes are dropped", cause);
+    for (const { summary } of items) for (const kind of KINDS) this.context.dropped += summary[kind] ?? 0;
+    this.context.log.warn("outcomes are dropped", cause);
   }
 }
 
@@ -187,7 +178,7 @@ function take(due: Map<Gate, boolean>): Batch {
   for (const [gate, regular] of due) {
     if (items >= BATCH_ITEMS || bytes >= BATCH_BYTES) break;
     due.delete(gate);
-    const taken = gate.take(regular);
+    const taken = gate.recorder.take(gate.name, regular);
     if (taken.length === 0) continue;
     batch.set(gate, taken);
     items += taken.length;
@@ -200,7 +191,7 @@ function take(due: Map<Gate, boolean>): Batch {
 function age(batch: Batch, now: number): void {
   for (const [gate, taken] of batch) {
     for (const { began, item } of taken) {
-      if (began < gate.oldBefore(now) && !item.permit_id) item.generation = 0;
+      if (began < gate.recorder.oldBefore(now) && !item.permit_id) item.generation = 0;
     }
   }
 }

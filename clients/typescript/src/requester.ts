@@ -1,10 +1,11 @@
 /** Asks for what calls wait for: "Probes" and "Register" in docs/protocol.md. */
 
+import type { Cluster } from "./cluster.js";
 import type { Connection } from "./connection.js";
+import { type Context, randomId } from "./context.js";
 import { asClusterError } from "./errors.js";
-import { type Gate, Ticket } from "./gate.js";
-import { randomId } from "./reporter.js";
-import type { Runtime } from "./runtime.js";
+import type { Gate } from "./gate/gate.js";
+import { Ticket } from "./gate/ticket.js";
 import { now, Signal } from "./time.js";
 import type * as wire from "./wire.js";
 
@@ -15,8 +16,11 @@ export class Requester {
   private readonly missing = new Set<Gate>();
   private readonly permits = new Map<Gate, string>();
   private readonly work = new Signal();
+  private readonly context: Context;
 
-  constructor(private readonly runtime: Runtime) {}
+  constructor(private readonly cluster: Cluster) {
+    this.context = cluster.context;
+  }
 
   register(gate: Gate): void {
     this.missing.add(gate);
@@ -40,11 +44,11 @@ export class Requester {
 
   private async askForViews(connection: Connection, gates: Gate[]): Promise<void> {
     try {
-      await this.runtime.sync(connection, { circuits: gates.map((gate) => gate.wanted()) });
+      await this.cluster.sync(connection, { circuits: gates.map((gate) => gate.wanted()) });
     } catch (thrown) {
       const error = asClusterError(thrown);
       if (error.temporary) return connection.failOver(error);
-      this.runtime.log.warn("cannot register circuits", error.message);
+      this.context.log.warn("cannot register circuits", error.message);
     }
     for (const gate of gates) {
       this.missing.delete(gate);
@@ -53,17 +57,17 @@ export class Requester {
   }
 
   private async askForPermits(connection: Connection, permits: [Gate, string][]): Promise<void> {
-    const { runtime } = this;
+    const { context } = this;
     const request = {
       circuits: permits.map(([gate]) => gate.wanted()),
       acquire: permits.map(([gate, permit]) => ({ name: gate.name, permit_id: permit })),
     };
-    const deadline = now() + runtime.settings.acquireTimeout;
+    const deadline = now() + context.settings.acquireTimeout;
     let results: wire.Permit[] | undefined;
     let unsure = false;
-    while (!results && !runtime.alone && now() < deadline) {
+    while (!results && !context.alone && now() < deadline) {
       try {
-        results = (await runtime.sync(connection, request, deadline - now())).permits ?? [];
+        results = (await this.cluster.sync(connection, request, deadline - now())).permits ?? [];
       } catch (thrown) {
         const error = asClusterError(thrown);
         unsure ||= error.maybeApplied;
@@ -71,7 +75,7 @@ export class Requester {
       }
     }
     // That this short time has passed says nothing against a crowded node.
-    if (runtime.patience > 0) connection.failures = 0;
+    if (context.patience > 0) connection.failures = 0;
     permits.forEach(([gate, permit], index) => {
       this.permits.delete(gate);
       this.answer(gate, permit, results?.[index] ?? {}, unsure);
@@ -81,10 +85,10 @@ export class Requester {
   private answer(gate: Gate, permit: string, result: wire.Permit, unsure: boolean): void {
     const { answer } = result;
     if (answer?.admitted) {
-      return gate.onPermit(new Ticket(answer.generation, this.runtime.cluster, now(), answer.permit_id));
+      return gate.onPermit(new Ticket(answer.generation, this.context.cluster, now(), answer.permit_id));
     }
     if (!answer && (unsure || result.error?.reason === "OUTCOME_UNKNOWN")) {
-      gate.end(new Ticket(undefined, "", now(), permit), "ignored");
+      gate.recorder.end(new Ticket(undefined, "", now(), permit), "ignored");
     }
     const pause = answer?.generation === gate.view.generation ? result.pause_ms : 0;
     gate.onPermit(undefined, Math.max(MIN_PAUSE, pause ?? 0));

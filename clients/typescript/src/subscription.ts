@@ -1,8 +1,8 @@
 /** Delivers the events of the cluster to a callback, and resumes on any node. */
 
 import { Connection } from "./connection.js";
+import type { Context } from "./context.js";
 import { asClusterError, ClusterError, messageOf, type State } from "./errors.js";
-import type { Runtime } from "./runtime.js";
 import { awaited, Signal } from "./time.js";
 import * as wire from "./wire.js";
 
@@ -35,43 +35,45 @@ const TRANSITIONS = { open: "circuit_opened", half_open: "circuit_half_opened", 
 export class Subscription {
   /** Set if the cluster has ended the subscription for good. */
   error: ClusterError | undefined;
-  readonly #runtime: Runtime;
+  readonly #context: Context;
   readonly #callback: (event: CircuitEvent) => unknown;
   readonly #filter: Filter;
   /** Undefined for a client without a cluster. Its events wait in `#local`. */
   readonly #connection: Connection | undefined;
   readonly #local: wire.Event[] = [];
   readonly #changes = new Signal();
+  /** The open subscriptions of the client. */
+  #owner: Set<Subscription> | undefined;
   #from: string | undefined;
   #started = false;
   #closed = false;
 
   /** @internal */
-  constructor(runtime: Runtime, callback: (event: CircuitEvent) => unknown, filter: Filter, after?: string) {
-    this.#runtime = runtime;
+  constructor(context: Context, callback: (event: CircuitEvent) => unknown, filter: Filter, after?: string) {
+    this.#context = context;
     this.#callback = callback;
     this.#filter = filter;
     this.#from = after && `after:${after}`;
-    this.#connection = runtime.alone ? undefined : new Connection(runtime, runtime.node);
+    this.#connection = context.alone ? undefined : new Connection(context);
   }
 
   /** Ends the subscription. The callback is not called again. */
   close(): void {
     this.#closed = true;
-    this.#runtime.subscriptions.delete(this);
+    this.#owner?.delete(this);
     this.#connection?.close();
     this.#changes.notify();
   }
 
   /** @internal */
-  async start(): Promise<this> {
-    const runtime = this.#runtime;
-    runtime.subscriptions.add(this);
+  async start(owner: Set<Subscription>): Promise<this> {
+    const context = this.#context;
+    this.#owner = owner.add(this);
     void this.#run();
-    if (this.#connection) await awaited(this.#changes.wait(runtime.settings.timeout));
+    if (this.#connection) await awaited(this.#changes.wait(context.settings.timeout));
     if (this.error) throw this.error;
     if (this.#connection && !this.#started && !this.#closed) {
-      runtime.log.write("warn", "the subscription begins when the cluster answers");
+      context.log.write("warn", "the subscription begins when the cluster answers");
     }
     return this;
   }
@@ -129,7 +131,7 @@ export class Subscription {
     } else if (error.temporary) {
       await connection.failOver(error);
     } else {
-      if (this.#started) this.#runtime.log.write("warn", `a subscription has ended: ${error.message}`);
+      if (this.#started) this.#context.log.write("warn", `a subscription has ended: ${error.message}`);
       this.error = error;
       this.close();
     }
@@ -141,7 +143,7 @@ export class Subscription {
     try {
       await this.#callback({ type, ...names, previousState, newState, reason, cursor, data });
     } catch (error) {
-      this.#runtime.log.warn("the callback of a subscription failed", messageOf(error));
+      this.#context.log.warn("the callback of a subscription failed", messageOf(error));
     }
   }
 }

@@ -20,7 +20,7 @@ interface Stream {
 
 export class Watcher extends Feed {
   /** Chooses the node of the next stream, and makes the pauses. It sends nothing itself. */
-  private readonly route = new Connection(this.runtime, this.runtime.node);
+  private readonly route = new Connection(this.context);
   private current: Stream | undefined;
   private opening: Stream | undefined;
   private spread = 0;
@@ -37,13 +37,13 @@ export class Watcher extends Feed {
     if (since < this.offlineAt) this.awaitViews(now);
     // What waits in their sockets is old, and the node can have given them up.
     for (const stream of [this.current, this.opening]) stream?.connection.close();
-    this.current = this.opening = this.runtime.streamNode = undefined;
+    this.current = this.opening = this.context.nodes.streaming = undefined;
     this.work.notify();
   }
 
   async step(): Promise<void> {
     const { current, route } = this;
-    const home = this.runtime.nodes[0];
+    const home = this.context.nodes.home;
     const now = clock();
     if (current?.error) {
       this.current = undefined;
@@ -63,17 +63,17 @@ export class Watcher extends Feed {
   }
 
   private async leave(error: ClusterError, delay: number): Promise<void> {
-    const { runtime } = this;
+    const { context } = this;
     this.onLost(error, Math.min(clock(), this.expectedAt));
-    runtime.streamNode = undefined;
-    if (runtime.patience > 0) runtime.reconnectAt = clock() + delay;
+    context.nodes.streaming = undefined;
+    if (context.patience > 0) context.reconnectAt = clock() + delay;
     await this.route.pause(delay);
     await this.route.failOver(error);
   }
 
   /** Ends when a new stream has sent all views and is the current one, or else with its error. */
   private async open(node: Endpoint): Promise<ClusterError | undefined> {
-    const stream: Stream = { connection: new Connection(this.runtime, node), circuits: this.gates.length };
+    const stream: Stream = { connection: new Connection(this.context, node), circuits: this.gates.length };
     this.opening = stream;
     await new Promise<void>((resolve) => {
       this.follow(stream, resolve).catch((error: unknown) => {
@@ -86,11 +86,11 @@ export class Watcher extends Feed {
     // `resume` has closed it, which says nothing against the node.
     if (this.opening !== stream) return undefined;
     this.opening = undefined;
-    if (stream.error || this.runtime.alone) return stream.error;
+    if (stream.error || this.context.alone) return stream.error;
     this.current?.connection.close();
     this.current = stream;
     this.route.use(node);
-    this.runtime.node = this.runtime.streamNode = node;
+    this.context.nodes.preferred = this.context.nodes.streaming = node;
     this.extendAt = clock() + stream.circuits * TIME_PER_CIRCUIT;
     this.returnAt = clock() + between(5000, 30_000);
     this.onCurrent(node);
@@ -99,19 +99,19 @@ export class Watcher extends Feed {
 
   /** Applies the messages of a stream. It ends only by an error. */
   private async follow(stream: Stream, onComplete: () => void): Promise<void> {
-    const { runtime } = this;
+    const { context } = this;
     const { connection } = stream;
-    const circuits = this.gates.map(({ name, seen, streamed, view }) => {
-      return { name, seen, tag: streamed ? view.tag : "" };
+    const circuits = this.gates.map(({ name, registration, streamed, view }) => {
+      return { name, seen: registration.seen, tag: streamed ? view.tag : "" };
     });
-    const request = { ...runtime.envelope(runtime.attemptTimeout), circuits };
+    const request = { ...this.cluster.envelope(context.attemptTimeout), circuits };
     let leaveAt = Infinity;
-    connection.silence = runtime.attemptTimeout;
+    connection.silence = context.attemptTimeout;
     for await (const [, message] of connection.stream<wire.SyncResponse>("/v1/client/watch", request)) {
-      const now = runtime.time();
+      const now = context.clock.now();
       if (stream !== this.current && stream !== this.opening) throw new ClusterError("the stream is old");
       if (!message.has_quorum) {
-        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + runtime.patience);
+        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
         // Only a new stream would send these views again.
         if (now >= leaveAt || stream !== this.current || message.views?.length) {
           throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
@@ -124,7 +124,7 @@ export class Watcher extends Feed {
       this.spread = message.pace?.spread_ms ?? 0;
       this.expectedAt = now + heartbeat;
       connection.silence = 2 * heartbeat + this.spread;
-      runtime.apply(message, true);
+      this.cluster.apply(message, true);
       if (stream === this.current) this.route.failures = 0;
       else if (!message.more) onComplete();
       // With a new `spread`, it can be time to return to the first endpoint.

@@ -102,7 +102,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     // The views become old.
     await sleep(1100);
     await assert.rejects(circuit.call(String), { reason: "meanwhile" });
-    assert.equal(client.runtime.streamNode, undefined);
+    assert.equal(client.runtime.context.nodes.streaming, undefined);
   });
 
   test("a closed client decides alone", async (t) => {
@@ -111,7 +111,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     await circuit.call(String);
     assert(await client.close());
     assert.deepEqual(
-      [client.health(), client.runtime.connections.size],
+      [client.health(), client.runtime.context.connections.size],
       [{ connected: false, dropped: 0 }, 0],
     );
     (await circuit.acquire()).fail("boom");
@@ -161,7 +161,7 @@ test("a client spares a crowded node", async (t) => {
   const client = new Client(crowded.options);
   const circuit = client.circuit("pay");
   await circuit.open();
-  await until(() => client.runtime.attemptTimeout >= 2200);
+  await until(() => client.runtime.context.attemptTimeout >= 2200);
   await circuit.open({ expiry: 1 });
   await until(() => circuit.call(() => true).catch(() => false));
   assert.equal((await circuit.status()).state, "closed");

@@ -1,8 +1,8 @@
 /** The outcomes of one circuit that wait for their report: "Items" in docs/protocol.md. */
 
-import type { Failure } from "./failure.js";
-import type { Reporting } from "./view.js";
-import type * as wire from "./wire.js";
+import type { Failure } from "../failure.js";
+import type { Reporting } from "../view.js";
+import type * as wire from "../wire.js";
 
 export const KINDS = ["failures", "successes", "slow", "ignored", "rejected"] as const;
 export type Kind = (typeof KINDS)[number];

@@ -1,7 +1,7 @@
 /** The breaker that decides while the cluster cannot: "Offline" in docs/protocol.md. */
 
-import type { State } from "./errors.js";
-import type { OfflineRules } from "./view.js";
+import type { State } from "../errors.js";
+import type { OfflineRules } from "../view.js";
 
 /** The window moves in so many steps. */
 const STEPS = 10;

@@ -1,0 +1,106 @@
+/** Makes requests to the cluster, and hands the views of its answers to the gates. */
+
+import { hostname } from "node:os";
+
+import { Connection } from "./connection.js";
+import { type Context, randomId } from "./context.js";
+import { asClusterError, ClusterError, messageOf } from "./errors.js";
+import type { Gate } from "./gate/gate.js";
+import { awaited, now as clock } from "./time.js";
+import * as wire from "./wire.js";
+
+export const VERSION = "0.8.0";
+/** From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies. */
+const CROWDED_SPREAD = 100;
+
+export class Cluster {
+  private readonly instance = randomId();
+  private readonly host = hostname();
+
+  constructor(
+    readonly context: Context,
+    readonly gates: ReadonlyMap<string, Gate>,
+  ) {}
+
+  envelope(timeout: number): object {
+    const { instance, host } = this;
+    const { settings, dropped } = this.context;
+    const version = `node/${VERSION}`;
+    return {
+      client: { instance, service: settings.service, host, version, dropped_outcomes: dropped },
+      cluster_id: this.context.cluster,
+      timeout_ms: Math.max(Math.floor(timeout * 0.95), 1),
+    };
+  }
+
+  /** Makes one attempt, and applies the views of its response. */
+  async sync(
+    connection: Connection,
+    request: wire.SyncRequest,
+    limit = Infinity,
+  ): Promise<wire.SyncResponse> {
+    const timeout = Math.min(limit, this.context.attemptTimeout);
+    if (connection.failures === 0) connection.use(this.context.nodes.preferred);
+    const body = { ...this.envelope(timeout), ...request };
+    const response = await connection.request<wire.SyncResponse>("/v1/client/sync", body, timeout);
+    if (response.warning) this.context.log.warn("the cluster warns", response.warning);
+    if (response.has_quorum) {
+      this.apply(response, false);
+    } else if (!response.results?.length && !response.permits?.length) {
+      throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
+    }
+    connection.failures = 0;
+    return response;
+  }
+
+  /** Makes attempts for a caller, on one node after the other. Throws a `ClusterError`. */
+  async request<T>(
+    attempt: (connection: Connection, left: number) => Promise<T>,
+    deadline: number,
+    repeatable = true,
+  ): Promise<T> {
+    const connection = new Connection(this.context);
+    try {
+      for (;;) {
+        try {
+          const left = Math.max(deadline - clock(), 10);
+          return await awaited(
+            attempt(connection, repeatable ? Math.min(left, this.context.attemptTimeout) : left),
+          );
+        } catch (thrown) {
+          const error = asClusterError(thrown);
+          if (!error.temporary || (error.maybeApplied && !repeatable)) throw error;
+          await awaited(connection.failOver(error, deadline));
+          if (clock() >= deadline || this.context.alone) throw error;
+        }
+      }
+    } finally {
+      connection.close();
+    }
+  }
+
+  apply({ header, pace, views }: wire.SyncResponse, streamed: boolean): void {
+    const now = this.context.clock.now();
+    if (this.context.cluster && this.context.cluster !== header.cluster_id) {
+      this.context.log.write(
+        "warn",
+        `the cluster was replaced by ${header.cluster_id}; circuits are registered again`,
+      );
+      for (const gate of this.gates.values()) gate.onNewCluster();
+    }
+    this.context.cluster = header.cluster_id;
+    this.context.maxShare = pace?.max_share ?? 1;
+    if (streamed || !this.context.settings.stream) {
+      const spread = pace?.spread_ms ?? 0;
+      this.context.pace = pace?.report_ms ?? 0;
+      this.context.patience = spread >= CROWDED_SPREAD ? 2 * spread : 0;
+    }
+    for (const view of views ?? []) {
+      const gate = this.gates.get(wire.keyOf(view.name));
+      gate?.onView(view, streamed);
+      if (gate?.view.missing && !gate.registration.seen) gate.registration.request(now);
+      if (view.error)
+        this.context.log.warn(`the cluster refuses ${wire.labelOf(view.name)}`, messageOf(view.error));
+    }
+  }
+}

@@ -1,0 +1,67 @@
+/** What all parts of a client share: its settings, its clock, and what the nodes have said. */
+
+import { randomBytes } from "node:crypto";
+
+import { Clock } from "./clock.js";
+import type { ClusterError } from "./errors.js";
+import type { Log } from "./log.js";
+import { Nodes } from "./nodes.js";
+import type { Settings } from "./settings.js";
+
+const ATTEMPT_TIMEOUT = 2000;
+
+/** 16 random bytes, as sessions, permits and instances have them. */
+export function randomId(): string {
+  return randomBytes(16).toString("hex");
+}
+
+export class Context {
+  readonly log: Log;
+  readonly clock = new Clock();
+  readonly nodes: Nodes;
+  /** Standalone, or closed. */
+  alone: boolean;
+  /** What ends with the client. */
+  readonly connections = new Set<{ close(): void }>();
+  /** The current session, and the previous one. */
+  sessions: [string, ...string[]] = [randomId()];
+  /** The number of outcomes that were given up. */
+  dropped = 0;
+  // What the nodes have said.
+  cluster = "";
+  pace = 0;
+  maxShare = 1;
+  /** What each timeout gets in addition. 0 unless the node is crowded. */
+  patience = 0;
+  /** After the loss of a crowded node, reports that can wait do so until this time. */
+  reconnectAt = 0;
+
+  constructor(
+    readonly settings: Settings,
+    alone: boolean,
+  ) {
+    this.log = settings.log;
+    this.nodes = new Nodes(settings.endpoints);
+    this.alone = alone || this.nodes.count === 0;
+  }
+
+  get attemptTimeout(): number {
+    return ATTEMPT_TIMEOUT + this.patience;
+  }
+
+  get reportInterval(): number {
+    return Math.max(this.settings.reportInterval, this.pace);
+  }
+
+  /** Logs a failed attempt, with advice if it is no passing trouble. */
+  explain(error: ClusterError): void {
+    if (this.alone) return;
+    const { code } = Object(error.cause) as { code?: unknown };
+    this.log.write("debug", `an attempt failed: ${error.message}`);
+    if (error.status === 404 || error.status === 501) {
+      this.log.warn("this client needs a cluster at feature level 7", error.message);
+    } else if (error.status === 401 || error.status === 403 || /CERT|SIGNATURE|SSL/.test(String(code))) {
+      this.log.warn("check the token and the certificates", error.message);
+    }
+  }
+}

@@ -1,0 +1,126 @@
+/** One circuit in one process: joins its parts, and hands them what the nodes say. */
+
+import type { Context } from "../context.js";
+import type { State } from "../errors.js";
+import { isMissing, Reporting, rulesOf, View } from "../view.js";
+import * as wire from "../wire.js";
+import { Admission } from "./admission.js";
+import { Permits } from "./permits.js";
+import { Recorder, type Urgency } from "./recorder.js";
+import { type Declaration, Registration } from "./registration.js";
+import { CircuitState } from "./state.js";
+import type { Ticket } from "./ticket.js";
+
+/** What gates ask of the background tasks. None of these waits or runs code of the program. */
+export interface Tasks {
+  report(gate: Gate, urgency?: Urgency): void;
+  reportWithin(limit: number): void;
+  register(gate: Gate): void;
+  acquire(gate: Gate): void;
+  announce(gate: Gate, previous: State, state: State, reason: string | undefined): void;
+}
+
+export class Gate {
+  readonly name: wire.Name;
+  readonly state: CircuitState;
+  readonly registration: Registration;
+  readonly recorder: Recorder;
+  readonly permits: Permits;
+  readonly admission: Admission;
+  /** Whether `state.report` is that of a stream. */
+  streamed = false;
+
+  constructor(
+    readonly context: Context,
+    private readonly tasks: Tasks,
+    readonly declaration: Declaration,
+  ) {
+    const view = new View(rulesOf(declaration.registration.policy), context.clock.now());
+    this.name = declaration.name;
+    this.state = new CircuitState(context, view, (...change) => tasks.announce(this, ...change));
+    this.registration = new Registration(declaration, context.settings.acquireTimeout, () => {
+      tasks.register(this);
+    });
+    this.recorder = new Recorder(context, this.state, (urgency) => tasks.report(this, urgency));
+    this.permits = new Permits(
+      () => tasks.acquire(this),
+      (grant) => this.recorder.end(grant, "ignored"),
+    );
+    const { name, state, registration, permits, recorder } = this;
+    this.admission = new Admission(context, wire.labelOf(name), state, registration, permits, recorder);
+  }
+
+  get view(): View {
+    return this.state.view;
+  }
+
+  /** The entry of `circuits` in a Sync. */
+  wanted(): wire.Wanted {
+    return this.registration.wanted(this.view);
+  }
+
+  onView(message: wire.View, streamed: boolean): void {
+    const { state, context } = this;
+    const now = context.clock.now();
+    const own = isMissing(message) && rulesOf(this.declaration.registration.policy, message.offline);
+    const view = new View({ ...message, ...own }, now);
+    if (message.report && (streamed || !this.streamed)) {
+      state.report = new Reporting(message.report);
+      this.streamed = streamed;
+      this.recorder.reportNextSuccess ||= state.report.nextSuccess;
+      this.tasks.reportWithin(state.report.every);
+    }
+    if (view.revision >= state.view.revision) {
+      this.replaceView(view, now);
+      this.registration.onView(view, !!message.unregistered);
+      const { suspension } = message;
+      if (suspension?.sessions?.some((id) => context.sessions.includes(id))) state.suspend(suspension, now);
+    }
+    if (message.error) this.registration.onRefused();
+    state.changed();
+  }
+
+  onRefused(): void {
+    this.registration.onRefused();
+    this.state.changed();
+  }
+
+  onPermit(grant: Ticket | undefined, pause = 0): void {
+    this.permits.onAnswer(grant, this.context.clock.now() + pause);
+    this.permits.returnUnused(this.view.generation);
+    this.state.changed();
+  }
+
+  onReported(): void {
+    if (!this.state.hold?.sent) return;
+    this.state.endHold();
+    this.state.changed();
+  }
+
+  /** The process has stood still, so its failures are old. */
+  onResumed(): void {
+    this.state.endHold();
+    this.state.breaker?.forgetCalls();
+  }
+
+  onNewCluster(): void {
+    this.recorder.outcomes.expire(Infinity);
+    this.state.onNewCluster();
+    this.registration.onNewCluster();
+  }
+
+  private replaceView(view: View, now: number): void {
+    const { state, context, permits } = this;
+    const cluster = view.missing ? "" : context.cluster;
+    const isNew = view.generation !== state.view.generation || cluster !== state.cluster;
+    if (isNew || view.modeUntil) {
+      state.followView();
+      // Otherwise all clients of a large fleet would ask for a permit at once.
+      permits.askAt = view.admit === "ask" ? now + Math.random() * context.patience : 0;
+    }
+    if (isNew) this.recorder.onNewGeneration();
+    state.view = view;
+    state.cluster = cluster;
+    permits.returnUnused(view.generation);
+  }
+}

@@ -1,0 +1,187 @@
+/** Counts the outcomes of one circuit, and asks for reports: "Report" in docs/protocol.md. */
+
+import type { Context } from "../context.js";
+import type { Failure } from "../failure.js";
+import type * as wire from "../wire.js";
+import type { LocalBreaker } from "./local-breaker.js";
+import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
+import { SlowCalls } from "./slow-calls.js";
+import type { CircuitState } from "./state.js";
+import type { Ticket } from "./ticket.js";
+
+export interface Urgency {
+  /** Only a share of picked calls causes the report. */
+  readonly canWait?: boolean;
+  /** The report has the samples of the rates. */
+  readonly regular?: boolean;
+}
+
+export class Recorder {
+  readonly outcomes = new Outcomes();
+  reportNextSuccess = false;
+  private recoveredAt = -Infinity;
+  private readonly slowCalls: SlowCalls;
+
+  constructor(
+    private readonly context: Context,
+    private readonly state: CircuitState,
+    private readonly hurry: (urgency?: Urgency) => void,
+  ) {
+    this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
+  }
+
+  begin(ticket: Ticket): void {
+    const { slow } = this.state.view;
+    if (slow) this.slowCalls.add(ticket, slow);
+  }
+
+  countRejection(): void {
+    this.outcomes.old.summary.rejected++;
+  }
+
+  /** Counts the end of a call, and returns the time. */
+  end(ticket: Ticket, kind: "successes" | "failures" | "ignored", failure?: Failure): number {
+    const { state } = this;
+    const now = this.context.clock.now();
+    this.outcomes.expire(this.oldBefore(now));
+    this.slowCalls.remove(ticket, now);
+    const isProbe = ticket.permit !== "" || state.breaker?.probe === ticket;
+    const ignored = failure && state.view.classes.get(failure.errorClass)?.ignored;
+    if (kind === "ignored" || ignored || (isProbe && this.wasInterrupted(ticket))) {
+      if (state.breaker?.probe === ticket) state.breaker.probe = undefined;
+      if (!ticket.wasSlow) this.record(ticket, "ignored", now);
+    } else if (!(ticket.wasSlow && ticket.permit)) {
+      this.countResult(ticket, failure, now);
+      if (state.breaker) state.at(now);
+    }
+    return now;
+  }
+
+  /** Outcomes from before this time must not open the circuit. */
+  oldBefore(now: number): number {
+    const { view, report } = this.state;
+    const age = Math.max(view.offline.window, 2 * Math.min(this.context.reportInterval, report.every));
+    return Math.max(this.recoveredAt, this.context.clock.resumedAt, now - age);
+  }
+
+  /** Removes the outcomes for a report. */
+  take(name: wire.Name, regular: boolean): Taken[] {
+    const { state, outcomes } = this;
+    outcomes.expire(this.oldBefore(this.context.clock.now()));
+    if (state.hold) state.hold.sent = true;
+    return outcomes.take(name, state.report, state.view.generation, regular);
+  }
+
+  onNewGeneration(): void {
+    this.outcomes.period = new Item(0);
+  }
+
+  /** A call during which the process stood still says nothing about the dependency. */
+  private wasInterrupted(ticket: Ticket): boolean {
+    return ticket.began < this.context.clock.resumedAt;
+  }
+
+  private countResult(ticket: Ticket, failure: Failure | undefined, now: number): void {
+    const { state } = this;
+    const { report, view } = state;
+    const kind = failure ? "failures" : "successes";
+    const share = Math.min(report.share ?? 0, this.context.maxShare) * (failure ? report.failureFactor : 1);
+    const picked = report.share === undefined || ticket.permit !== "" || Math.random() < share;
+    const item = this.record(ticket, kind, now, failure);
+    if (picked) item.picked.add(kind, 1);
+    if (failure?.retryAfter && report.retryAfter) {
+      item.complete = true;
+      this.hurry();
+    }
+    const breaker = state.localBreaker(now);
+    if (breaker?.probe === ticket) this.endLocalProbe(breaker, failure, now);
+    const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
+    if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
+
+    if (failure ? report.failures : this.reportNextSuccess) this.hurry();
+    else if (picked && report.share !== undefined) this.hurry({ canWait: true });
+    if (failure) {
+      this.reportNextSuccess ||= report.failures && report.share === undefined;
+      this.extendRun(item, failure, picked, now);
+    } else {
+      this.reportNextSuccess = false;
+      if (state.runs.size > 0) state.runs.clear();
+    }
+    if (
+      breaker?.state === "closed" &&
+      view.offline.rate &&
+      breaker.reachesRate(!!failure, view.offline, now)
+    ) {
+      breaker.enter("open", failure?.reason ?? "too many calls fail", now + view.offline.open);
+    }
+  }
+
+  private ruleOf(failure: Failure): string {
+    return this.state.view.classes.has(failure.errorClass) ? failure.errorClass : "";
+  }
+
+  private extendRun(item: Item, failure: Failure, picked: boolean, now: number): void {
+    const { state } = this;
+    const { view, breaker, runs } = state;
+    const { settings } = this.context;
+    const rule = (item.rule = this.ruleOf(failure));
+    const run = runs.get(rule) ?? { began: now, failures: 0, unpicked: 0 };
+    runs.set(rule, run);
+    run.failures++;
+    if (!picked) run.unpicked++;
+    const limit = view.classes.get(rule)?.holdAfter ?? (breaker ? view.offline.failures : view.holdAfter);
+    if (run.failures < limit) return;
+    if (breaker) {
+      if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
+    } else if (!state.hold) {
+      if (now - run.began <= limit * state.report.burst) item.picked.add("failures", run.unpicked);
+      this.hurry();
+      if (settings.onUnreachable === "allow") runs.clear();
+      else state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
+    }
+  }
+
+  private endLocalProbe(breaker: LocalBreaker, failure: Failure | undefined, now: number): void {
+    const { state } = this;
+    if (failure) {
+      breaker.enter("open", failure.reason, now + state.view.offline.open);
+    } else {
+      breaker.enter("closed");
+      state.runs.clear();
+      state.suspended = false;
+      this.recoveredAt = now;
+    }
+  }
+
+  private record(ticket: Ticket, kind: Kind, now: number, failure?: Failure): Item {
+    const { context, outcomes } = this;
+    const { view, report } = this.state;
+    const { permit, wasSlow } = ticket;
+    const foreign = ticket.cluster !== "" && ticket.cluster !== context.cluster;
+    const generation = foreign || (!permit && this.wasInterrupted(ticket)) ? 0 : ticket.generation;
+    // Otherwise late calls between current ones would use up the items.
+    const late = generation !== undefined && generation < (view.generation ?? 1);
+    const item =
+      context.alone || (late && !permit && !(generation && failure?.retryAfter))
+        ? outcomes.old
+        : outcomes.itemFor(generation, permit, failure && this.ruleOf(failure), now);
+    item.add(kind, failure, wasSlow);
+    if (permit) {
+      this.hurry();
+    } else if (report.needsPeriod && generation && generation === view.generation) {
+      const { period } = outcomes;
+      period.add(kind, failure, wasSlow);
+      period.began = Math.min(period.began, now);
+      if (period.summary.calls >= report.everyCalls) this.hurry({ regular: true });
+    }
+    return item;
+  }
+
+  private countSlow(ticket: Ticket, now: number): void {
+    if (ticket.permit && this.wasInterrupted(ticket)) return;
+    this.outcomes.expire(this.oldBefore(now));
+    this.record(ticket, "slow", now);
+    ticket.wasSlow = true;
+    if (this.state.report.slowCalls) this.hurry();
+  }
+}

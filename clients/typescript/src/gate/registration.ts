@@ -1,0 +1,65 @@
+/** When a missing circuit is registered: "Register" in docs/protocol.md. */
+
+import type { State } from "../errors.js";
+import { now as clock } from "../time.js";
+import type { View } from "../view.js";
+import type * as wire from "../wire.js";
+
+const REFUSAL_PAUSE = 10_000;
+
+/** What the program has said about a circuit. All its handles of one client share this. */
+export interface Declaration {
+  readonly name: wire.Name;
+  readonly registration: wire.Registration;
+  readonly observers: Set<(state: State) => void>;
+}
+
+export class Registration {
+  /** The revision of the last view in which the circuit existed. */
+  seen = 0;
+  /** Until this time, calls wait for the answer to the request. 0 without a request. */
+  awaitUntil = 0;
+  private unregistered = false;
+  private retryAt = 0;
+
+  constructor(
+    private readonly declaration: Declaration,
+    private readonly patience: number,
+    private readonly send: () => void,
+  ) {}
+
+  /** The entry of `circuits` in a Sync. */
+  wanted(view: View): wire.Wanted {
+    const { name, registration } = this.declaration;
+    const register = !this.unregistered && clock() >= this.retryAt ? registration : undefined;
+    return { name, tag: view.missing ? "" : view.tag, seen: this.seen, register };
+  }
+
+  request(now: number): void {
+    if (this.unregistered || this.awaitUntil || now < this.retryAt) return;
+    this.awaitUntil = now + this.patience;
+    this.send();
+  }
+
+  /** The program wants the circuit, even if somebody has unregistered it. */
+  forgetRemoval(): void {
+    this.seen = this.retryAt = 0;
+    this.unregistered = false;
+  }
+
+  onView(view: View, unregistered: boolean): void {
+    if (!view.missing) this.seen = view.revision;
+    this.unregistered = view.missing && (this.unregistered || unregistered);
+    if (this.unregistered || !view.missing) this.retryAt = this.awaitUntil = 0;
+  }
+
+  onRefused(): void {
+    this.retryAt = clock() + REFUSAL_PAUSE;
+    this.awaitUntil = 0;
+  }
+
+  onNewCluster(): void {
+    this.seen = 0;
+    this.unregistered = false;
+  }
+}
