@@ -8,16 +8,14 @@ import {
   checkNumber,
   messageOf,
   refuseUnknown,
-  RejectedError,
+  type RejectedError,
   type State,
   type TimeoutError,
 } from "./errors.js";
-import type { Decision } from "./gate/admission.js";
-import type { Gate } from "./gate/gate.js";
-import type { Ticket } from "./gate/ticket.js";
+import { guard, type Observer, type Plan } from "./guard.js";
 import type { Policy } from "./policy.js";
-import { now } from "./time.js";
-import { type Running, Timeouts } from "./timeouts.js";
+import { signalIn } from "./signals.js";
+import { timeoutsOf } from "./timeouts.js";
 
 /** Times are in milliseconds. */
 export interface BreakerOptions<Args extends unknown[] = unknown[]> extends CircuitOptions<Args> {
@@ -57,7 +55,7 @@ type Action<Args extends unknown[], Result> = (...args: Args) => Result | Promis
 type OfAction<Args> = [Args][Args extends unknown ? 0 : never];
 
 const OPTIONS = [
-  ...["name", "client", "timeout", ...CIRCUIT_OPTIONS],
+  ...["name", "client", ...CIRCUIT_OPTIONS],
   ...["resetTimeout", "errorThresholdPercentage", "rollingCountTimeout", "volumeThreshold"],
 ];
 const STATE_EVENTS = { open: "open", half_open: "halfOpen", closed: "close" } as const;
@@ -68,31 +66,32 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
 > {
   /** For the status and for commands. */
   readonly circuit: Circuit;
-  readonly #action: Action<Args, Result>;
-  #wantsSignal = false;
+  #plan: Plan<Result>;
   #hasListeners = false;
   #fallback: Action<[...Args, unknown], Result> | undefined;
-  readonly #timeouts: Timeouts | undefined;
 
   /** Throws a `ConfigError` for invalid options. */
   constructor(action: Action<Args, Result>, options: BreakerOptions<OfAction<Args>>) {
     super({ captureRejections: true });
     if (typeof action !== "function") throw new TypeError("the action of a breaker must be a function");
     refuseUnknown({ ...options }, OPTIONS, "a breaker");
-    const {
-      name,
-      client = Client.shared,
-      timeout = 10_000,
-      scope,
-      metadata,
-      errorFilter,
-      ignore,
-    } = { ...options };
-    const forCircuit = { scope, metadata, errorFilter, ignore, policy: policyOf({ ...options }) };
-    const limit = timeout === false ? 0 : checkNumber("timeout", timeout, 0, 2 ** 31 - 2);
-    this.#timeouts = limit > 0 ? new Timeouts(limit) : undefined;
-    this.#action = action;
-    this.circuit = client.circuit(name, forCircuit as CircuitOptions);
+    const { name, client = Client.shared, timeout = 10_000, ...rest } = { ...options };
+    const { scope, metadata, errorFilter, ignore, reason, classify, dropLimit } = rest;
+    const forCircuit = { scope, metadata, errorFilter, ignore, reason, classify, dropLimit };
+    const timeouts = timeoutsOf(timeout);
+    this.circuit = client.circuit(name, {
+      ...forCircuit,
+      policy: policyOf({ ...options }),
+    } as CircuitOptions);
+    const { judge } = this.circuit;
+    this.#plan = {
+      judge,
+      action: action as unknown as Plan<Result>["action"],
+      timeouts,
+      wantsSignal: false,
+      obeysSignal: false,
+      observer: this.#observer(),
+    };
     this.#awaitListeners();
   }
 
@@ -102,7 +101,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     options: BreakerOptions<OfAction<Args>>,
   ): CircuitBreaker<Args, Result> {
     const breaker = new CircuitBreaker(action as unknown as Action<Args, Result>, options);
-    breaker.#wantsSignal = true;
+    breaker.#plan = { ...breaker.#plan, wantsSignal: true };
     return breaker;
   }
 
@@ -122,7 +121,10 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     return this.circuit.state === "half_open";
   }
 
-  /** Calls the action. Without a fallback, it rejects with the action's error or one of ours. */
+  /**
+   * Calls the action. Without a fallback, it rejects with the action's error or one of ours. An
+   * argument that is an `AbortSignal`, or has one as `signal`, is taken as the caller's signal.
+   */
   fire(...args: Args): Promise<Result> {
     return this.#admit(undefined, args);
   }
@@ -134,7 +136,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
 
   /**
    * Sets what answers a call that is rejected, fails or times out. It gets the arguments and then
-   * the error. Errors that `errorFilter` accepts, and cancellations, go to the caller.
+   * the error. Errors that `errorFilter` accepts, and an `AbortError`, go to the caller.
    */
   fallback(fallback: Action<[...Args, error: unknown], Result> | CircuitBreaker<Args, Result>): this {
     this.#fallback =
@@ -187,60 +189,26 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
 
   #admit(context: unknown, args: Args): Promise<Result> {
     if (this.#hasListeners) this.#emit("fire", args);
-    const { gate } = this.circuit;
-    const answer = gate.admission.admit();
-    if (answer instanceof Promise)
-      return answer.then((admission) => this.#obey(gate, admission, context, args));
-    return this.#obey(gate, answer, context, args);
+    return guard(this.circuit.gate, this.#plan, context, args, signalIn(args));
   }
 
-  #obey(gate: Gate, admission: Decision, context: unknown, args: Args): Promise<Result> {
-    if (!(admission instanceof RejectedError)) return this.#run(gate, admission, context, args);
-    this.#emit("reject", admission);
-    return this.#recover(admission, args);
-  }
-
-  #run(gate: Gate, ticket: Ticket, context: unknown, args: Args): Promise<Result> {
-    // It costs more than all the rest, so only `withSignal` gets one.
-    const controller = this.#wantsSignal ? new AbortController() : undefined;
-    const timeouts = this.#timeouts;
-    let running: Running | undefined;
-    let outcome: Promise<Result>;
-    try {
-      const all = controller ? ([controller.signal, ...args] as unknown[] as Args) : args;
-      if (timeouts) {
-        outcome = new Promise((resolve, reject) => {
-          running = timeouts.add(ticket.began, reject);
-          Promise.resolve(this.#action.apply(context, all)).then(resolve, reject);
-        });
-      } else {
-        outcome = Promise.resolve(this.#action.apply(context, all));
-      }
-    } catch (error) {
-      outcome = Promise.reject(error);
-    }
-    // Both run in the async context of the caller, also after a timeout.
-    return outcome.then(
-      (result) => {
-        if (running) timeouts?.remove(running);
-        const latency = gate.recorder.end(ticket, "successes") - ticket.began;
+  #observer(): Observer<Result> {
+    return {
+      onSuccess: (result, latency) => {
         if (this.#hasListeners) this.#emit("success", result, latency);
-        return result;
       },
-      (error: unknown) => {
-        if (running) timeouts?.remove(running);
-        const latency = now() - ticket.began;
-        const verdict = this.circuit.endWithError(gate, ticket, error, args);
-        if (running?.error && error === running.error) {
-          controller?.abort(error);
-          this.#emit("timeout", running.error, latency, args);
-        }
+      onTimeout: (error, latency, args) => this.#emit("timeout", error, latency, args as Args),
+      onError: (error, verdict, latency, args) => {
         if (verdict === "success") this.#emit("success", error, latency);
-        if (verdict === "failure") this.#emit("failure", error, latency, args);
-        if (verdict === "success" || verdict === "cancelled") throw error;
-        return this.#recover(error, args);
+        if (verdict === "failure") this.#emit("failure", error, latency, args as Args);
+        if (verdict === "success" || verdict === "aborted") throw error;
+        return this.#recover(error, args as Args);
       },
-    );
+      onRejection: (error, args) => {
+        this.#emit("reject", error);
+        return this.#recover(error, args as Args);
+      },
+    };
   }
 
   async #recover(error: unknown, args: Args): Promise<Result> {

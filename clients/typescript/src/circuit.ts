@@ -1,22 +1,27 @@
 /** A circuit of the fleet: guards single calls, and makes requests about it. */
 
+import { Call } from "./call.js";
 import type { Client } from "./client.js";
-import { ClusterError, ConfigError, messageOf, RejectedError, type State } from "./errors.js";
-import { describeError, isCancellation } from "./failure.js";
+import { ClusterError, messageOf, refuseUnknown, RejectedError, type State } from "./errors.js";
 import type { Gate } from "./gate/gate.js";
 import type { Declaration } from "./gate/registration.js";
-import type { Ticket } from "./gate/ticket.js";
+import { guard, type Plan } from "./guard.js";
+import type { FailureOptions } from "./hooks.js";
+import { Judge } from "./judge.js";
 import { encodePolicy, type Policy } from "./policy.js";
 import type { Runtime } from "./runtime.js";
 import { awaited, now, Signal } from "./time.js";
+import { type Timeouts, timeoutsOf } from "./timeouts.js";
 import * as wire from "./wire.js";
 
-export interface CircuitOptions<Args extends unknown[] = []> {
+export interface CircuitOptions<Args extends unknown[] = []> extends FailureOptions {
   /** Circuits of the same name in different scopes are different circuits. */
   scope?: string | undefined;
   /** Applies if the cluster does not have the circuit yet. An existing one keeps its policy. */
   policy?: Policy | undefined;
   metadata?: Readonly<Record<string, string>> | undefined;
+  /** A call fails with a `TimeoutError` after so many milliseconds. Default, `false`, 0: never. */
+  timeout?: number | false | undefined;
   /** Errors for which this returns `true` count as successes. The caller still gets them. */
   errorFilter?: ((error: unknown, ...args: Args) => boolean) | undefined;
   /** Errors for which this returns `true` count for no rule. */
@@ -32,18 +37,25 @@ export interface Status {
   readonly failures: number;
   readonly ignored: number;
   readonly rejected: number;
+  /** Set while an adaptive circuit admits only a share of the calls, from 0 to 1. */
+  readonly shedding?: Shedding | undefined;
   /** All fields of types.proto. */
   readonly data: Readonly<Record<string, unknown>>;
 }
 
-export interface FailureDetails {
-  /** Precedes the class that the client finds in the error. */
-  errorClass?: string | number | undefined;
-  /** The milliseconds for which the dependency asks to wait. */
-  retryAfter?: number | undefined;
+export interface Shedding {
+  readonly share: number;
+  readonly cause?: string;
+  readonly reason?: string;
+  readonly since?: unknown;
 }
 
-type Filter = (error: unknown, ...args: unknown[]) => unknown;
+export interface CallOptions {
+  /** In the place of the circuit's `timeout`. */
+  timeout?: number | false | undefined;
+  /** The caller's signal. It ends a wait for the cluster, and tells a cancellation from a timeout. */
+  signal?: AbortSignal | null | undefined;
+}
 
 /** See `Client.circuit`. */
 export class Circuit {
@@ -51,22 +63,20 @@ export class Circuit {
   readonly scope: string | undefined;
   /** @internal */
   readonly declaration: Declaration;
-  readonly #errorFilter: Filter | undefined;
-  readonly #ignore: Filter | undefined;
+  /** @internal */
+  readonly judge: Judge;
+  readonly #timeouts: Timeouts | undefined;
   #gate: Gate | undefined;
   readonly client: Client;
 
   /** @internal */
-  constructor(client: Client, declaration: Declaration, { errorFilter, ignore }: CircuitOptions) {
-    if ([errorFilter, ignore].some((filter) => filter !== undefined && typeof filter !== "function")) {
-      throw new ConfigError("errorFilter and ignore must be functions");
-    }
+  constructor(client: Client, declaration: Declaration, options: CircuitOptions) {
     this.client = client;
     this.name = declaration.name.identifier;
     this.scope = declaration.name.scope;
     this.declaration = declaration;
-    this.#errorFilter = errorFilter;
-    this.#ignore = ignore;
+    this.judge = new Judge(Object.freeze({ name: this.name, scope: this.scope }), options);
+    this.#timeouts = timeoutsOf(options.timeout ?? false);
   }
 
   /** What this process knows, without a request. */
@@ -77,20 +87,20 @@ export class Circuit {
     return gate.state.at(time);
   }
 
-  /** Guards one call. Rejects with its error, or with a `RejectedError` if it is not made. */
-  async call<Result>(action: () => Result | PromiseLike<Result>): Promise<Result> {
-    const { gate } = this;
-    const answer = gate.admission.admit();
-    const ticket = answer instanceof Promise ? await answer : answer;
-    if (ticket instanceof RejectedError) throw ticket;
-    try {
-      const result = await action();
-      gate.recorder.end(ticket, "successes");
-      return result;
-    } catch (error) {
-      this.endWithError(gate, ticket, error, []);
-      throw error;
-    }
+  /**
+   * Guards one call. Rejects with its error, with a `TimeoutError`, or, if the call is not made,
+   * with a `RejectedError` or the reason of `signal`.
+   */
+  call<Result>(action: () => Result | PromiseLike<Result>, options?: CallOptions): Promise<Result> {
+    return this.run({ action, wantsSignal: false }, options);
+  }
+
+  /** Like `call`. The action gets a signal, which the timeout and the caller's signal abort. */
+  callWithSignal<Result>(
+    action: (signal: AbortSignal) => Result | PromiseLike<Result>,
+    options?: CallOptions,
+  ): Promise<Result> {
+    return this.run({ action, wantsSignal: true }, options);
   }
 
   /**
@@ -100,9 +110,10 @@ export class Circuit {
   async acquire(options: { signal?: AbortSignal | null | undefined } = {}): Promise<Call> {
     options.signal?.throwIfAborted();
     const { gate } = this;
-    const ticket = await gate.admission.admit(options.signal);
-    if (ticket instanceof RejectedError) throw ticket;
-    return new Call(this, gate, ticket);
+    const ticket = await gate.admission.admit(Infinity, options.signal ?? undefined, true);
+    if (!(ticket instanceof RejectedError)) return new Call(this.judge, gate, ticket);
+    this.judge.tell(gate, "rejected", 0);
+    throw ticket;
   }
 
   /**
@@ -121,16 +132,17 @@ export class Circuit {
   /** Reports the outcomes so far, and reads the status. Rejects with a `ClusterError`. */
   async status(): Promise<Status> {
     const { gate } = this;
-    const data = gate.context.alone
+    const data: wire.Status = gate.context.alone
       ? {
           state: this.state,
           failure_count: gate.state.failureCount,
-          totals: gate.recorder.outcomes.old.summary.counts(),
+          totals: gate.recorder.outcomes.counts,
         }
       : await this.#request("");
     const { successes = 0, failures = 0, ignored = 0, rejected = 0 } = data.totals ?? {};
     const failureCount = data.failure_count ?? 0;
-    return { state: data.state, failureCount, successes, failures, ignored, rejected, data };
+    const status = { state: data.state, failureCount, successes, failures, ignored, rejected, data };
+    return data.shedding ? { ...status, shedding: data.shedding } : status;
   }
 
   /**
@@ -158,26 +170,36 @@ export class Circuit {
     return this.#gate;
   }
 
-  /** @internal Counts a call that has thrown, and says how. */
-  endWithError(gate: Gate, ticket: Ticket, error: unknown, args: unknown[]): Verdict {
-    const verdict = this.#judge(error, args);
-    if (verdict === "failure") gate.recorder.end(ticket, "failures", describeError(error));
-    else gate.recorder.end(ticket, verdict === "success" ? "successes" : "ignored");
-    return verdict;
+  /** @internal */
+  get hasTimeout(): boolean {
+    return this.#timeouts !== undefined;
   }
 
-  #judge(error: unknown, args: unknown[]): Verdict {
+  /** @internal */
+  run<Result>(
+    job: Omit<Plan<Result>, "judge" | "timeouts" | "obeysSignal">,
+    options?: CallOptions,
+  ): Promise<Result> {
     try {
-      if (isCancellation(error)) return "cancelled";
-      if (error instanceof RejectedError || holds(this.#ignore, error, args)) return "ignored";
-      if (holds(this.#errorFilter, error, args)) return "success";
-    } catch (trouble) {
-      this.client.runtime.context.log.warn(
-        "an error counts as a failure, as its filter failed",
-        messageOf(trouble),
-      );
+      // `list.map(circuit.call, circuit)` passes an index.
+      if (typeof options === "object") refuseUnknown({ ...options }, ["timeout", "signal"], "a call");
+      const [timeout, signal] = [options?.timeout, options?.signal ?? undefined];
+      if (signal?.aborted) throw signal.reason;
+      const timeouts = timeout === undefined ? this.#timeouts : timeoutsOf(timeout, false);
+      const { action, wantsSignal, failureIn, isMistake } = job;
+      const plan = {
+        judge: this.judge,
+        action,
+        timeouts,
+        wantsSignal,
+        obeysSignal: true,
+        failureIn,
+        isMistake,
+      };
+      return guard(this.gate, plan, undefined, [], signal);
+    } catch (error) {
+      return Promise.reject(error);
     }
-    return "failure";
   }
 
   async #request(action: string, command?: object): Promise<wire.Status> {
@@ -204,61 +226,6 @@ export class Circuit {
     }
     return circuit;
   }
-}
-
-/** @internal */
-export type Verdict = "success" | "failure" | "ignored" | "cancelled";
-
-/** An admitted call; see `Circuit.acquire`. Only its first end counts. */
-export class Call {
-  readonly #circuit: Circuit;
-  readonly #gate: Gate;
-  #ticket: Ticket | undefined;
-
-  /** @internal */
-  constructor(circuit: Circuit, gate: Gate, ticket: Ticket) {
-    this.#circuit = circuit;
-    this.#gate = gate;
-    this.#ticket = ticket;
-  }
-
-  succeed(): void {
-    const ticket = this.#take();
-    if (ticket) this.#gate.recorder.end(ticket, "successes");
-  }
-
-  /** Counts a failure. `reason` is a text or an error. */
-  fail(reason: unknown, { errorClass, retryAfter }: FailureDetails = {}): void {
-    const ticket = this.#take();
-    if (ticket)
-      this.#gate.recorder.end(ticket, "failures", describeError(reason, errorClass?.toString(), retryAfter));
-  }
-
-  /** Counts the call as one that says nothing about the dependency. */
-  ignore(): void {
-    const ticket = this.#take();
-    if (ticket) this.#gate.recorder.end(ticket, "ignored");
-  }
-
-  /** @internal Like `fail`, but with the filters of the circuit. */
-  endWithError(error: unknown): void {
-    const ticket = this.#take();
-    if (ticket) this.#circuit.endWithError(this.#gate, ticket, error, []);
-  }
-
-  #take(): Ticket | undefined {
-    const ticket = this.#ticket;
-    this.#ticket = undefined;
-    return ticket;
-  }
-}
-
-function holds(filter: Filter | undefined, error: unknown, args: unknown[]): boolean {
-  const answer = filter?.(error, ...args);
-  if (!(answer instanceof Promise)) return !!answer;
-  // A promise is truthy, so each error would pass.
-  answer.catch(() => undefined);
-  throw new TypeError("a filter must not be async");
 }
 
 async function fetchView(runtime: Runtime, gate: Gate, wanted: wire.Wanted, deadline: number): Promise<void> {

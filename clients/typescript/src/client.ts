@@ -2,9 +2,10 @@
 
 import { Circuit, type CircuitOptions } from "./circuit.js";
 import { checkNumber, ConfigError, refuseUnknown } from "./errors.js";
-import { NO_TEXT } from "./failure.js";
 import type { Declaration } from "./gate/registration.js";
+import { FAILURE_OPTIONS } from "./hooks.js";
 import { encodePolicy } from "./policy.js";
+import { NO_TEXT } from "./reason.js";
 import { Runtime } from "./runtime.js";
 import { type ClientOptions, Settings } from "./settings.js";
 import { type CircuitEvent, Subscription } from "./subscription.js";
@@ -15,6 +16,8 @@ export interface Health {
   readonly connected: boolean;
   /** The number of outcomes that were given up. */
   readonly dropped: number;
+  /** Why the latest failed attempt or refused circuit failed, in the words of the node. */
+  readonly lastError?: string | undefined;
 }
 
 export interface SubscribeOptions {
@@ -28,7 +31,15 @@ export interface SubscribeOptions {
 }
 
 /** @internal */
-export const CIRCUIT_OPTIONS = ["scope", "policy", "metadata", "errorFilter", "ignore"];
+export const CIRCUIT_OPTIONS = [
+  "scope",
+  "policy",
+  "metadata",
+  "timeout",
+  "errorFilter",
+  "ignore",
+  ...FAILURE_OPTIONS,
+];
 const MAX_METADATA_ENTRIES = 32;
 const MAX_METADATA_BYTES = 1024;
 
@@ -70,6 +81,7 @@ export class Client {
     this.#declarations.set(key, declaration);
     if (policy) declaration.registration.policy = policy;
     if (metadata) declaration.registration.metadata = metadata;
+    if (policy) this.runtime.warnOfIgnored(policy);
     return new Circuit(this, declaration, options);
   }
 
@@ -94,15 +106,19 @@ export class Client {
   /** What this process knows, without a request. */
   health(): Health {
     const { connected, context } = this.runtime;
-    return { connected, dropped: context.dropped };
+    const { dropped, lastError } = context;
+    return lastError === undefined ? { connected, dropped } : { connected, dropped, lastError };
   }
 
   /** Reports all outcomes so far. Says whether the cluster took them within `timeout` ms. */
   flush(timeout?: number): Promise<boolean> {
-    return this.runtime.reporter.flush(this.#limit(timeout));
+    return this.runtime.flush(this.#limit(timeout));
   }
 
-  /** Like `flush`, and ends all connections and subscriptions. Later calls are decided locally. */
+  /**
+   * Like `flush`, but it gives up when each node has refused another attempt. Then it ends all
+   * connections and subscriptions. Later calls are decided locally, and count as `dropped`.
+   */
   close(timeout?: number): Promise<boolean> {
     return this.runtime.close(this.#limit(timeout));
   }

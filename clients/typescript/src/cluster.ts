@@ -2,10 +2,11 @@
 
 import { hostname } from "node:os";
 
-import { Connection } from "./connection.js";
+import type { Connection } from "./connection.js";
 import { type Context, randomId } from "./context.js";
 import { asClusterError, ClusterError, messageOf } from "./errors.js";
 import type { Gate } from "./gate/gate.js";
+import { Pool } from "./pool.js";
 import { awaited, now as clock } from "./time.js";
 import * as wire from "./wire.js";
 
@@ -16,11 +17,14 @@ const CROWDED_SPREAD = 100;
 export class Cluster {
   private readonly instance = randomId();
   private readonly host = hostname();
+  private readonly pool: Pool;
 
   constructor(
     readonly context: Context,
     readonly gates: ReadonlyMap<string, Gate>,
-  ) {}
+  ) {
+    this.pool = new Pool(context);
+  }
 
   envelope(timeout: number): object {
     const { instance, host } = this;
@@ -44,10 +48,15 @@ export class Cluster {
     const body = { ...this.envelope(timeout), ...request };
     const response = await connection.request<wire.SyncResponse>("/v1/client/sync", body, timeout);
     if (response.warning) this.context.log.warn("the cluster warns", response.warning);
+    const lacks = (answers: unknown[] = [], asked: unknown[] = []): boolean =>
+      answers.length !== asked.length;
+    if (lacks(response.results, request.items) || lacks(response.permits, request.acquire)) {
+      throw new ClusterError(`${connection.node.endpoint.label}: the answer lacks its results`);
+    }
     if (response.has_quorum) {
       this.apply(response, false);
     } else if (!response.results?.length && !response.permits?.length) {
-      throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
+      throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
     }
     connection.failures = 0;
     return response;
@@ -59,7 +68,7 @@ export class Cluster {
     deadline: number,
     repeatable = true,
   ): Promise<T> {
-    const connection = new Connection(this.context);
+    const connection = await this.pool.borrow(deadline);
     try {
       for (;;) {
         try {
@@ -69,13 +78,14 @@ export class Cluster {
           );
         } catch (thrown) {
           const error = asClusterError(thrown);
+          this.context.lastError = error.message;
           if (!error.temporary || (error.maybeApplied && !repeatable)) throw error;
           await awaited(connection.failOver(error, deadline));
           if (clock() >= deadline || this.context.alone) throw error;
         }
       }
     } finally {
-      connection.close();
+      this.pool.giveBack(connection);
     }
   }
 
@@ -99,8 +109,11 @@ export class Cluster {
       const gate = this.gates.get(wire.keyOf(view.name));
       gate?.onView(view, streamed);
       if (gate?.view.missing && !gate.registration.seen) gate.registration.request(now);
-      if (view.error)
-        this.context.log.warn(`the cluster refuses ${wire.labelOf(view.name)}`, messageOf(view.error));
+      if (view.error) {
+        const subject = `the cluster refuses ${wire.labelOf(view.name)}`;
+        this.context.lastError = `${subject}: ${messageOf(view.error)}`;
+        this.context.log.warn(subject, messageOf(view.error));
+      }
     }
   }
 }

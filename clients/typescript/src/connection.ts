@@ -1,13 +1,12 @@
-/** HTTP with the nodes: requests, streams of events, and the choice of the next node. */
-
-import { Agent, type IncomingMessage, request } from "node:http";
-import type { Socket } from "node:net";
+/** Talks to the nodes: requests, streams of events, and the choice of the next node. */
 
 import type { Context } from "./context.js";
-import { dial, dialDelay } from "./dialer.js";
+import { dial, dialDelay, SilenceError } from "./dialer.js";
 import { ClusterError, messageOf } from "./errors.js";
-import type { Endpoint } from "./settings.js";
-import { between, later, now, Signal } from "./time.js";
+import { HttpLink, type HttpResponse } from "./http.js";
+import type { Node } from "./nodes.js";
+import { reasonOf } from "./reason.js";
+import { between, cancel, later, now, Signal } from "./time.js";
 
 const MAX_IDLE = 30_000;
 const MAX_MESSAGE = 16 << 20;
@@ -20,7 +19,7 @@ export class Connection {
   failures = 0;
   /** How long a stream may be silent. */
   silence = 0;
-  private link: { socket: Socket; agent: Agent; usedAt: number } | undefined;
+  private link: { http: HttpLink; usedAt: number } | undefined;
   private timer: NodeJS.Timeout | undefined;
   private token = "";
   private closed = false;
@@ -33,7 +32,7 @@ export class Connection {
     context.connections.add(this);
   }
 
-  use(node: Endpoint): void {
+  use(node: Node): void {
     if (node !== this.node) this.disconnect();
     this.node = node;
   }
@@ -66,7 +65,7 @@ export class Connection {
     } catch (error) {
       throw this.broken(error, "OUTCOME_UNKNOWN");
     } finally {
-      clearTimeout(this.timer);
+      cancel(this.timer);
     }
   }
 
@@ -76,9 +75,10 @@ export class Connection {
       const response = await this.exchange(path, body, this.context.attemptTimeout);
       const fields = new Map<string, string>();
       let rest = "";
-      for await (const chunk of response.setEncoding("utf8") as AsyncIterable<string>) {
-        clearTimeout(this.timer);
-        const lines = (rest + chunk).split("\n");
+      for await (const chunk of response.body) {
+        cancel(this.timer);
+        const lines = chunk.split("\n");
+        lines[0] = rest + (lines[0] ?? "");
         rest = lines.pop() ?? "";
         if (rest.length > MAX_MESSAGE) throw new Error("a message is too long");
         for (const line of lines) {
@@ -110,60 +110,69 @@ export class Connection {
   }
 
   private disconnect(): void {
-    clearTimeout(this.timer);
-    this.link?.socket.destroy();
+    cancel(this.timer);
+    this.link?.http.socket.destroy();
     this.link = undefined;
   }
 
   private limit(delay: number): void {
-    clearTimeout(this.timer);
+    cancel(this.timer);
     this.timer = later(delay, () => {
-      this.timer = later(GRACE, () => this.link?.socket.destroy(new Error("no answer in time")));
+      this.timer = later(GRACE, () => this.link?.http.socket.destroy(new SilenceError("no answer in time")));
     });
   }
 
-  private async exchange(path: string, body: object | undefined, timeout: number): Promise<IncomingMessage> {
-    const agent = await this.connect(now() + timeout).catch((error: unknown) => {
-      throw this.broken(error, "NOT_CONNECTED");
-    });
-    const headers: Record<string, string> = { "Content-Type": "application/json" };
-    if (this.token) headers.Authorization = `Bearer ${this.token}`;
-    const { host, port } = this.node;
-    const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      request({ agent, host, port, path, method: body ? "POST" : "GET", headers }, resolve)
-        .on("socket", (socket) => socket.unref())
-        .on("error", reject)
-        .end(body && JSON.stringify(body));
-    });
-    if (response.statusCode !== 200) throw this.problem(await readAll(response), response.statusCode ?? 0);
+  private async exchange(path: string, json: object | undefined, timeout: number): Promise<HttpResponse> {
+    const { node, context } = this;
+    const used = this.link?.http;
+    let http: HttpLink | undefined;
+    let response: HttpResponse;
+    try {
+      http = await this.connect(now() + timeout);
+      const body = json && JSON.stringify(json);
+      response = await http.send({ authority: node.endpoint.label, path, token: this.token, body });
+    } catch (error) {
+      // A node can close an idle connection at any time, which says nothing against it.
+      const isNew = !http || http !== used;
+      const failure = this.broken(error, http ? "OUTCOME_UNKNOWN" : "NOT_CONNECTED");
+      if (isNew && !this.closed) context.nodes.note(node, !(error instanceof SilenceError));
+      throw failure;
+    }
+    context.nodes.note(node, false);
+    if (response.status !== 200) throw this.problem(await readAll(response), response.status);
     return response;
   }
 
-  /** Starts the timer of the attempt, and gives an agent whose only socket is connected. */
-  private async connect(deadline: number): Promise<Agent> {
-    if (this.link?.socket.writable && now() < this.link.usedAt + MAX_IDLE) {
+  /** Starts the timer of the attempt, and connects if necessary. */
+  private async connect(deadline: number): Promise<HttpLink> {
+    if (this.link?.http.isIdle && now() < this.link.usedAt + MAX_IDLE) {
       this.limit(deadline - now());
-      return this.link.agent;
+      return this.link.http;
     }
     this.disconnect();
     while (!this.closed && dialDelay() > 0 && now() < deadline) await this.pause(dialDelay());
     if (this.closed) throw new Error("the client is closed");
-    if (dialDelay() > 0) throw new Error("no connection in time");
+    if (dialDelay() > 0) throw new SilenceError("no connection in time");
     this.reloadToken();
-    const context = this.node.tls ? this.context.settings.readTls() : undefined;
-    const socket = dial(this.node, context, this.context.attemptTimeout).unref();
-    const agent = Object.assign(new Agent({ keepAlive: true, maxSockets: 1 }), {
-      createConnection: () => socket,
-    });
-    this.link = { socket, agent, usedAt: now() };
+    const { node } = this;
+    const { settings, nodes, attemptTimeout } = this.context;
+    const tls = node.endpoint.tls ? settings.readTls() : undefined;
+    const socket = dial(
+      node.endpoint,
+      (addresses) => nodes.choose(node, addresses),
+      tls,
+      attemptTimeout,
+    ).unref();
+    const http = new HttpLink(socket);
+    this.link = { http, usedAt: now() };
     this.limit(deadline - now());
     await new Promise((resolve, reject) => {
-      socket.once(context ? "secureConnect" : "connect", resolve);
+      socket.once(tls ? "secureConnect" : "connect", resolve);
       socket.once("close", () => reject(socket.errored ?? new Error("the connection was closed")));
     });
     // The process can have been stopped meanwhile. Then the outcomes in the request are old.
-    if (now() > deadline + GRACE) throw new Error("no connection in time");
-    return agent;
+    if (now() > deadline + GRACE) throw new SilenceError("no connection in time");
+    return http;
   }
 
   /** Returns whether the token has changed. */
@@ -179,9 +188,9 @@ export class Connection {
 
   private broken(error: unknown, reason: string): ClusterError {
     if (error instanceof ClusterError) return error;
-    const cause = this.link?.socket.errored ?? error;
+    const cause = this.link?.http.socket.errored ?? error;
     this.disconnect();
-    return new ClusterError(`${this.node.label}: ${messageOf(cause)}`, reason, 0, cause);
+    return new ClusterError(`${this.node.endpoint.label}: ${messageOf(cause)}`, reason, 0, cause);
   }
 
   private problem(text: string, status: number): ClusterError {
@@ -189,16 +198,17 @@ export class Connection {
     try {
       problem = decode(text);
     } catch {
-      // The errors of proxies are no JSON.
+      // The errors of proxies are no JSON. Their pages of HTML explain nothing.
+      if (/^\s*[^\s<]/.test(text)) problem = { detail: `HTTP status ${status}: ${reasonOf(text)}` };
     }
-    const message = `${this.node.label}: ${problem.detail ?? `HTTP status ${status}`}`;
+    const message = `${this.node.endpoint.label}: ${problem.detail ?? `HTTP status ${status}`}`;
     return new ClusterError(message, problem.reason ?? "", status || problem.status);
   }
 }
 
-async function readAll(response: IncomingMessage): Promise<string> {
+async function readAll(response: HttpResponse): Promise<string> {
   let text = "";
-  for await (const chunk of response.setEncoding("utf8") as AsyncIterable<string>) {
+  for await (const chunk of response.body) {
     text += chunk;
     if (text.length > MAX_MESSAGE) throw new Error("the response is too long");
   }

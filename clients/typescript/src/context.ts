@@ -17,8 +17,9 @@ export function randomId(): string {
 
 export class Context {
   readonly log: Log;
-  readonly clock = new Clock();
+  readonly clock: Clock;
   readonly nodes: Nodes;
+  readonly standalone: boolean;
   /** Standalone, or closed. */
   alone: boolean;
   /** What ends with the client. */
@@ -27,6 +28,7 @@ export class Context {
   sessions: [string, ...string[]] = [randomId()];
   /** The number of outcomes that were given up. */
   dropped = 0;
+  lastError: string | undefined;
   // What the nodes have said.
   cluster = "";
   pace = 0;
@@ -42,7 +44,13 @@ export class Context {
   ) {
     this.log = settings.log;
     this.nodes = new Nodes(settings.endpoints);
-    this.alone = alone || this.nodes.count === 0;
+    this.standalone = this.alone = alone || this.nodes.count === 0;
+    this.clock = new Clock(this.standalone);
+  }
+
+  /** It had a cluster, and reports to it no longer. */
+  get closed(): boolean {
+    return this.alone && !this.standalone;
   }
 
   get attemptTimeout(): number {
@@ -53,15 +61,23 @@ export class Context {
     return Math.max(this.settings.reportInterval, this.pace);
   }
 
+  drop(count: number, cause: string): void {
+    this.dropped += count;
+    if (count > 0) this.log.warn("outcomes are dropped", `${cause} (${count}, ${this.dropped} in all)`);
+  }
+
   /** Logs a failed attempt, with advice if it is no passing trouble. */
   explain(error: ClusterError): void {
     if (this.alone) return;
     const { code } = Object(error.cause) as { code?: unknown };
+    this.lastError = error.message;
     this.log.write("debug", `an attempt failed: ${error.message}`);
     if (error.status === 404 || error.status === 501) {
       this.log.warn("this client needs a cluster at feature level 7", error.message);
     } else if (error.status === 401 || error.status === 403 || /CERT|SIGNATURE|SSL/.test(String(code))) {
       this.log.warn("check the token and the certificates", error.message);
+    } else if (!error.temporary) {
+      this.log.warn("a node refuses the client", error.message);
     }
   }
 }

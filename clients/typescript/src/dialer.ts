@@ -7,12 +7,12 @@
  * gap, a process without other work ends.
  */
 
-import { lookup } from "node:dns";
+import { lookup, type LookupAddress } from "node:dns";
 import { connect, isIP, type LookupFunction, type Socket } from "node:net";
 import { connect as connectTls, type SecureContext } from "node:tls";
 
 import type { Endpoint } from "./settings.js";
-import { later, now } from "./time.js";
+import { cancel, later, now } from "./time.js";
 
 const GAP = 20;
 /** Shorter periods end often enough by themselves. */
@@ -30,9 +30,20 @@ export function dialDelay(): number {
   return Math.min(Math.max(gapUntil - now(), 0), GAP);
 }
 
-/** Begins to connect. A period that this call begins lasts for at most `limit`. */
-export function dial(node: Endpoint, secureContext: SecureContext | undefined, limit: number): Socket {
-  const options = { host: node.host, port: node.port, lookup: countedLookup };
+/** An attempt has passed its deadline. */
+export class SilenceError extends Error {}
+
+/**
+ * Begins to connect, to the address that `choose` takes from all that the name has. A period that
+ * this call begins lasts for at most `limit`.
+ */
+export function dial(
+  node: Endpoint,
+  choose: (addresses: LookupAddress[]) => LookupAddress | undefined,
+  secureContext: SecureContext | undefined,
+  limit: number,
+): Socket {
+  const options = { host: node.host, port: node.port, lookup: countedLookup(choose) };
   const servername = isIP(node.host) ? "" : node.host;
   const socket = secureContext ? connectTls({ ...options, secureContext, servername }) : connect(options);
   period ??= { began: now(), timer: later(limit, cutOff) };
@@ -46,22 +57,27 @@ export function dial(node: Endpoint, secureContext: SecureContext | undefined, l
   return socket.on("error", () => undefined).setNoDelay();
 }
 
-const countedLookup: LookupFunction = (host, options, callback) => {
-  lookup(host, options, (error, address, family) => {
-    endAttempt();
-    callback(error, address, family);
-  });
-  attempts++;
-};
+function countedLookup(choose: (addresses: LookupAddress[]) => LookupAddress | undefined): LookupFunction {
+  return (host, options, callback) => {
+    attempts++;
+    lookup(host, { ...options, all: true }, (error, addresses) => {
+      endAttempt();
+      const chosen = error ? undefined : choose(addresses);
+      if (!chosen) callback(error ?? new Error(`${host} has no address`), []);
+      else if (options.all) callback(null, [chosen]);
+      else callback(null, chosen.address, chosen.family);
+    });
+  };
+}
 
 function cutOff(): void {
   gapUntil = Infinity;
-  for (const socket of connecting) socket.destroy(new Error("no connection in time"));
+  for (const socket of connecting) socket.destroy(new SilenceError("no connection in time"));
 }
 
 function endAttempt(): void {
   if (--attempts > 0 || !period) return;
-  clearTimeout(period.timer);
+  cancel(period.timer);
   gapUntil = now() - period.began >= LONG_PERIOD ? now() + GAP : 0;
   period = undefined;
 }

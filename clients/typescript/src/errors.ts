@@ -39,7 +39,7 @@ export class RejectedError extends BramaError {
   }
 }
 
-/** A call has passed the `timeout` of its breaker, in milliseconds. */
+/** A call has passed the `timeout` of its breaker or circuit, in milliseconds. */
 export class TimeoutError extends BramaError {
   override readonly name = "TimeoutError";
   readonly code = "ETIMEDOUT";
@@ -105,5 +105,6 @@ export function refuseUnknown(options: object, known: readonly string[], owner: 
 /** @internal */
 export function checkNumber(name: string, value: unknown, least: number, most: number): number {
   if (typeof value === "number" && value >= least && value <= most) return value;
-  throw new ConfigError(`${name} must be a number from ${least} to ${most}, not ${messageOf(value)}`);
+  const given = typeof value === "string" ? `the text ${JSON.stringify(value)}` : messageOf(value);
+  throw new ConfigError(`${name} must be a number from ${least} to ${most}, not ${given}`);
 }

@@ -4,8 +4,8 @@ import type { Cluster } from "./cluster.js";
 import type { Context } from "./context.js";
 import type { ClusterError } from "./errors.js";
 import type { Gate } from "./gate/gate.js";
-import type { Endpoint } from "./settings.js";
-import { now, Signal } from "./time.js";
+import type { Node } from "./nodes.js";
+import { cancel, later, now, Signal } from "./time.js";
 
 /** The most circuits in a request. */
 export const MAX_CIRCUITS = 1000;
@@ -19,11 +19,17 @@ export abstract class Feed {
   protected awaitUntil = 0;
   protected readonly work = new Signal();
   private warned = false;
+  private offlineTimer: NodeJS.Timeout | undefined;
   protected readonly context: Context;
 
-  constructor(protected readonly cluster: Cluster) {
+  constructor(
+    protected readonly cluster: Cluster,
+    /** Called when the feed can have become current or offline. */
+    private readonly onChange: () => void,
+  ) {
     this.context = cluster.context;
     this.offlineAt = now() + this.context.settings.unreachableAfter;
+    this.awaitOffline();
   }
 
   /** One round of the feed's task. */
@@ -54,8 +60,9 @@ export abstract class Feed {
     this.setOfflineAt(now + unreachableAfter);
   }
 
-  protected onCurrent(node: Endpoint): void {
-    if (this.warned) this.context.log.write("info", `the cluster decides again, through ${node.label}`);
+  protected onCurrent(node: Node): void {
+    if (this.warned)
+      this.context.log.write("info", `the cluster decides again, through ${node.endpoint.label}`);
     this.warned = false;
     this.awaitUntil = 0;
     this.setOfflineAt(Infinity);
@@ -79,5 +86,19 @@ export abstract class Feed {
       gate.streamed &&= at === Infinity;
       gate.state.changed();
     }
+    this.awaitOffline();
+    this.onChange();
+  }
+
+  private awaitOffline(): void {
+    cancel(this.offlineTimer);
+    const left = this.offlineAt - now();
+    if (left <= 0 || left === Infinity) return;
+    this.offlineTimer = later(left, () => {
+      // After a standstill, this gives the cluster its full time.
+      this.context.clock.now();
+      this.awaitOffline();
+      this.onChange();
+    });
   }
 }

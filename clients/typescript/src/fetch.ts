@@ -1,51 +1,112 @@
 /** Guards the requests of `fetch`. */
 
+import { isErrored, Readable } from "node:stream";
+
+import { inspect } from "./blame.js";
 import { Circuit } from "./circuit.js";
 import { refuseUnknown } from "./errors.js";
-import { isTimeout, parseRetryAfter } from "./failure.js";
+import { parseRetryAfter } from "./failure.js";
+import type { ResultFailure } from "./guard.js";
 
 export interface FetchOptions {
   /** Sends the requests. Default: the global `fetch`. */
   fetch?: typeof fetch | undefined;
   /** Which responses are failures. Default: the statuses 429, and 500 and above. */
   isFailure?: ((response: Response) => boolean) | undefined;
+  /**
+   * The call ends when the whole body has arrived, so that a body that breaks off or hangs is a
+   * failure. The body waits in memory. Default: the call ends with the headers.
+   */
+  awaitBody?: boolean | undefined;
 }
+
+/** The `fetch` of another package, such as undici or node-fetch, whose types differ. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- Only `any` fits all responses.
+export type OtherFetch = (input: never, init?: never) => Promise<any>;
 
 /**
  * A `fetch` that sends a request if its circuit admits that, and else rejects with a
- * `RejectedError`. Failed responses are still returned. The call ends with their headers.
- * A request that its signal aborts is ignored, unless the reason is a timeout.
+ * `RejectedError`. Failed responses are still returned. An invalid request, a failing upload and a
+ * request that its signal aborts are ignored, unless the reason is a timeout.
  */
+export function guardFetch(circuit: Circuit | ((url: URL) => Circuit), options?: FetchOptions): typeof fetch;
+export function guardFetch<Fetch extends OtherFetch>(
+  circuit: Circuit | ((url: URL) => Circuit),
+  options?: Omit<FetchOptions, "fetch" | "isFailure"> & {
+    fetch?: Fetch | undefined;
+    isFailure?: ((response: Awaited<ReturnType<Fetch>>) => boolean) | undefined;
+  },
+): Fetch;
 export function guardFetch(
   circuit: Circuit | ((url: URL) => Circuit),
   options: FetchOptions = {},
 ): typeof fetch {
-  refuseUnknown(options, ["fetch", "isFailure"], "guardFetch");
+  refuseUnknown(options, ["fetch", "isFailure", "awaitBody"], "guardFetch");
   // Read now, so that the result can take the place of the global `fetch`.
-  const { fetch: send = globalThis.fetch, isFailure = hasFailureStatus } = options;
+  const { fetch: send = globalThis.fetch, isFailure = hasFailureStatus, awaitBody = false } = options;
   return async (input, init) => {
-    const request = typeof input === "object" && "url" in input ? input : { url: input, signal: null };
+    const request =
+      typeof input === "object" && "url" in input ? input : { url: input, signal: null, body: null };
     // An invalid URL says nothing about the dependency, so it throws before the call begins.
     const url = new URL(request.url);
     const signal = init?.signal === undefined ? request.signal : init.signal;
-    const call = await (circuit instanceof Circuit ? circuit : circuit(url)).acquire({ signal });
-    try {
-      const response = await send(input, init);
-      if (isFailure(response)) {
-        const retryAfter = parseRetryAfter(response.headers.get("retry-after"));
-        call.fail(`HTTP status ${response.status}`, { errorClass: response.status, retryAfter });
+    const chosen = circuit instanceof Circuit ? circuit : circuit(url);
+    const upload = new Upload(init?.body ?? request.body);
+    const settings = upload.replacement ? { ...init, body: upload.replacement } : init;
+    let [failed, mistaken] = [false, false];
+
+    const exchange = async (limited?: AbortSignal): Promise<Response> => {
+      try {
+        const response = await send(input, limited ? { ...settings, signal: limited } : settings);
+        failed = isFailure(response);
+        // The clone of node-fetch would wait for the reader of the original.
+        if (awaitBody && !failed && !(response.body instanceof Readable))
+          await response.clone().arrayBuffer();
+        return response;
+      } catch (error) {
+        mistaken = upload.failed && !(limited ?? signal)?.aborted;
+        throw error;
       }
-      call.succeed();
-      return response;
-    } catch (error) {
-      if (!signal?.aborted) call.endWithError(error);
-      else if (isTimeout(signal.reason)) call.endWithError(signal.reason);
-      else call.ignore();
-      throw error;
-    }
+    };
+    const failureIn = ({ status, headers }: Response): ResultFailure | undefined => {
+      if (!failed) return undefined;
+      const retryAfter = parseRetryAfter(headers.get("retry-after"));
+      return { text: `HTTP status ${status}`, errorClass: `${status}`, retryAfter };
+    };
+    const job = { action: exchange, wantsSignal: chosen.hasTimeout, failureIn, isMistake: () => mistaken };
+    return chosen.run(job, { signal });
   };
 }
 
 function hasFailureStatus({ status }: Response): boolean {
   return status === 429 || status >= 500;
+}
+
+/** Notices when the body of a request cannot be read. `fetch` reports that like a network error. */
+class Upload {
+  /** An iterator keeps no error, so this takes its place. */
+  readonly replacement: AsyncIterable<Uint8Array> | undefined;
+  private threw = false;
+
+  constructor(private readonly body: unknown) {
+    const isIterable = Symbol.asyncIterator in Object(body);
+    const isStream = "pipe" in Object(body) || "pipeTo" in Object(body);
+    this.replacement = isIterable && !isStream ? this.watch(body as AsyncIterable<Uint8Array>) : undefined;
+  }
+
+  get failed(): boolean {
+    const { body } = this;
+    // After a network error, `fetch` itself aborts a stream of Node.js.
+    if (body instanceof Readable) return !!body.errored && inspect(body.errored).name !== "AbortError";
+    return this.threw || isErrored(body as Readable);
+  }
+
+  private async *watch(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+    try {
+      yield* body;
+    } catch (error) {
+      this.threw = true;
+      throw error;
+    }
+  }
 }

@@ -1,7 +1,9 @@
 /** The messages of a client. */
 
 import { debuglog } from "node:util";
+import { isPromise } from "node:util/types";
 
+import { messageOf } from "./errors.js";
 import { now } from "./time.js";
 
 /** `console`, and the loggers of pino and winston, have these methods. */
@@ -31,6 +33,24 @@ export class Log {
     } catch {
       // A broken logger must stop neither a call nor the client.
     }
+  }
+
+  /** Runs a function of the program. Its errors are logged, also those of its promise. */
+  guard(name: string, work: () => unknown): unknown {
+    const report = (error: unknown): void => this.warn(`${name} failed`, messageOf(error));
+    try {
+      const result = work();
+      if (isPromise(result)) result.catch(report);
+      return result;
+    } catch (error) {
+      return report(error);
+    }
+  }
+
+  /** Writes a warning once in the life of the client. */
+  warnOnce(message: string): void {
+    if (!this.warnedAt.has(message)) this.write("warn", message);
+    this.warnedAt.set(message, now());
   }
 
   /** Writes at most one warning about a subject in 10 seconds. */

@@ -40,6 +40,8 @@ export interface Policy {
   rampDuration?: number | undefined;
   rampMin?: number | undefined;
   honorRetryAfter?: boolean | undefined;
+  /** Sheds load by the results of the whole fleet, instead of opening for all. */
+  adaptive?: boolean | undefined;
 }
 
 type Encoder = (name: string, value: unknown) => [field: string, value: unknown];
@@ -78,7 +80,19 @@ const ENCODERS: Record<keyof Policy, Encoder> = {
   rampDuration: duration,
   rampMin: share,
   honorRetryAfter: oneOf(false, true),
+  adaptive: oneOf(false, true),
 };
+/** The fields that the local breaker obeys. `rulesOf` reads them. */
+const LOCAL_FIELDS = ["max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes"];
+
+/** @internal The options of a policy that have no effect without a cluster. */
+export function ignoredOptions(policy: wire.Policy): string[] {
+  return Object.entries(policy).flatMap(([field, value]) => {
+    if (field === "window") return policy.window?.calls === undefined ? [] : ["windowCalls"];
+    if (LOCAL_FIELDS.includes(field) || value === false || value === "fixed") return [];
+    return Object.keys(ENCODERS).filter((name) => fieldOf(name) === field.replace(/_ms$/, ""));
+  });
+}
 
 /** @internal Throws a `ConfigError` for an unknown option, or for a value of the wrong kind. */
 export function encodePolicy(policy: Policy): wire.Policy {

@@ -28,9 +28,8 @@ export class Reporter {
   private earlyAt = 0;
   private flushes = 0;
   private flushed = 0;
-  private sending = false;
-  /** No node has taken the batch in flight. */
-  private stuck = false;
+  /** The items of the batch in flight. */
+  private sending: wire.Item[] = [];
   private readonly work = new Signal();
   private readonly progress = new Signal();
   private readonly context: Context;
@@ -41,7 +40,10 @@ export class Reporter {
   }
 
   get hasWork(): boolean {
-    return this.sending || [...this.cluster.gates.values()].some((gate) => !gate.recorder.outcomes.isEmpty);
+    return (
+      this.sending.length > 0 ||
+      [...this.cluster.gates.values()].some((gate) => !gate.recorder.outcomes.isEmpty)
+    );
   }
 
   hurry(gate: Gate, { canWait = false, regular = false }: Urgency = {}): void {
@@ -56,18 +58,41 @@ export class Reporter {
     this.work.notify();
   }
 
-  /** Whether the cluster took all outcomes in time. Without patience, it tries each node once. */
+  /**
+   * Whether the cluster took all outcomes in time. Without patience, it gives up when each node has
+   * refused another attempt.
+   */
   async flush(timeout: number, patient = true): Promise<boolean> {
     const { context } = this;
     const { dropped } = context;
     if (context.alone || this.cluster.gates.size === 0) return true;
-    const deadline = clock() + timeout;
+    const began = clock();
+    const deadline = began + timeout;
     const wanted = ++this.flushes;
     this.work.notify();
-    while (this.flushed < wanted && clock() < deadline && (patient || !this.stuck) && !this.context.alone) {
+    while (this.flushed < wanted && clock() < deadline && !context.alone) {
+      if (!patient && this.hasWork && context.nodes.allFailedSince(began)) break;
       await awaited(this.progress.wait(deadline - clock()));
     }
     return this.flushed >= wanted && dropped === this.context.dropped;
+  }
+
+  /** Lets a `flush` look at the nodes again. */
+  onUnreachable(): void {
+    this.progress.notify();
+  }
+
+  /** Drops all outcomes that wait, and logs their number. */
+  giveUp(cause: string): void {
+    const { context } = this;
+    let count = countOf(this.sending);
+    this.sending = [];
+    for (const { name, recorder } of this.cluster.gates.values()) {
+      while (!recorder.outcomes.isEmpty) count += countOf(recorder.take(name, true).map(({ item }) => item));
+    }
+    if (count === 0) return;
+    context.dropped += count;
+    context.log.write("warn", `${count} outcomes are dropped: ${cause}`);
   }
 
   stop(): void {
@@ -82,20 +107,21 @@ export class Reporter {
     const canWait = this.canWait && flushes === this.flushed;
     this.due = new Map();
     this.canWait = true;
-    this.sending = true;
-    while (due.size > 0) {
+    while (due.size > 0 && !this.context.alone) {
       const batch = take(due);
       const items = [...batch.values()].flat().map((taken) => taken.item);
       if (items.length === 0) break;
+      this.sending = items;
       try {
         await this.deliver(connection, batch, { items, cluster_id: this.context.cluster, can_wait: canWait });
       } catch (error) {
-        this.drop(items, messageOf(error));
+        this.context.explain(asClusterError(error));
+        this.context.drop(countOf(this.sending), messageOf(error));
         this.beginSession();
       }
+      this.sending = [];
       for (const gate of batch.keys()) gate.onReported();
     }
-    this.sending = this.stuck = false;
     this.flushed = flushes;
     this.progress.notify();
   }
@@ -133,7 +159,7 @@ export class Reporter {
         this.sequence++;
         request.items?.forEach((item, index) => {
           const error = results?.[index]?.error;
-          if (error) this.drop([item], messageOf(error));
+          if (error) context.drop(countOf([item]), messageOf(error));
         });
         return;
       } catch (thrown) {
@@ -144,8 +170,6 @@ export class Reporter {
           continue;
         }
         if (!error.temporary || context.alone || clock() >= giveUpAt) throw error;
-        this.stuck = connection.failures + 1 >= context.nodes.count;
-        this.progress.notify();
         await connection.failOver(error);
         if (request.can_wait) await this.awaitReconnection();
       }
@@ -164,11 +188,10 @@ export class Reporter {
     this.context.sessions = [randomId(), this.context.sessions[0]];
     this.sequence = 1;
   }
+}
 
-  private drop(items: wire.Item[], cause: string): void {
-    for (const { summary } of items) for (const kind of KINDS) this.context.dropped += summary[kind] ?? 0;
-    this.context.log.warn("outcomes are dropped", cause);
-  }
+function countOf(items: readonly wire.Item[]): number {
+  return items.flatMap(({ summary }) => KINDS.map((kind) => summary[kind] ?? 0)).reduce((a, b) => a + b, 0);
 }
 
 /** Takes the outcomes of as many circuits from `due` as fit into a request. */

@@ -48,6 +48,7 @@ export class Requester {
     } catch (thrown) {
       const error = asClusterError(thrown);
       if (error.temporary) return connection.failOver(error);
+      this.context.lastError = error.message;
       this.context.log.warn("cannot register circuits", error.message);
     }
     for (const gate of gates) {

@@ -7,16 +7,19 @@ import { messageOf, type State } from "./errors.js";
 import { type Feed, MAX_CIRCUITS } from "./feed.js";
 import { Gate, type Tasks } from "./gate/gate.js";
 import type { Declaration } from "./gate/registration.js";
+import { ignoredOptions } from "./policy.js";
 import { Poller } from "./poller.js";
 import { Reporter } from "./reporter.js";
 import { Requester } from "./requester.js";
 import type { Settings } from "./settings.js";
 import type { Subscription } from "./subscription.js";
-import { now as clock, Signal } from "./time.js";
+import { detached, now as clock, Signal, soon } from "./time.js";
 import { Watcher } from "./watcher.js";
 import * as wire from "./wire.js";
 
 const EXIT_TIMEOUT = 1000;
+/** More clients than this are probably made for single requests. */
+const MANY_CLIENTS = 50;
 
 /** Those that report their last outcomes when the process runs out of work. */
 const running = new Set<Runtime>();
@@ -29,6 +32,8 @@ export class Runtime {
   private readonly gates = new Map<string, Gate>();
   private readonly requester: Requester;
   private readonly feeds: Feed[] = [];
+  /** What `onConnectivity` was told last. */
+  private online: boolean | undefined;
   private exitFailed = false;
   private closing: Promise<boolean> | undefined;
   private readonly tasks: Tasks = {
@@ -52,6 +57,7 @@ export class Runtime {
 
   private resume(since: number, now: number): void {
     this.context.log.write("debug", `the process has stood still for ${Math.round(now - since)} ms`);
+    this.context.nodes.forgetAttempts();
     for (const gate of this.gates.values()) gate.onResumed();
     for (const feed of this.feeds) feed.resume(since, now);
   }
@@ -63,9 +69,17 @@ export class Runtime {
     if (!gate) {
       gate = new Gate(this.context, this.tasks, declaration);
       this.gates.set(key, gate);
-      if (!this.context.alone) this.watch(gate);
+      this.warnOfIgnored(declaration.registration.policy);
+      if (!this.context.alone) detached(this.watch.bind(this, gate));
     }
     return gate;
+  }
+
+  warnOfIgnored(policy: wire.Policy): void {
+    if (!this.context.standalone) return;
+    for (const option of ignoredOptions(policy)) {
+      this.context.log.warnOnce(`a standalone client ignores the option ${option}, which needs a cluster`);
+    }
   }
 
   private watch(gate: Gate): void {
@@ -73,7 +87,9 @@ export class Runtime {
     let feed = this.feeds.at(-1);
     if (!feed) this.start();
     if (!feed || feed.gates.length === MAX_CIRCUITS) {
-      feed = this.context.settings.stream ? new Watcher(this.cluster) : new Poller(this.cluster);
+      feed = new (this.context.settings.stream ? Watcher : Poller)(this.cluster, () =>
+        this.tellConnectivity(),
+      );
       this.feeds.push(feed);
       void this.repeat(feed.step.bind(feed));
     }
@@ -87,8 +103,26 @@ export class Runtime {
       void this.repeat(() => task.step(connection));
     }
     this.context.clock.start((since, now) => this.resume(since, now));
-    if (running.size === 0) process.on("beforeExit", reportBeforeExit);
-    running.add(this);
+    this.context.nodes.onUnreachable = () => {
+      this.reporter.onUnreachable();
+      for (const gate of this.gates.values()) gate.state.changes.notify();
+    };
+    if (running.size === 0) process.on("beforeExit", reportBeforeExit).on("exit", giveUpAtExit);
+    if (running.add(this).size === MANY_CLIENTS) {
+      this.context.log.write(
+        "warn",
+        `${MANY_CLIENTS} clients are open: share one, or close those that are done`,
+      );
+    }
+  }
+
+  private tellConnectivity(): void {
+    const { settings, log, alone } = this.context;
+    const offline = this.feeds.some((feed) => clock() >= feed.offlineAt);
+    // Between the loss of a node and `unreachableAfter`, the client is neither.
+    if (alone || !(offline || this.connected) || this.online === !offline) return;
+    this.online = !offline;
+    soon(() => log.guard("onConnectivity", () => settings.onConnectivity?.(!offline)));
   }
 
   /** Runs a task from after the current call until the client is closed. It never rejects. */
@@ -106,30 +140,46 @@ export class Runtime {
 
   /** Tells the observers, after the gate is done. Without a cluster, this is also an event. */
   private announce(gate: Gate, previous: State, state: State, reason: string | undefined): void {
-    for (const observer of gate.declaration.observers) queueMicrotask(() => observer(state));
+    for (const observer of gate.declaration.observers) soon(() => observer(state));
     if (!this.context.alone) return;
     for (const subscription of this.subscriptions) subscription.offer(gate.name, previous, state, reason);
   }
 
   /** Node.js emits `beforeExit` again after this, so it must not try for ever. */
   async reportBeforeExit(): Promise<void> {
-    if (this.exitFailed || !this.reporter.hasWork || !this.context.cluster) return;
+    this.returnPermits();
+    if (this.exitFailed || !this.reporter.hasWork) return;
     if (this.feeds.every((feed) => clock() >= feed.offlineAt)) return;
     this.exitFailed = !(await this.reporter.flush(EXIT_TIMEOUT, false));
   }
 
+  flush(timeout: number, patient = true): Promise<boolean> {
+    this.returnPermits();
+    return this.reporter.flush(timeout, patient);
+  }
+
   close(timeout: number): Promise<boolean> {
-    return (this.closing ??= this.reporter.flush(timeout).finally(() => this.stop()));
+    return (this.closing ??= this.flush(timeout, false).finally(() => this.stop()));
+  }
+
+  private returnPermits(): void {
+    for (const gate of this.gates.values()) gate.permits.returnUnused();
   }
 
   private stop(): void {
+    if (!this.context.alone) this.reporter.giveUp("the cluster has not taken them before the close");
     this.context.alone = true;
     this.context.clock.stop();
     running.delete(this);
-    if (running.size === 0) process.off("beforeExit", reportBeforeExit);
+    if (running.size === 0) process.off("beforeExit", reportBeforeExit).off("exit", giveUpAtExit);
     for (const part of [...this.subscriptions, ...this.context.connections]) part.close();
     for (const task of [this.reporter, this.requester, ...this.feeds]) task.stop();
   }
+}
+
+function giveUpAtExit(): void {
+  const cause = "the process ends before the cluster has them. Before process.exit, await client.close()";
+  for (const runtime of running) runtime.reporter.giveUp(cause);
 }
 
 function reportBeforeExit(): void {

@@ -7,10 +7,18 @@ import { basename, resolve } from "node:path";
 import { createSecureContext, type SecureContext } from "node:tls";
 
 import { checkNumber, ConfigError, messageOf, refuseUnknown } from "./errors.js";
+import {
+  checkFailureOptions,
+  checkFunctions,
+  type CircuitName,
+  FAILURE_OPTIONS,
+  type FailureOptions,
+  type Outcome,
+} from "./hooks.js";
 import { Log, type Logger } from "./log.js";
 
 /** Times are in milliseconds. An option precedes its environment variable. */
-export interface ClientOptions {
+export interface ClientOptions extends FailureOptions {
   /** `host:port` or `https://host:port` of all nodes, in a list or a text. `BRAMA_ENDPOINTS`. */
   endpoints?: string | readonly string[] | undefined;
   /** Work without a cluster. `BRAMA_STANDALONE=1`. */
@@ -31,7 +39,11 @@ export interface ClientOptions {
   tokenFile?: string | undefined;
   /** The limit for requests, `flush` and `close`. `BRAMA_TIMEOUT`, or 5,000. */
   timeout?: number | undefined;
-  /** The longest wait of a guarded call for the cluster. Default: 1,000. */
+  /**
+   * The longest wait of a guarded call for the cluster. A deadline of the call shortens it.
+   * Default: 1,000, but 300 for the first state of a circuit if the client has a stream and
+   * `onUnreachable` is not `"reject"`.
+   */
   acquireTimeout?: number | undefined;
   /** How long outcomes wait that cannot change a decision. Default: 1,000. */
   reportInterval?: number | undefined;
@@ -41,6 +53,15 @@ export interface ClientOptions {
   onUnreachable?: "local" | "allow" | "reject" | undefined;
   /** Default: standard error, with debug messages if `NODE_DEBUG` has `brama`. */
   logger?: Logger | undefined;
+  /** `"type"`: the reason of a failure is only the type of its error. `BRAMA_REASONS`. */
+  reasons?: "text" | "type" | undefined;
+  /**
+   * Runs in the caller of each guarded call, after its outcome is recorded. `duration` is in
+   * milliseconds, without a wait for the cluster. Its errors are logged.
+   */
+  onCall?: ((circuit: CircuitName, outcome: Outcome, duration: number) => unknown) | undefined;
+  /** Runs in the background when the cluster begins or ends to decide. Its errors are logged. */
+  onConnectivity?: ((online: boolean) => unknown) | undefined;
 }
 
 /** @internal */
@@ -54,7 +75,13 @@ export interface Endpoint {
 const OPTIONS = [
   ...["endpoints", "standalone", "stream", "service", "ca", "cert", "key", "token", "tokenFile", "timeout"],
   ...["acquireTimeout", "reportInterval", "unreachableAfter", "onUnreachable", "logger"],
+  ...["reasons", "onCall", "onConnectivity", ...FAILURE_OPTIONS],
 ];
+/**
+ * A caller can have a deadline that the client does not see. With a cluster that hangs at the start,
+ * a wait of a second would use up most such deadlines.
+ */
+const FIRST_VIEW_TIMEOUT = 300;
 const ENDPOINT = /^(?:(https?):\/\/)?(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d+))?\/?$/i;
 const DURATION = /(\d+(?:\.\d+)?) *(?:(ms|msec|millis)|(s|secs?|seconds?)|m|mins?|minutes?)(?![a-z])/g;
 
@@ -66,9 +93,14 @@ export class Settings {
   readonly service: string;
   readonly timeout: number;
   readonly acquireTimeout: number;
+  readonly firstViewTimeout: number;
   readonly reportInterval: number;
   readonly unreachableAfter: number;
   readonly onUnreachable: "local" | "allow" | "reject";
+  readonly reasons: "text" | "type";
+  readonly failures: FailureOptions;
+  readonly onCall: ClientOptions["onCall"];
+  readonly onConnectivity: ClientOptions["onConnectivity"];
   readonly log: Log;
   private readonly files: Record<"ca" | "cert" | "key" | "token", string | undefined>;
   // Truly private, so that it is not printed with the client.
@@ -104,6 +136,16 @@ export class Settings {
     if (!["local", "allow", "reject"].includes(this.onUnreachable)) {
       throw new ConfigError("onUnreachable must be local, allow or reject");
     }
+    const hurries = this.stream && this.onUnreachable !== "reject";
+    this.firstViewTimeout = options.acquireTimeout ?? (hurries ? FIRST_VIEW_TIMEOUT : this.acquireTimeout);
+    const reasons = options.reasons ?? variable("REASONS") ?? "text";
+    if (reasons !== "text" && reasons !== "type")
+      throw new ConfigError("reasons (BRAMA_REASONS) must be text or type");
+    this.reasons = reasons;
+    this.failures = checkFailureOptions(options);
+    this.onCall = options.onCall;
+    this.onConnectivity = options.onConnectivity;
+    checkFunctions({ onCall: this.onCall, onConnectivity: this.onConnectivity });
     this.log = new Log(options.logger);
     if (this.endpoints.length > 0) this.checkCredentials();
   }

@@ -3,7 +3,7 @@
 import { Connection } from "./connection.js";
 import type { Context } from "./context.js";
 import { asClusterError, ClusterError, messageOf, type State } from "./errors.js";
-import { awaited, Signal } from "./time.js";
+import { awaited, detached, Signal } from "./time.js";
 import * as wire from "./wire.js";
 
 export interface CircuitEvent {
@@ -28,6 +28,8 @@ export interface Filter {
 }
 
 const SILENCE = 7000;
+/** Proxies limit the line of a request. With more names, the client filters the events itself. */
+const MAX_NAMES_LENGTH = 4000;
 const MAX_LOCAL_EVENTS = 10_000;
 const TRANSITIONS = { open: "circuit_opened", half_open: "circuit_half_opened", closed: "circuit_closed" };
 
@@ -69,7 +71,7 @@ export class Subscription {
   async start(owner: Set<Subscription>): Promise<this> {
     const context = this.#context;
     this.#owner = owner.add(this);
-    void this.#run();
+    void detached(() => this.#run());
     if (this.#connection) await awaited(this.#changes.wait(context.settings.timeout));
     if (this.error) throw this.error;
     if (this.#connection && !this.#started && !this.#closed) {
@@ -104,7 +106,10 @@ export class Subscription {
   async #follow(connection: Connection): Promise<void> {
     const { names, scopes, events } = this.#filter;
     const query = new URLSearchParams();
-    if (names.length > 0) query.append("names", JSON.stringify(names));
+    const list = JSON.stringify(names);
+    const fits = encodeURIComponent(list).length <= MAX_NAMES_LENGTH;
+    const keys = new Set(names.map(wire.keyOf));
+    if (names.length > 0 && fits) query.append("names", list);
     for (const scope of scopes) query.append("scopes", scope);
     for (const type of events) query.append("events", type);
     if (this.#from) query.append("from", this.#from);
@@ -112,13 +117,15 @@ export class Subscription {
     connection.silence = SILENCE;
     for await (const [cursor, message] of connection.stream<wire.EventMessage>(path)) {
       if (!message.event && !(message.progress ?? message).has_quorum) {
-        throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
+        throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
       }
       this.#from = `after:${cursor}`;
       this.#started = true;
       this.#changes.notify();
       connection.failures = 0;
-      if (message.event) await this.#deliver(message.event, cursor);
+      const { event } = message;
+      if (event && (fits || (event.name && keys.has(wire.keyOf(event.name)))))
+        await this.#deliver(event, cursor);
     }
   }
 

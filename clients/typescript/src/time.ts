@@ -1,27 +1,59 @@
-/** The clock and the timers. Times are milliseconds, and "never" is `Infinity`. */
+/**
+ * The real clock and timers, which the fake timers of tests do not replace. Times are milliseconds,
+ * and "never" is `Infinity`.
+ */
+
+import { AsyncResource } from "node:async_hooks";
+import { performance } from "node:perf_hooks";
+import * as timers from "node:timers";
 
 const MAX_DELAY = 2 ** 31 - 1;
+const { setTimeout: start, clearTimeout: clear } = timers;
+/** The async context in which the package was loaded. */
+const background = new AsyncResource("brama");
 
-export function now(): number {
-  return performance.now();
+export const now: () => number = performance.now.bind(performance);
+
+/** Whether the global `setTimeout` is that of Node.js, and not one of a test or of jsdom. */
+export function hasRealTimers(): boolean {
+  return setTimeout === start && !("clock" in start);
 }
 
 export function between(least: number, most: number): number {
   return least + Math.random() * (most - least);
 }
 
+/** Runs `work` outside the caller's async context, so that it joins no trace of a request. */
+export function detached<T>(work: () => T): T {
+  return background.runInAsyncScope(work);
+}
+
+/** Runs `work` after the current task, outside the caller's async context. */
+export function soon(work: () => void): void {
+  detached(() => void Promise.resolve().then(work));
+}
+
+/** A delay that timers accept. */
+export function asDelay(delay: number): number {
+  return Math.min(Math.max(Math.ceil(delay), 1), MAX_DELAY);
+}
+
 /** A timer that does not keep the process alive. It can be early, so check the clock again. */
 export function later(delay: number, action: () => void): NodeJS.Timeout {
-  return setTimeout(action, Math.min(Math.max(Math.ceil(delay), 1), MAX_DELAY)).unref();
+  return detached(() => start(action, asDelay(delay)).unref());
+}
+
+export function cancel(timer: NodeJS.Timeout | undefined): void {
+  clear(timer);
 }
 
 /** Keeps the process alive until `work` ends. Only for work that a caller awaits. */
 export async function awaited<T>(work: Promise<T>): Promise<T> {
-  const timer = setTimeout(() => undefined, MAX_DELAY);
+  const timer = start(() => undefined, MAX_DELAY);
   try {
     return await work;
   } finally {
-    clearTimeout(timer);
+    clear(timer);
   }
 }
 
@@ -33,7 +65,7 @@ export class Signal {
   wait(delay = Infinity): Promise<void> {
     return new Promise((resolve) => {
       const wake = (): void => {
-        clearTimeout(timer);
+        clear(timer);
         this.waiters.delete(wake);
         resolve();
       };

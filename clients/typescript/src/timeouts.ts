@@ -1,12 +1,15 @@
 /**
- * The timeouts of one breaker. They are equally long, so they end in order and share one timer. A
- * timer for each call would cost as much as all the rest of it.
+ * The timeouts of one breaker or circuit. They are equally long, so they end in order and share one
+ * timer. A timer for each call would cost as much as all the rest of it.
  */
 
-import { TimeoutError } from "./errors.js";
-import { now } from "./time.js";
+import { checkNumber, TimeoutError } from "./errors.js";
+import { hasRealTimers, later, now } from "./time.js";
 
-/** A running call, in a doubly linked list. */
+/** The longest delay of a timer. */
+const MAX_TIMEOUT = 2 ** 31 - 2;
+
+/** A running call, in a doubly linked list or with a timer of its own. */
 export interface Running {
   readonly began: number;
   readonly reject: (error: TimeoutError) => void;
@@ -14,6 +17,13 @@ export interface Running {
   error: TimeoutError | undefined;
   previous: Running | undefined;
   next: Running | undefined;
+  clear: (() => void) | undefined;
+}
+
+/** For the option `timeout`. Throws a `ConfigError` for an invalid one. */
+export function timeoutsOf(timeout: number | false, shared = true): Timeouts | undefined {
+  const limit = timeout === false ? 0 : checkNumber("timeout", timeout, 0, MAX_TIMEOUT);
+  return limit > 0 ? new Timeouts(limit, shared) : undefined;
 }
 
 export class Timeouts {
@@ -22,10 +32,17 @@ export class Timeouts {
   /** It keeps the process alive only while a call runs. */
   private timer: NodeJS.Timeout | undefined;
 
-  constructor(private readonly timeout: number) {}
+  /** Without `shared`, no timer remains after a call. */
+  constructor(
+    readonly limit: number,
+    private readonly shared: boolean,
+  ) {}
 
-  add(began: number, reject: Running["reject"]): Running {
-    const call: Running = { began, reject, error: undefined, previous: this.last, next: undefined };
+  add(reject: Running["reject"]): Running {
+    const [began, previous] = [now(), this.last];
+    const call: Running = { began, reject, error: undefined, previous, next: undefined, clear: undefined };
+    // A test can replace or clear its fake timers between any two calls.
+    if (!this.shared || !hasRealTimers()) return this.giveTimer(call);
     if (this.last) {
       this.last.next = call;
     } else {
@@ -40,6 +57,7 @@ export class Timeouts {
   /** The call has ended. Call this once for each. */
   remove(call: Running): void {
     if (call.error) return;
+    if (call.clear) return call.clear();
     const { previous, next } = call;
     if (previous) previous.next = next;
     else this.first = next;
@@ -48,20 +66,28 @@ export class Timeouts {
     if (!this.first) this.timer?.unref();
   }
 
+  private giveTimer(call: Running): Running {
+    const clear = clearTimeout;
+    const timer = setTimeout(() => this.fail(call), this.limit);
+    call.clear = () => clear(timer);
+    return call;
+  }
+
   private arm({ began }: Running, time: number): void {
-    const due = began + this.timeout;
-    // The timer can be ahead of the clock: by its rounding, or as the fake timer of a test.
-    this.timer = setTimeout(() => this.expire(Math.max(now(), due)), Math.ceil(due - time));
+    const due = began + this.limit;
+    // By its rounding, the timer can be ahead of the clock.
+    this.timer = later(due - time, () => this.expire(Math.max(now(), due))).ref();
   }
 
   private expire(time: number): void {
     this.timer = undefined;
-    while (this.first && this.first.began + this.timeout <= time) {
-      const call = this.first;
-      this.remove(call);
-      call.error = new TimeoutError(this.timeout);
-      call.reject(call.error);
-    }
+    while (this.first && this.first.began + this.limit <= time) this.fail(this.first);
     if (this.first) this.arm(this.first, time);
+  }
+
+  private fail(call: Running): void {
+    this.remove(call);
+    call.error = new TimeoutError(this.limit);
+    call.reject(call.error);
   }
 }

@@ -62,6 +62,8 @@ export class View {
   /** 0 without a mode. */
   readonly modeUntil: number;
   readonly rampUntil: number;
+  /** The share of calls that an adaptive circuit admits. */
+  readonly shedding: { readonly share: number; readonly reason: string | undefined } | undefined;
   readonly slow: number;
   readonly holdAfter: number;
   readonly classes = new Map<string, { ignored: boolean; holdAfter: number }>();
@@ -82,6 +84,7 @@ export class View {
     this.rampFrom = now - (view.ramp?.elapsed_ms ?? 0);
     this.rampUntil = this.rampFrom + (view.ramp?.total_ms ?? 0);
     this.rampMin = view.ramp?.min ?? 0;
+    this.shedding = view.shedding && { share: view.shedding.share ?? 0, reason: view.shedding.reason };
     this.slow = view.slow_ms ?? 0;
     this.holdAfter = wire.limit(view.hold_after);
     for (const [name, rule] of Object.entries(view.classes ?? {})) {

@@ -3,7 +3,7 @@
 import { Connection } from "./connection.js";
 import { asClusterError, ClusterError } from "./errors.js";
 import { Feed } from "./feed.js";
-import type { Endpoint } from "./settings.js";
+import type { Node } from "./nodes.js";
 import { between, now as clock } from "./time.js";
 import * as wire from "./wire.js";
 
@@ -72,7 +72,7 @@ export class Watcher extends Feed {
   }
 
   /** Ends when a new stream has sent all views and is the current one, or else with its error. */
-  private async open(node: Endpoint): Promise<ClusterError | undefined> {
+  private async open(node: Node): Promise<ClusterError | undefined> {
     const stream: Stream = { connection: new Connection(this.context, node), circuits: this.gates.length };
     this.opening = stream;
     await new Promise<void>((resolve) => {
@@ -114,7 +114,7 @@ export class Watcher extends Feed {
         leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
         // Only a new stream would send these views again.
         if (now >= leaveAt || stream !== this.current || message.views?.length) {
-          throw new ClusterError(`${connection.node.label}: the node has no quorum`, "NO_LEADER");
+          throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
         }
         connection.silence = leaveAt - now;
         continue;

@@ -74,6 +74,7 @@ export interface View {
   retry_after_ms?: number;
   mode?: { remaining_ms?: number };
   ramp?: { elapsed_ms?: number; total_ms?: number; min?: number };
+  shedding?: { share?: number; reason?: string };
   suspension?: Suspension;
   hold_after?: number;
   slow_ms?: number;
@@ -135,6 +136,7 @@ export interface Status {
   generation?: number;
   failure_count?: number;
   totals?: Counts;
+  shedding?: { share: number };
 }
 
 export interface Event {

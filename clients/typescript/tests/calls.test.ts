@@ -10,7 +10,9 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import {
   type Circuit,
   CircuitBreaker,
+  type CircuitOptions,
   Client,
+  type ClientOptions,
   guardFetch,
   isolate,
   type Logger,
@@ -21,9 +23,13 @@ import { HOST, listen, reservePort, until } from "./support.js";
 
 const boom = new Error("boom");
 const name = "pay";
+/** With the class `timeout`, a stall of the machine would make the client ignore a failure. */
+const classify = (): string => "late";
+
+const silent: Logger = { debug: String, info: String, warn: String };
 
 function standalone(warnings: string[] = []): Client {
-  const logger: Logger = { debug: String, info: String, warn: (message) => warnings.push(message) };
+  const logger: Logger = { ...silent, warn: (message) => warnings.push(message) };
   return new Client({ standalone: true, logger });
 }
 
@@ -92,8 +98,14 @@ describe("a breaker", () => {
       signals.push(signal);
       if (hangs) await sleep(1e6, undefined, { signal });
     };
-    const policy = { classes: { timeout: 1 } };
-    const breaker = CircuitBreaker.withSignal(action, { client: standalone(), name, timeout: 5, policy });
+    const policy = { classes: { late: 1 } };
+    const breaker = CircuitBreaker.withSignal(action, {
+      client: standalone(),
+      name,
+      timeout: 5,
+      policy,
+      classify,
+    });
     await Promise.all([breaker.fire(false), assert.rejects(breaker.fire(true), { code: "ETIMEDOUT" })]);
     await nextTurn();
     assert(signals[0]?.aborted === false && signals[1]?.reason instanceof TimeoutError);
@@ -135,7 +147,7 @@ describe("a breaker", () => {
   });
 
   test("emits the events of its calls", async () => {
-    const options = { client: standalone(), name, timeout: 1, policy: { maxAttempts: 1 } };
+    const options = { client: standalone(), name, timeout: 1, classify, policy: { maxAttempts: 1 } };
     const breaker = new CircuitBreaker(work, options).fallback(() => 0);
     const events: string[] = [];
     for (const event of ["fire", "success", "timeout", "failure", "reject", "fallback"] as const) {
@@ -188,6 +200,81 @@ describe("a circuit", () => {
     assert.equal((await circuit.status()).failureCount, 0);
   });
 
+  test("judges a generator when its iteration ends", async () => {
+    const circuit = standalone().circuit(name);
+    async function* rows(last: unknown): AsyncGenerator {
+      yield 1;
+      yield await work(last);
+    }
+    const [good, bad] = [await circuit.call(() => rows(2)), await circuit.call(() => rows(boom))];
+    assert.deepEqual(await totals(circuit), [0, 0, 0, 0]);
+    const all: unknown[] = [];
+    for await (const row of good) all.push(row);
+    await bad.next();
+    await assert.rejects(bad.next(), boom);
+    assert.deepEqual(
+      [all, await totals(circuit)],
+      [
+        [1, 2],
+        [1, 1, 0, 0],
+      ],
+    );
+  });
+
+  test("admits calls inside its probe, but no others", async () => {
+    const client = standalone();
+    const [circuit, other] = [client.circuit(name), client.circuit("other")];
+    for (const each of [circuit, other]) await each.open({ expiry: 0 });
+    let finish = (): void => undefined;
+    const finished = new Promise<void>((resolve) => (finish = resolve));
+    const probe = circuit.call(async () => {
+      await finished;
+      return other.call(() => circuit.call(() => "inside"));
+    });
+    await assert.rejects(circuit.call(String), RejectedError);
+    finish();
+    assert.deepEqual([await probe, circuit.state], ["inside", "closed"]);
+  });
+
+  test("lets the program choose the reason and the class", async () => {
+    async function reasonAfter(forClient: ClientOptions, forCircuit: CircuitOptions): Promise<unknown> {
+      const client = new Client({ standalone: true, logger: silent, ...forClient });
+      const policy = { maxAttempts: "off", classes: { 7: 1 } } as const;
+      const circuit = client.circuit(name, { policy, classify: () => 7, ...forCircuit });
+      await assert.rejects(circuit.call(() => work(new RangeError("private"))));
+      return circuit.call(String).catch((error: unknown) => (error as RejectedError).reason);
+    }
+    assert.equal(await reasonAfter({ reasons: "type" }, {}), "RangeError");
+    assert.equal(await reasonAfter({ reason: () => "pwd=a\nb", classify: () => 8 }, {}), "pwd=***");
+    assert.equal(await reasonAfter({ reason: () => "client" }, { reason: () => "circuit" }), "circuit");
+    assert.equal(await reasonAfter({}, { reason: () => assert.fail() }), "RangeError: private");
+  });
+
+  test("tells a hook of each call, and survives it", async () => {
+    const [warnings, seen]: [string[], string[]] = [[], []];
+    const client = new Client({
+      standalone: true,
+      logger: { ...silent, warn: (message) => warnings.push(message) },
+      onCall: (circuit, outcome) => Promise.reject(new Error(`${seen.push(`${circuit.name} ${outcome}`)}`)),
+    });
+    const circuit = client.circuit(name, { policy: { maxAttempts: 1 } });
+    for (const outcome of [1, new RejectedError("other"), boom, 1])
+      await circuit.call(() => work(outcome)).catch(String);
+    assert.deepEqual(seen, ["pay success", "pay ignored", "pay failure", "pay rejected"]);
+    assert.deepEqual(warnings, ["onCall failed: 1"]);
+  });
+
+  test("warns once of each option that needs a cluster", async () => {
+    const warnings: string[] = [];
+    const client = standalone(warnings);
+    const policy = { maxAttempts: 2, window: 1000, slowCallDuration: 5, adaptive: true };
+    for (const scope of ["a", "b"]) await client.circuit(name, { scope, policy }).call(String);
+    assert.deepEqual(
+      warnings.map((text) => /option (\w+)/.exec(text)?.[1]),
+      ["slowCallDuration", "adaptive"],
+    );
+  });
+
   test("is closed and alone while it is isolated", async () => {
     const circuit = standalone().circuit(name);
     await circuit.open();
@@ -221,7 +308,7 @@ describe("fetch", () => {
   });
 
   test("ignores aborts, and counts timeouts and refused connections", async () => {
-    const circuit = standalone().circuit(name);
+    const circuit = standalone().circuit(name, { classify });
     const guarded = guardFetch(circuit);
     const url = `${await origin}/hang`;
     const controller = new AbortController();

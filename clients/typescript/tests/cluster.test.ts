@@ -1,18 +1,37 @@
 /** What the conformance suite does not cover, with a real node. */
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { getEventListeners, once } from "node:events";
 import { connect, createServer } from "node:net";
 import { before, describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { CircuitBreaker, type CircuitEvent, Client, type ClientOptions, type Policy } from "../src/index.js";
-import { Cluster, HOST, listen, PATIENT, Program, reservePort, until } from "./support.js";
+import {
+  CircuitBreaker,
+  type CircuitEvent,
+  Client,
+  type ClientOptions,
+  type Policy,
+  RejectedError,
+} from "../src/index.js";
+import { encodePolicy } from "../src/policy.js";
+import { block, Cluster, HOST, listen, PATIENT, Program, reservePort, until } from "./support.js";
 
 let cluster: Cluster;
 before(async () => {
   cluster = await Cluster.start();
 });
+
+const ALL_OPTIONS = {
+  ...{ maxAttempts: "off", expiry: 1000, expiryStrategy: "progressive", initialExpiry: 1001 },
+  ...{ maxExpiry: 9000, backoffFactor: 1.5, expiryJitter: 0.5, probeTimeout: 2000, minReporters: 2 },
+  ...{ halfOpenMaxProbes: 2, halfOpenSuccesses: 3, halfOpenFailures: 4, halfOpenTimeout: 5000 },
+  ...{ halfOpenTimeoutTo: "closed", windowCalls: 100, minimumCalls: 10, failureRateThreshold: 0.25 },
+  ...{ failureCountThreshold: 7, slowCallDuration: 300, slowCallRateThreshold: 0.75, slowAsFailure: true },
+  ...{ classes: { timeout: 2, 404: "ignored" }, rampDuration: 6000, rampMin: 0.5, honorRetryAfter: true },
+} as const satisfies Required<Omit<Policy, "window" | "adaptive">>;
+const logger = { debug: String, info: String, warn: String };
 
 function connected(t: TestContext, options: ClientOptions = {}): Client {
   const client = new Client({ ...cluster.options, ...options });
@@ -49,20 +68,8 @@ describe("with a cluster", { concurrency: 3 }, () => {
   });
 
   test("the node takes each option of a policy, and refuses values beyond its limits", async (t) => {
-    const policy = {
-      ...{ maxAttempts: "off", expiry: 1000, expiryStrategy: "progressive", initialExpiry: 1001 },
-      ...{ maxExpiry: 9000, backoffFactor: 1.5, expiryJitter: 0.5, probeTimeout: 2000, minReporters: 2 },
-      ...{ halfOpenMaxProbes: 2, halfOpenSuccesses: 3, halfOpenFailures: 4, halfOpenTimeout: 5000 },
-      ...{ halfOpenTimeoutTo: "closed", windowCalls: 100, minimumCalls: 10, failureRateThreshold: 0.25 },
-      ...{
-        failureCountThreshold: 7,
-        slowCallDuration: 300,
-        slowCallRateThreshold: 0.75,
-        slowAsFailure: true,
-      },
-      ...{ classes: { timeout: 2, 404: "ignored" }, rampDuration: 6000, rampMin: 0.5, honorRetryAfter: true },
-    } as const satisfies Required<Omit<Policy, "window">>;
-    const client = connected(t, { logger: { debug: String, info: String, warn: String } });
+    const policy = ALL_OPTIONS;
+    const client = connected(t, { logger });
     const circuit = client.circuit("policy", { policy, metadata: { team: "shop" } });
     const { data } = await circuit.status();
     assert.deepEqual(data.metadata, { team: "shop" });
@@ -73,6 +80,79 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const refused = client.circuit("refused", { policy: { minReporters: 17 } });
     await assert.rejects(refused.register(), { name: "ClusterError", temporary: false });
     assert.equal(await refused.call(() => 1), 1);
+    assert.match(client.health().lastError ?? "", /min_reporters/);
+  });
+
+  test("the options of a policy are those of the node's schema", async () => {
+    const { components } = await cluster.request("/openapi.json");
+    const { schemas } = components as { schemas: { Policy: { properties: object } } };
+    const fields = Object.keys(encodePolicy({ ...ALL_OPTIONS, adaptive: true }));
+    assert.deepEqual(fields.sort(), Object.keys(schemas.Policy.properties).sort());
+  });
+
+  test("a view with shedding admits its share, whatever its ramp", () => {
+    const { gate } = new Client({ standalone: true }).circuit("shed");
+    const shedding = { share: 0.25, reason: "overloaded" };
+    gate.state.feed = { offlineAt: Infinity, need: () => 0 };
+    gate.onView({ name: gate.name, admit: "all", shedding, ramp: { total_ms: 1e9, min: 0 } }, true);
+    const answers = Array.from({ length: 4000 }, () => gate.admission.admit(Infinity, undefined, false));
+    const rejections = answers.filter((answer) => answer instanceof RejectedError);
+    assert(Math.abs(rejections.length - 3000) < 250);
+    assert.deepEqual([rejections[0]?.reason, rejections[0]?.retryAfter], ["overloaded", 100]);
+  });
+
+  test("background work has no context of a request", async (t) => {
+    const storage = new AsyncLocalStorage<string>();
+    const stores: unknown[] = [];
+    const note = (): number => stores.push(storage.getStore());
+    await storage.run("first request", async () => {
+      const client = connected(t, { onConnectivity: note });
+      const breaker = new CircuitBreaker(String, { client, name: "context" }).on("open", note);
+      await client.subscribe(note, { circuits: [breaker.circuit] });
+      await breaker.circuit.open();
+    });
+    await until(() => stores.length >= 3);
+    assert.deepEqual(new Set(stores), new Set([undefined]));
+  });
+
+  test("global-agent gets no request of the client", async () => {
+    let requests = 0;
+    const proxy = await listen(createServer((socket) => [requests++, socket.destroy()]));
+    const program = new Program(
+      `await import(${JSON.stringify(require.resolve("global-agent/bootstrap"))});
+       const client = new brama.Client(${JSON.stringify(PATIENT)});
+       await client.circuit("proxied").call(String);
+       console.log(await client.close());`,
+      { ...cluster.environment, GLOBAL_AGENT_HTTP_PROXY: `http://${proxy}` },
+    );
+    assert.deepEqual([await program.line(), requests], ["true", 0]);
+  });
+
+  test("many readers of a status share a few connections", async (t) => {
+    const client = connected(t);
+    const circuit = client.circuit("status");
+    await Promise.all(Array.from({ length: 60 }, () => circuit.status()));
+    assert(client.runtime.context.connections.size <= 13);
+  });
+
+  test("a subscription can name 1,000 circuits", async (t) => {
+    const client = connected(t);
+    const circuits = Array.from({ length: 1000 }, (_, number) => client.circuit(`many-${number}`));
+    const names: unknown[] = [];
+    await client.subscribe((event) => names.push(event.circuit), { circuits });
+    for (const name of ["not among them", "many-999"]) await client.circuit(name).open();
+    await until(() => names.length > 0);
+    assert.equal(names[0], "many-999");
+  });
+
+  test("an exit says what it gives up", async () => {
+    const program = new Program(
+      `const logger = { debug() {}, info() {}, warn: console.log };
+       await new brama.Client({ ...${JSON.stringify(PATIENT)}, logger }).circuit("exits").call(String);
+       process.exit();`,
+      cluster.environment,
+    );
+    assert.match((await program.line()) ?? "", /^1 outcomes are dropped/);
   });
 
   test("a subscription continues after a cursor", async (t) => {
@@ -106,14 +186,12 @@ describe("with a cluster", { concurrency: 3 }, () => {
   });
 
   test("a closed client decides alone", async (t) => {
-    const client = connected(t);
+    const client = connected(t, { logger });
     const circuit = client.circuit("closed", { policy: { maxAttempts: 1 } });
     await circuit.call(String);
     assert(await client.close());
-    assert.deepEqual(
-      [client.health(), client.runtime.context.connections.size],
-      [{ connected: false, dropped: 0 }, 0],
-    );
+    const { connected: isConnected, dropped } = client.health();
+    assert.deepEqual([isConnected, dropped, client.runtime.context.connections.size], [false, 0, 0]);
     (await circuit.acquire()).fail("boom");
     await assert.rejects(circuit.call(String), { reason: "boom" });
   });
@@ -122,7 +200,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const program = new Program(
       `import { readSync, writeSync } from "node:fs";
        const client = new brama.Client(${JSON.stringify(PATIENT)});
-       const options = { client, name: "stopped", timeout: 100, policy: { maxAttempts: 2, window: 600000 } };
+       const options = { client, name: "stopped", timeout: 100, classify: () => "reset", policy: { maxAttempts: 2, window: 600000 } };
        const hanging = new brama.CircuitBreaker(() => new Promise(String), options).fallback(String);
        const other = client.circuit("opened");
        await Promise.all([hanging.circuit.register(), other.register()]);
@@ -145,6 +223,27 @@ describe("with a cluster", { concurrency: 3 }, () => {
     assert.deepEqual([await program.line(), await program.line()], ["meanwhile", "closed 10"]);
     assert.equal(await program.exit, 0);
   });
+});
+
+test("while the node hangs, waits leave the callers their time", async (t) => {
+  const endpoints = await listen(createServer());
+  const client = new Client({ endpoints, logger, ...PATIENT });
+  t.after(() => client.close(0));
+  const circuit = client.circuit("pay");
+  const { signal } = new AbortController();
+  const began = performance.now();
+  const calls = Array.from({ length: 20 }, () => circuit.call(() => 1, { signal }));
+  assert.equal(getEventListeners(signal, "abort").length, 1);
+  await Promise.all([...calls, circuit.call(() => 1, { timeout: 1000 })]);
+  assert(performance.now() - began < PATIENT.acquireTimeout / 2);
+  assert.equal(getEventListeners(signal, "abort").length, 0);
+});
+
+test("actions that block for seconds and fail open their circuit", async (t) => {
+  const circuit = connected(t).circuit("blocking", { policy: { maxAttempts: 1 } });
+  await circuit.status();
+  await assert.rejects(circuit.call(() => [block(3200), assert.fail()]));
+  assert.equal((await circuit.status()).state, "open");
 });
 
 test("a client spares a crowded node", async (t) => {

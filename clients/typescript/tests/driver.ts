@@ -1,6 +1,7 @@
 /** The driver of this client. tests/conformance/README.md specifies its commands. */
 
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import {
   BramaError,
@@ -9,6 +10,7 @@ import {
   CircuitBreaker,
   Client,
   type ClientOptions,
+  ClusterError,
   type Policy,
   RejectedError,
 } from "../src/index.js";
@@ -22,7 +24,10 @@ interface Command {
   unreachable_after_ms?: number;
   on_unreachable?: ClientOptions["onUnreachable"];
   standalone?: boolean;
-  policy: { max_attempts?: number; expiry_ms?: number };
+  drop_limit_ms?: number;
+  policy: Record<string, number | undefined>;
+  nested?: boolean;
+  takes_ms?: number;
   outcomes: string;
   error?: string;
   call: string;
@@ -30,13 +35,14 @@ interface Command {
   reason?: string;
   class?: string;
   retry_after_ms?: number;
-  timeout_ms: number;
+  timeout_ms?: number;
 }
 
 let client: Client;
 const calls = new Map<string, Call>();
 const declared = new Set<string>();
 const events: string[] = [];
+const hooks = { success: 0, failure: 0, ignored: 0, rejected: 0, connectivity: [] as boolean[] };
 
 function circuit({ name }: Command, policy?: Policy): Circuit {
   return client.circuit(name.identifier, { scope: name.scope, policy });
@@ -45,33 +51,52 @@ function circuit({ name }: Command, policy?: Policy): Circuit {
 function create(command: Command): void {
   client = new Client({
     timeout: 30_000,
-    stream: !process.argv.includes("--no-stream"),
     standalone: command.standalone,
     reportInterval: command.report_interval_ms,
     acquireTimeout: command.acquire_timeout_ms,
     unreachableAfter: command.unreachable_after_ms,
     onUnreachable: command.on_unreachable,
+    dropLimit: command.drop_limit_ms,
+    onCall: (_circuit, outcome) => hooks[outcome]++,
+    onConnectivity: (online) => hooks.connectivity.push(online),
   });
 }
 
 async function register(command: Command): Promise<void> {
-  const { max_attempts: maxAttempts, expiry_ms: expiry } = command.policy;
-  const handle = circuit(command, { maxAttempts, expiry });
+  const { max_attempts: maxAttempts, expiry_ms: expiry, ...others } = command.policy;
+  const handle = circuit(command, {
+    maxAttempts,
+    expiry,
+    failureRateThreshold: others.failure_rate_threshold,
+    initialExpiry: others.initial_expiry_ms,
+    maxExpiry: others.max_expiry_ms,
+    halfOpenSuccesses: others.half_open_successes,
+  });
   const key = JSON.stringify(command.name);
-  // The first time, this is left to the first call, as in most programs.
-  if (declared.has(key)) await handle.register();
+  // As in most programs, the first call registers a policy that no cluster refuses.
+  if (declared.has(key) || Object.keys(others).length > 0) {
+    await handle.register().catch((error: unknown) => {
+      if (!(error instanceof ClusterError && error.temporary)) throw error;
+    });
+  }
   declared.add(key);
 }
 
-async function makeCalls({ name, outcomes, error }: Command): Promise<object> {
-  const work = (letter: string): Promise<void> => {
-    return letter === "f" ? Promise.reject(new Error(error)) : Promise.resolve();
+async function makeCalls({ name, outcomes, error, nested, timeout_ms, takes_ms }: Command): Promise<object> {
+  const counts = { admitted: 0, rejected: 0 };
+  const work = async (signal: AbortSignal | undefined, letter: string, isOuter: boolean): Promise<void> => {
+    counts.admitted++;
+    if (takes_ms) await sleep(takes_ms, undefined, { signal });
+    if (isOuter) await breaker.fire(letter, false).catch(() => Promise.reject(new Error(error)));
+    if (letter === "f") throw new Error(error);
   };
-  const breaker = new CircuitBreaker(work, { client, name: name.identifier, scope: name.scope });
-  let rejected = 0;
-  breaker.on("reject", () => rejected++).fallback(() => undefined);
-  for (const letter of outcomes) await breaker.fire(letter);
-  return { admitted: outcomes.length - rejected, rejected };
+  const options = { client, name: name.identifier, scope: name.scope, timeout: timeout_ms ?? 1e9 };
+  const breaker: CircuitBreaker<[string, boolean], void> = takes_ms
+    ? CircuitBreaker.withSignal(work, options)
+    : new CircuitBreaker(work.bind(undefined, undefined), options);
+  breaker.on("reject", () => counts.rejected++);
+  for (const letter of outcomes) await breaker.fire(letter, !!nested).catch(() => undefined);
+  return counts;
 }
 
 async function begin(command: Command): Promise<object> {
@@ -90,13 +115,14 @@ function end({ call: key, outcome, reason = "", class: errorClass, retry_after_m
   calls.delete(key);
   if (outcome === "success") call.succeed();
   else if (outcome === "failure") call.fail(reason, { errorClass, retryAfter: retry_after_ms });
+  else if (outcome === "cancelled") call.cancel();
   else call.ignore();
 }
 
 async function run(command: Command): Promise<object> {
   switch (command.op) {
     case "features":
-      return { features: ["http", "standalone", "never_fails", "ages_outcomes"] };
+      return { features: ["http", "standalone", "never_fails", "ages_outcomes", "v2"] };
     case "create":
       create(command);
       return {};
@@ -121,6 +147,12 @@ async function run(command: Command): Promise<object> {
       return {};
     case "events":
       return { events };
+    case "health": {
+      const { connected, dropped, lastError } = client.health();
+      return { connected, dropped, last_error: lastError ?? null };
+    }
+    case "hooks":
+      return hooks;
     case "close":
       await client.close(command.timeout_ms);
       return {};

@@ -1,11 +1,14 @@
 /** Settings, options, and the texts of failures. */
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
-import { describeError, parseRetryAfter, withoutSecrets } from "../src/failure.js";
+import { describeError, parseRetryAfter } from "../src/failure.js";
 import { CircuitBreaker, Client, type Policy } from "../src/index.js";
+import { reasonOf } from "../src/reason.js";
 import { Settings } from "../src/settings.js";
 import { HOST } from "./support.js";
 
@@ -21,6 +24,9 @@ test("invalid settings are refused at the start", () => {
     [{ endpoints: "http://localhost:1/path" }, /host:port/],
     [{ endpoints, endpoint: "" }, /no option endpoint/],
     [{ endpoints, timeout: NaN }, /timeout must be/],
+    [{ endpoints, timeout: "3000" }, /not the text "3000"/],
+    [{ endpoints, reasons: "none" }, /text or type/],
+    [{ endpoints, onCall: true }, /onCall must be a function/],
     [{ endpoints, onUnreachable: "ignore" }, /onUnreachable/],
     [{ endpoints: "node.invalid:1", token: "secret" }, /encrypted/],
     [{ endpoints, token: "two\nlines" }, /one line/],
@@ -69,15 +75,11 @@ test("invalid names, policies and options are refused", () => {
 });
 
 test("secrets are removed, and other text stays", () => {
-  const cases = {
-    "GET https://u:p@bank/x?key=1#f failed": "GET https://bank/x failed",
-    "Authorization: Bearer abc.def": "Authorization: Bearer ***",
-    '{"password": "a b", "user": "x"}': '{"password": ***, "user": "x"}',
-    "{ token: 'a b' } api_key=1": "{ token: *** } api_key=***",
-    "100% of /var/log: full? yes, token: expired": "100% of /var/log: full? yes, token: expired",
-    [`x ${"y".repeat(3000)}`]: "x",
-  };
-  for (const [text, expected] of Object.entries(cases)) assert.equal(withoutSecrets(text), expected);
+  const file = join(__dirname, "../../../../tests/conformance/reasons.json");
+  const vectors = JSON.parse(readFileSync(file, "utf8")) as { text: string; reason: string }[];
+  assert(vectors.length > 50);
+  for (const { text, reason } of vectors) assert.equal(reasonOf(text), reason, text);
+  assert.equal(reasonOf(`x ${"y".repeat(3000)}`), "x");
 });
 
 test("an error gives the reason, the class and the time to retry", () => {
@@ -89,7 +91,6 @@ test("an error gives the reason, the class and the time to retry", () => {
   });
   const busy = describeError({ message: "busy", response: { status: 429, headers: { "retry-after": "2" } } });
   assert.deepEqual(busy, { reason: "busy", errorClass: "429", retryAfter: 2000 });
-  assert.equal(describeError(new DOMException("", "TimeoutError")).errorClass, "timeout");
   assert.equal(describeError("a🐢".repeat(300)).reason, `${"a🐢".repeat(204)}a`);
   assert((parseRetryAfter(new Date(Date.now() + 3_600_000).toUTCString()) ?? 0) > 3_000_000);
 });

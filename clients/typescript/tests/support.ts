@@ -42,6 +42,11 @@ export async function until(condition: () => boolean | Promise<boolean>): Promis
   }
 }
 
+/** Blocks the event loop. */
+export function block(milliseconds: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds);
+}
+
 export function temporaryFolder(): string {
   const folder = mkdtempSync(join(tmpdir(), "brama-"));
   cleanups.push(() => rmSync(folder, { recursive: true, force: true }));

@@ -2,8 +2,10 @@
 
 import type { Context } from "../context.js";
 import { RejectedError, type State } from "../errors.js";
+import { onAbort } from "../signals.js";
 import { awaited } from "../time.js";
 import type { LocalBreaker } from "./local-breaker.js";
+import { Nesting } from "./nesting.js";
 import type { Permits } from "./permits.js";
 import type { Recorder } from "./recorder.js";
 import type { Registration } from "./registration.js";
@@ -12,10 +14,17 @@ import { Ticket } from "./ticket.js";
 
 const RETRY_SOON = 100;
 const OFFLINE_PROBE_TIMEOUT = 30_000;
+/** The deadline of a signal cannot be read, so the client assumes this one. */
+const SIGNAL_DEADLINE = 500;
+/** The parts of its deadline for which a call waits at most. */
+const VIEW_PART = 0.1;
+const PERMIT_PART = 0.25;
 
 export type Decision = Ticket | RejectedError;
 
 export class Admission {
+  readonly nesting = new Nesting();
+
   constructor(
     private readonly context: Context,
     private readonly label: string,
@@ -25,69 +34,90 @@ export class Admission {
     private readonly recorder: Recorder,
   ) {}
 
-  /** A promise only if the call must wait, for up to `acquireTimeout`. `signal` rejects it. */
-  admit(signal?: AbortSignal | null): Decision | Promise<Decision> {
+  /**
+   * A promise only if the call must wait. `timeout` is its deadline, or `Infinity`. With
+   * `obeysSignal`, an abort of `signal` rejects the promise.
+   */
+  admit(
+    timeout: number,
+    signal: AbortSignal | undefined,
+    obeysSignal: boolean,
+  ): Decision | Promise<Decision> {
     const now = this.context.clock.now();
-    const deadline = now + this.context.settings.acquireTimeout;
-    const answer = this.decide(now, deadline);
-    return typeof answer === "number" ? awaited(this.wait(answer, deadline, signal)) : answer;
+    if (this.nesting.isInsideProbe) return this.start(0, "", now);
+    const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
+    const answer = this.decide(now, now, deadline);
+    if (typeof answer !== "number") return answer;
+    return awaited(this.wait(answer, now, deadline, obeysSignal ? signal : undefined));
   }
 
-  private async wait(until: number, deadline: number, signal?: AbortSignal | null): Promise<Decision> {
-    const { state, permits } = this;
+  private async wait(
+    until: number,
+    askedAt: number,
+    deadline: number,
+    signal?: AbortSignal,
+  ): Promise<Decision> {
+    const { changes } = this.state;
     const { clock } = this.context;
-    const wake = (): void => state.changes.notify();
-    signal?.addEventListener("abort", wake);
-    permits.waiting++;
+    const forget = signal && onAbort(signal, () => changes.notify());
     try {
       let answer: Decision | number = until;
       while (typeof answer === "number") {
-        await state.changes.wait(answer - clock.now());
-        signal?.throwIfAborted();
-        answer = this.decide(clock.now(), deadline);
+        await changes.wait(answer - clock.now());
+        if (signal?.aborted) throw signal.reason;
+        answer = this.decide(clock.now(), askedAt, deadline);
       }
+      if (answer instanceof Ticket) answer.waited = answer.began - askedAt;
       return answer;
     } finally {
-      signal?.removeEventListener("abort", wake);
-      permits.waiting--;
-      permits.returnUnused(state.view.generation);
+      forget?.();
     }
   }
 
+  /** The time until which a call that has asked at `askedAt` waits for at most `limit`. */
+  private endOfWait(askedAt: number, limit: number): number {
+    const { nodes, settings } = this.context;
+    return nodes.unreachable ? askedAt : askedAt + Math.min(limit, settings.acquireTimeout);
+  }
+
   /** The answer, or the time until which the caller waits for a change. */
-  private decide(now: number, deadline: number): Decision | number {
+  private decide(now: number, askedAt: number, deadline: number): Decision | number {
     const { state, registration } = this;
     const { view } = state;
+    const waitUntil = this.endOfWait(askedAt, deadline * VIEW_PART);
     const freshAt = state.feed?.need(now) ?? 0;
     if (!state.isOffline(now)) {
       if (view.missing) registration.request(now);
-      const until = Math.min(deadline, view.missing ? registration.awaitUntil : freshAt);
+      const until = Math.min(waitUntil, view.missing ? registration.awaitUntil : freshAt);
       if (now < until) return until;
     }
     const breaker = state.localBreaker(now);
     if (breaker) return this.decideLocally(breaker, now);
     if (state.hold) {
-      if (now < deadline) return Math.min(deadline, state.hold.until);
+      if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
       return this.reject(view.state, state.hold.reason, RETRY_SOON);
     }
     if (view.admit === "none") return this.reject(view.state, view.reason, view.retryAt - now);
-    if (view.admit === "ask") return this.decideProbe(now, deadline);
-    if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
+    if (view.admit === "ask") return this.decideProbe(now, this.endOfWait(askedAt, deadline * PERMIT_PART));
+    if (view.shedding) {
+      if (Math.random() >= view.shedding.share)
+        return this.reject(view.state, view.shedding.reason, RETRY_SOON);
+    } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
       return this.reject(view.state, "the circuit has just closed", RETRY_SOON);
     }
     return this.start(view.generation, state.cluster, now);
   }
 
-  private decideProbe(now: number, deadline: number): Decision | number {
+  private decideProbe(now: number, waitUntil: number): Decision | number {
     const { permits } = this;
     const { view } = this.state;
     const grant = permits.take();
     if (grant) return this.start(grant.generation, grant.cluster, now, grant.permit);
-    if (now < permits.askAt || now >= deadline) {
+    if (now < permits.askAt || now >= waitUntil) {
       return this.reject(view.state, view.reason, Math.max(permits.askAt - now, RETRY_SOON));
     }
     permits.ask();
-    return deadline;
+    return waitUntil;
   }
 
   private decideLocally(breaker: LocalBreaker, now: number): Decision {
@@ -102,6 +132,7 @@ export class Admission {
       return this.reject(state, breaker.reason, breaker.probe ? RETRY_SOON : breaker.retryAt - now);
     }
     const ticket = this.start(0, "", now);
+    ticket.isProbe = true;
     breaker.probe = ticket;
     breaker.retryAt = now + OFFLINE_PROBE_TIMEOUT;
     return ticket;
@@ -109,6 +140,7 @@ export class Admission {
 
   private start(generation: number | undefined, cluster: string, now: number, permit?: string): Ticket {
     const ticket = new Ticket(generation, cluster, now, permit);
+    ticket.isProbe = !!permit;
     this.recorder.begin(ticket);
     return ticket;
   }

@@ -38,7 +38,7 @@ export class Gate {
     const view = new View(rulesOf(declaration.registration.policy), context.clock.now());
     this.name = declaration.name;
     this.state = new CircuitState(context, view, (...change) => tasks.announce(this, ...change));
-    this.registration = new Registration(declaration, context.settings.acquireTimeout, () => {
+    this.registration = new Registration(declaration, context.settings.firstViewTimeout, () => {
       tasks.register(this);
     });
     this.recorder = new Recorder(context, this.state, (urgency) => tasks.report(this, urgency));
@@ -100,7 +100,8 @@ export class Gate {
   /** The process has stood still, so its failures are old. */
   onResumed(): void {
     this.state.endHold();
-    this.state.breaker?.forgetCalls();
+    this.state.breaker?.window.clear();
+    this.recorder.forgetCalls();
   }
 
   onNewCluster(): void {
@@ -118,7 +119,7 @@ export class Gate {
       // Otherwise all clients of a large fleet would ask for a permit at once.
       permits.askAt = view.admit === "ask" ? now + Math.random() * context.patience : 0;
     }
-    if (isNew) this.recorder.onNewGeneration();
+    if (isNew) this.recorder.forgetCalls();
     state.view = view;
     state.cluster = cluster;
     permits.returnUnused(view.generation);

@@ -10,6 +10,8 @@ export type Kind = (typeof KINDS)[number];
 const MAX_ITEMS = 128;
 const MAX_CLASSES = 16;
 const MAX_RUNS = 256;
+/** Half of the most that the node takes in a count of an item. */
+const FULL = 500_000_000;
 
 /** The summary, classes and order of a sequence of calls. */
 export class Tally {
@@ -104,8 +106,12 @@ export class Item {
     this.complete = permit !== "";
   }
 
+  get size(): number {
+    return this.summary.calls + this.summary.ignored + this.summary.rejected;
+  }
+
   get isEmpty(): boolean {
-    return !this.hasSlow && this.summary.calls + this.summary.ignored + this.summary.rejected === 0;
+    return !this.hasSlow && this.size === 0;
   }
 
   add(kind: Kind, failure: Failure | undefined, wasSlow: boolean): void {
@@ -134,12 +140,30 @@ export class Item {
 export class Outcomes {
   /** The calls of the current generation since the last regular report. */
   period = new Item(0);
-  /** What counts in the totals only. It has a fixed size, however long an outage lasts. */
-  old = new Item(0);
   private items: Item[] = [];
+  private totals = new Item(0);
+  /** Earlier `totals`, of which each has taken many minutes to fill. */
+  private readonly full: Item[] = [];
+
+  /** What counts in the totals only. It has a fixed size, however long an outage lasts. */
+  get old(): Item {
+    if (this.totals.size >= FULL) {
+      this.full.push(this.totals);
+      this.totals = new Item(0);
+    }
+    return this.totals;
+  }
 
   get isEmpty(): boolean {
-    return this.items.length === 0 && this.old.isEmpty;
+    return this.items.length + this.full.length === 0 && this.totals.isEmpty;
+  }
+
+  /** The counts of all that waits, by kind. */
+  get counts(): wire.Counts {
+    const all = [...this.full, this.totals, ...this.items];
+    return withoutZeros(
+      Object.fromEntries(KINDS.map((kind) => [kind, all.reduce((sum, item) => sum + item.summary[kind], 0)])),
+    );
   }
 
   /** The item that takes the next outcome. At the limit, that counts in the totals only. */
@@ -175,10 +199,11 @@ export class Outcomes {
   take(name: wire.Name, report: Reporting, generation: number | undefined, regular: boolean): Taken[] {
     const { items, period } = this;
     this.items = [];
-    if (!this.old.isEmpty) {
-      items.unshift(this.old);
-      this.old = new Item(0);
+    if (!this.totals.isEmpty) {
+      items.unshift(this.totals);
+      this.totals = new Item(0);
     }
+    items.unshift(...this.full.splice(0, MAX_ITEMS / 4));
     let sampled: Item | undefined;
     if (regular && period.began < Infinity) {
       this.period = new Item(0);

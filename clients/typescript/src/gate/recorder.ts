@@ -1,13 +1,21 @@
 /** Counts the outcomes of one circuit, and asks for reports: "Report" in docs/protocol.md. */
 
 import type { Context } from "../context.js";
-import type { Failure } from "../failure.js";
+import { type Failure, TIMEOUT } from "../failure.js";
+import type { Outcome } from "../hooks.js";
 import type * as wire from "../wire.js";
 import type { LocalBreaker } from "./local-breaker.js";
 import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
+import { RateAlarm } from "./rate-alarm.js";
 import { SlowCalls } from "./slow-calls.js";
 import type { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
+
+/** A timeout is ignored if the call has lost both this time, and more than this part of its own. */
+const LOST_TIME = 10;
+const LOST_PART = 0.1;
+
+const CLOSED = "the client is closed";
 
 export interface Urgency {
   /** Only a share of picked calls causes the report. */
@@ -21,6 +29,7 @@ export class Recorder {
   reportNextSuccess = false;
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
+  private readonly rateAlarm = new RateAlarm(() => this.hurry({ regular: true }));
 
   constructor(
     private readonly context: Context,
@@ -31,30 +40,45 @@ export class Recorder {
   }
 
   begin(ticket: Ticket): void {
+    const { clock } = this.context;
     const { slow } = this.state.view;
+    ticket.running = true;
+    ticket.stalledBefore = clock.stalled;
+    clock.beginCall();
     if (slow) this.slowCalls.add(ticket, slow);
+  }
+
+  /** The code of the call has just run. The time for which it has blocked is no stall for it. */
+  excuseBlocking(ticket: Ticket): void {
+    ticket.stalledBefore += this.context.clock.blocked();
   }
 
   countRejection(): void {
     this.outcomes.old.summary.rejected++;
+    if (this.context.closed) this.context.drop(1, CLOSED);
   }
 
-  /** Counts the end of a call, and returns the time. */
-  end(ticket: Ticket, kind: "successes" | "failures" | "ignored", failure?: Failure): number {
-    const { state } = this;
-    const now = this.context.clock.now();
+  /** Counts the end of a call, and says as what. */
+  end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
+    const { state, context } = this;
+    const now = (ticket.endedAt = context.clock.now());
+    const failure = typeof outcome === "string" ? undefined : outcome;
+    if (ticket.running) context.clock.endCall();
+    ticket.running = false;
+    if (context.closed) context.drop(1, CLOSED);
     this.outcomes.expire(this.oldBefore(now));
     this.slowCalls.remove(ticket, now);
-    const isProbe = ticket.permit !== "" || state.breaker?.probe === ticket;
-    const ignored = failure && state.view.classes.get(failure.errorClass)?.ignored;
-    if (kind === "ignored" || ignored || (isProbe && this.wasInterrupted(ticket))) {
+    const ignored = failure ? this.ignores(ticket, failure) : outcome === "ignored";
+    if (ignored || (ticket.isProbe && this.wasInterrupted(ticket))) {
       if (state.breaker?.probe === ticket) state.breaker.probe = undefined;
       if (!ticket.wasSlow) this.record(ticket, "ignored", now);
-    } else if (!(ticket.wasSlow && ticket.permit)) {
+      return "ignored";
+    }
+    if (!(ticket.wasSlow && ticket.permit)) {
       this.countResult(ticket, failure, now);
       if (state.breaker) state.at(now);
     }
-    return now;
+    return failure ? "failure" : "success";
   }
 
   /** Outcomes from before this time must not open the circuit. */
@@ -72,8 +96,17 @@ export class Recorder {
     return outcomes.take(name, state.report, state.view.generation, regular);
   }
 
-  onNewGeneration(): void {
+  /** The calls so far no longer count for a rate. */
+  forgetCalls(): void {
     this.outcomes.period = new Item(0);
+    this.rateAlarm.clear();
+  }
+
+  private ignores(ticket: Ticket, { errorClass }: Failure): boolean {
+    if (this.state.view.classes.get(errorClass)?.ignored) return true;
+    const lost = ticket.waited + this.context.clock.stalled - ticket.stalledBefore;
+    const whole = ticket.waited + ticket.endedAt - ticket.began;
+    return errorClass === TIMEOUT && lost >= LOST_TIME && lost > LOST_PART * whole;
   }
 
   /** A call during which the process stood still says nothing about the dependency. */
@@ -107,11 +140,9 @@ export class Recorder {
       this.reportNextSuccess = false;
       if (state.runs.size > 0) state.runs.clear();
     }
-    if (
-      breaker?.state === "closed" &&
-      view.offline.rate &&
-      breaker.reachesRate(!!failure, view.offline, now)
-    ) {
+    if (!view.offline.rate) return;
+    if (report.rates && current && !this.context.alone) this.rateAlarm.add(!!failure, view.offline, now);
+    if (breaker?.state === "closed" && breaker.window.add(!!failure, view.offline, now)) {
       breaker.enter("open", failure?.reason ?? "too many calls fail", now + view.offline.open);
     }
   }

@@ -21,7 +21,12 @@ export class SlowCalls {
   /** The call has ended, perhaps before the timer could find it slow. */
   remove(ticket: Ticket, now: number): void {
     if (ticket.slowAt === Infinity || !this.running.delete(ticket)) return;
-    if (now >= ticket.slowAt) this.onSlow(ticket, now);
+    if (now >= this.dueAt(ticket)) this.onSlow(ticket, now);
+  }
+
+  /** A stall of the process makes no call slow. */
+  private dueAt(ticket: Ticket): number {
+    return ticket.slowAt + this.clock.stalled - ticket.stalledBefore;
   }
 
   private checkAt(at: number, now: number): void {
@@ -34,7 +39,7 @@ export class SlowCalls {
     const now = this.clock.now();
     this.check = undefined;
     for (const ticket of this.running) {
-      if (now < ticket.slowAt) this.checkAt(ticket.slowAt, now);
+      if (now < this.dueAt(ticket)) this.checkAt(this.dueAt(ticket), now);
       else this.remove(ticket, now);
     }
   }

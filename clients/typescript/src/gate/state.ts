@@ -59,7 +59,12 @@ export class CircuitState {
   localBreaker(now: number): LocalBreaker | undefined {
     const { view, hold } = this;
     const offline = this.isOffline(now) && now >= view.modeUntil;
-    if (!(offline || view.missing || this.suspended || (hold && now >= hold.until))) {
+    if (!(
+      offline ||
+      view.missing ||
+      this.suspended ||
+      (hold && (now >= hold.until || this.context.nodes.unreachable))
+    )) {
       this.breaker = undefined;
     } else if (!this.breaker) {
       this.breaker = new LocalBreaker();

@@ -1,8 +1,17 @@
 /** What a gate knows about an admitted call. */
 
 export class Ticket {
+  /** From its admission until its end. */
+  running = false;
+  /** It tests the dependency, for the cluster or for the local breaker. */
+  isProbe = false;
+  /** How long it has waited for the client before `began`. */
+  waited = 0;
+  /** `Clock.stalled` at `began`, plus the time for which its own code has blocked. */
+  stalledBefore = 0;
   slowAt = Infinity;
   wasSlow = false;
+  endedAt = 0;
 
   constructor(
     /** Undefined without a view. */

@@ -1,0 +1,151 @@
+/**
+ * Finds out whose fault an error is, from what fetch, undici, axios, got, node-fetch, grpc-js and
+ * the modules of Node.js put into theirs. All functions here can throw, since getters can.
+ */
+
+import { messageOf, RejectedError } from "./errors.js";
+
+/** `caller`: a mistake of the program, or the rejection of another circuit. */
+export type Blame = "dependency" | "timeout" | "cancelled" | "caller";
+
+export interface Thrown {
+  name?: unknown;
+  code?: unknown;
+  type?: unknown;
+  stack?: unknown;
+  cause?: unknown;
+  errors?: unknown;
+  syscall?: unknown;
+  details?: unknown;
+  metadata?: unknown;
+  config?: { signal?: AbortSignal };
+  status?: unknown;
+  statusCode?: unknown;
+  $metadata?: { httpStatusCode?: unknown };
+  response?: unknown;
+  headers?: { get?: (name: string) => unknown; "retry-after"?: unknown };
+}
+
+const MAX_CAUSES = 8;
+const MAX_GROUP_DEPTH = 3;
+const GRPC_CODES = [
+  ...["OK", "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "ALREADY_EXISTS"],
+  ...["PERMISSION_DENIED", "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE"],
+  ...["UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED"],
+];
+const ABORT_TYPES = new Set<unknown>(["AbortError", "CanceledError", "CancelError", "APIUserAbortError"]);
+const TIMEOUT_TEXT = /time(?:d |d|-| )?out|deadline/i;
+const MISTAKE_CODES = new Set<unknown>([
+  ...["ERR_INVALID_CHAR", "ERR_INVALID_HTTP_TOKEN", "ERR_HTTP_INVALID_HEADER_VALUE", "ERR_INVALID_URL"],
+  ...["ERR_UNESCAPED_CHARACTERS", "ERR_INVALID_PROTOCOL", "ERR_BAD_OPTION", "ERR_BAD_OPTION_VALUE"],
+  ...["ERR_FR_MAX_BODY_LENGTH_EXCEEDED", "UND_ERR_INVALID_ARG", "UND_ERR_NOT_SUPPORTED"],
+  ...["UND_ERR_REQ_CONTENT_LENGTH_MISMATCH", "UND_ERR_CLOSED", "UND_ERR_DESTROYED", "EMFILE", "ENFILE"],
+]);
+/** The mistakes that have no code. */
+const MISTAKE_TEXT = new RegExp(
+  [
+    ...["^Headers\\.\\w+: ", "is not a legal HTTP header", "^Cannot convert argument to a ByteString"],
+    ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
+    ...["^Only HTTP\\(S\\) protocols are supported", "^Unsupported protocol "],
+    ...["^Metadata (?:key|string value) ", "^13 INTERNAL: Request message serialization failure"],
+  ].join("|"),
+);
+/** The error of node-fetch lacks the reason of its signal, but it is made in the signal's timer. */
+const SIGNAL_TIMER = "_onTimeout (node:internal/abort_controller";
+/** `fetch` gives all that it rejects with a new stack, which begins with this frame. */
+const FETCH_FRAME =
+  /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
+
+/** `signal` is the caller's, if the client knows it. */
+export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
+  const chain = chainOf(error);
+  if (chain.some((link) => link instanceof RejectedError)) return "caller";
+  const shown = signal?.aborted ? signal : inspect(error).config?.signal;
+  const aborted = chain.some(isAbort);
+  if (shown?.aborted && (aborted || error === shown.reason || chain.includes(shown.reason as Thrown))) {
+    return meansTimeout(shown.reason) ? "timeout" : "cancelled";
+  }
+  if (chain.some(isTimeout)) return "timeout";
+  if (aborted) {
+    const byTimer = chain.some(
+      (link) => link.type === "aborted" && String(link.stack).includes(SIGNAL_TIMER),
+    );
+    return byTimer || chain.some(meansTimeout) ? "timeout" : "cancelled";
+  }
+  if (chain.some(isMistake)) return "caller";
+  const members = chain.find((link) => Array.isArray(link.errors))?.errors as unknown[] | undefined;
+  if (members?.length && depth < MAX_GROUP_DEPTH) {
+    const blames = new Set(members.map((member) => blame(member, signal, depth + 1)));
+    return (["dependency", "timeout", "cancelled"] as const).find((each) => blames.has(each)) ?? "caller";
+  }
+  // For the network, `fetch` rejects with a TypeError that has a cause.
+  if (error instanceof Object && inspect(error).cause === undefined && isFromFetch(inspect(error))) {
+    if (inspect(error).name === "TypeError") return "caller";
+    return meansTimeout(error) ? "timeout" : "cancelled";
+  }
+  return "dependency";
+}
+
+/** Whether the error is that of a function that blocks, such as `execFileSync`. */
+export function isFromBlockingCall(error: unknown): boolean {
+  return chainOf(error).some(({ syscall }) => isText(syscall) && syscall.startsWith("spawnSync"));
+}
+
+/** The name of a gRPC status in the specification. */
+export function grpcCode({ code, details, metadata }: Thrown): string | undefined {
+  return typeof code === "number" && details !== undefined && metadata ? GRPC_CODES[code] : undefined;
+}
+
+/** The name of an error, or that of its class if it has none of its own. */
+export function typeOf(error: Thrown): string | undefined {
+  const own: unknown = error.name === "Error" && (error.constructor as { name?: unknown } | undefined)?.name;
+  return [own, error.name].find(isText);
+}
+
+/** The error, and its causes. */
+export function chainOf(error: unknown): Thrown[] {
+  const chain = [inspect(error)];
+  for (let { cause } = inspect(error); cause && chain.length < MAX_CAUSES; { cause } = inspect(cause)) {
+    chain.push(inspect(cause));
+  }
+  return chain;
+}
+
+export function inspect(error: unknown): Thrown {
+  return Object(error) as Thrown;
+}
+
+export function isText(value: unknown): value is string {
+  return typeof value === "string" && value !== "";
+}
+
+function isAbort(error: Thrown): boolean {
+  // A CANCELLED of the server has other details.
+  if (grpcCode(error) === "CANCELLED")
+    return /^Cancelled (on client|by parent call)/.test(String(error.details));
+  return ABORT_TYPES.has(typeOf(error)) || error.code === "ERR_CANCELED";
+}
+
+function isTimeout(error: Thrown): boolean {
+  const { code, type } = error;
+  if (code === "ETIMEDOUT" || code === "ESOCKETTIMEDOUT" || typeOf(error)?.includes("Timeout")) return true;
+  if (type === "request-timeout" || type === "body-timeout") return true;
+  // axios and superagent use this code of the system for their timeouts.
+  if (code === "ECONNABORTED") return !error.syscall && messageOf(error) !== "Request aborted";
+  return grpcCode(error) === "DEADLINE_EXCEEDED";
+}
+
+/** For the reason of an abort, which the program chooses freely. */
+function meansTimeout(reason: unknown): boolean {
+  return chainOf(reason).some(isTimeout) || TIMEOUT_TEXT.test(messageOf(reason));
+}
+
+function isMistake(error: Thrown): boolean {
+  return MISTAKE_CODES.has(error.code) || MISTAKE_TEXT.test(messageOf(error));
+}
+
+function isFromFetch({ stack }: Thrown): boolean {
+  if (!isText(stack)) return false;
+  const start = stack.indexOf("\n    at ") + 1;
+  return start > 0 && FETCH_FRAME.test(stack.slice(start, start + 500));
+}

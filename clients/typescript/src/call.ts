@@ -1,0 +1,46 @@
+/** A call that the program ends itself. */
+
+import type { Gate } from "./gate/gate.js";
+import type { Ticket } from "./gate/ticket.js";
+import type { Judge } from "./judge.js";
+
+export interface FailureDetails {
+  /** Precedes the class that the client finds in the error. */
+  errorClass?: string | number | undefined;
+  /** The milliseconds for which the dependency asks to wait. */
+  retryAfter?: number | undefined;
+}
+
+/** An admitted call; see `Circuit.acquire`. Only its first end counts. */
+export class Call {
+  readonly #judge: Judge;
+  readonly #gate: Gate;
+  readonly #ticket: Ticket;
+
+  /** @internal */
+  constructor(judge: Judge, gate: Gate, ticket: Ticket) {
+    this.#judge = judge;
+    this.#gate = gate;
+    this.#ticket = ticket;
+  }
+
+  succeed(): void {
+    if (this.#ticket.running) this.#judge.end(this.#gate, this.#ticket, "success");
+  }
+
+  /** Counts a failure. `reason` is a text or an error. */
+  fail(reason: unknown, { errorClass, retryAfter }: FailureDetails = {}): void {
+    if (!this.#ticket.running) return;
+    this.#judge.fail(this.#gate, this.#ticket, reason, errorClass?.toString(), retryAfter);
+  }
+
+  /** Counts the call as one that says nothing about the dependency. */
+  ignore(): void {
+    if (this.#ticket.running) this.#judge.end(this.#gate, this.#ticket, "ignored");
+  }
+
+  /** The caller has given up. The call is ignored, unless it has run for `dropLimit`. */
+  cancel(): void {
+    if (this.#ticket.running) this.#judge.cancel(this.#gate, this.#ticket);
+  }
+}

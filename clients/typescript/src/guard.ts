@@ -1,0 +1,162 @@
+/** Runs one guarded function: asks for admission, limits its time, and has its end judged. */
+
+import { RejectedError, type TimeoutError } from "./errors.js";
+import type { Decision } from "./gate/admission.js";
+import type { Gate } from "./gate/gate.js";
+import type { Ticket } from "./gate/ticket.js";
+import type { Circumstances, Judge, Verdict } from "./judge.js";
+import type { Running, Timeouts } from "./timeouts.js";
+
+/** What the calls of one breaker have in common. */
+export interface Plan<Result> {
+  readonly judge: Judge;
+  readonly action: (...args: never[]) => Result | PromiseLike<Result>;
+  readonly timeouts: Timeouts | undefined;
+  /** The action gets a signal before its arguments. It costs more than all the rest of a call. */
+  readonly wantsSignal: boolean;
+  /** The caller's signal is an option of the call. It ends a wait, and aborts the action's one. */
+  readonly obeysSignal: boolean;
+  readonly observer?: Observer<Result>;
+  /** Finds a result that is a failure. The caller still gets it. */
+  readonly failureIn?: ((result: Result) => ResultFailure | undefined) | undefined;
+  /** Whether the error that ends the call is the caller's own, whatever it looks like. */
+  readonly isMistake?: (() => boolean) | undefined;
+}
+
+export interface ResultFailure {
+  readonly text: string;
+  readonly errorClass: string;
+  readonly retryAfter: number | undefined;
+}
+
+/** All its methods run in the async context of the caller, also after a timeout. */
+export interface Observer<Result> {
+  onSuccess(result: Result, latency: number): void;
+  onTimeout(error: TimeoutError, latency: number, args: unknown[]): void;
+  /** This and `onRejection` give the answer of the call. */
+  onError(error: unknown, verdict: Verdict, latency: number, args: unknown[]): Promise<Result>;
+  onRejection(error: RejectedError, args: unknown[]): Promise<Result>;
+}
+
+export function guard<Result>(
+  gate: Gate,
+  plan: Plan<Result>,
+  context: unknown,
+  args: unknown[],
+  signal: AbortSignal | undefined,
+): Promise<Result> {
+  const answer = gate.admission.admit(plan.timeouts?.limit ?? Infinity, signal, plan.obeysSignal);
+  if (!(answer instanceof Promise)) return obey(gate, answer, plan, context, args, signal);
+  return answer.then((decision) => obey(gate, decision, plan, context, args, signal));
+}
+
+function obey<Result>(
+  gate: Gate,
+  ticket: Decision,
+  plan: Plan<Result>,
+  context: unknown,
+  args: unknown[],
+  signal: AbortSignal | undefined,
+): Promise<Result> {
+  const { judge, timeouts, observer } = plan;
+  if (ticket instanceof RejectedError) {
+    judge.tell(gate, "rejected", 0);
+    return observer ? observer.onRejection(ticket, args) : Promise.reject(ticket);
+  }
+  const tooLate = !!signal?.aborted;
+  const controller = plan.wantsSignal ? new AbortController() : undefined;
+  const all = controller ? [either(controller.signal, plan.obeysSignal && signal), ...args] : args;
+  let running: Running | undefined;
+  const outcome = timeouts
+    ? new Promise<Result>((resolve, reject) => {
+        running = timeouts.add(reject);
+        invoke(gate, ticket, plan, context, all).then(resolve, reject);
+      })
+    : invoke(gate, ticket, plan, context, all);
+  return outcome.then(
+    (result) => {
+      if (running) timeouts?.remove(running);
+      if (isAsyncGenerator(result)) return follow(result, gate, ticket, plan, { args, signal, tooLate });
+      const failure = plan.failureIn?.(result);
+      if (failure) judge.fail(gate, ticket, failure.text, failure.errorClass, failure.retryAfter);
+      else judge.end(gate, ticket, "success");
+      observer?.onSuccess(result, ticket.endedAt - ticket.began);
+      return result;
+    },
+    (error: unknown) => {
+      if (running) timeouts?.remove(running);
+      const verdict = judge.endWithError(gate, ticket, error, {
+        args,
+        signal,
+        tooLate,
+        mistaken: !!plan.isMistake?.(),
+      });
+      const latency = ticket.endedAt - ticket.began;
+      if (running?.error && error === running.error) {
+        controller?.abort(error);
+        observer?.onTimeout(running.error, latency, args);
+      }
+      if (!observer) throw error;
+      return observer.onError(error, verdict, latency, args);
+    },
+  );
+}
+
+function invoke<Result>(
+  gate: Gate,
+  ticket: Ticket,
+  { action }: Plan<Result>,
+  context: unknown,
+  args: unknown[],
+): Promise<Result> {
+  try {
+    if (!ticket.isProbe) return Promise.resolve(action.apply(context, args as never[]));
+    return gate.admission.nesting.run(ticket, async () => action.apply(context, args as never[]));
+  } catch (error) {
+    return Promise.reject(error);
+  } finally {
+    gate.recorder.excuseBlocking(ticket);
+  }
+}
+
+function either(own: AbortSignal, other: AbortSignal | false | undefined): AbortSignal {
+  return other ? AbortSignal.any([own, other]) : own;
+}
+
+function isAsyncGenerator<Result>(result: Result): result is Result & AsyncGenerator {
+  if (typeof result !== "object" || result === null) return false;
+  try {
+    return (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag] === "AsyncGenerator";
+  } catch {
+    // Getters are code of others.
+    return false;
+  }
+}
+
+/** A generator works while its caller iterates, so its call ends with the iteration. */
+function follow<Result>(
+  generator: Result & AsyncGenerator,
+  gate: Gate,
+  ticket: Ticket,
+  { judge, observer }: Plan<Result>,
+  circumstances: Circumstances,
+): Result {
+  const step = async (advance: () => Promise<IteratorResult<unknown>>): Promise<IteratorResult<unknown>> => {
+    try {
+      const next = await (ticket.isProbe && ticket.running
+        ? gate.admission.nesting.run(ticket, advance)
+        : advance());
+      if (next.done && ticket.running) judge.end(gate, ticket, "success");
+      return next;
+    } catch (error) {
+      if (ticket.running) judge.endWithError(gate, ticket, error, circumstances);
+      throw error;
+    }
+  };
+  for (const name of ["next", "return", "throw"] as const) {
+    const method: (value: unknown) => Promise<IteratorResult<unknown>> = generator[name].bind(generator);
+    Reflect.set(generator, name, (value: unknown) => step(() => method(value)));
+  }
+  observer?.onSuccess(generator, 0);
+  return generator;
+}

@@ -1,0 +1,152 @@
+/** Turns the end of a call into its outcome, by the options of its circuit and its client. */
+
+import { isPromise } from "node:util/types";
+
+import { blame, type Blame, inspect, isFromBlockingCall } from "./blame.js";
+import { messageOf, RejectedError } from "./errors.js";
+import { describeError, type Failure, TIMEOUT } from "./failure.js";
+import type { Gate } from "./gate/gate.js";
+import type { Ticket } from "./gate/ticket.js";
+import {
+  checkFailureOptions,
+  checkFunctions,
+  type CircuitName,
+  type FailureOptions,
+  type Outcome,
+} from "./hooks.js";
+
+/** What the caller does after an error. Only `failure` and `ignored` get the fallback. */
+export type Verdict = "success" | "failure" | "ignored" | "aborted";
+
+type Filter = (error: unknown, ...args: unknown[]) => unknown;
+
+export interface JudgeOptions extends FailureOptions {
+  errorFilter?: Filter | undefined;
+  ignore?: Filter | undefined;
+}
+
+/** What is known about a call besides its error. */
+export interface Circumstances {
+  readonly args: unknown[];
+  readonly signal: AbortSignal | undefined;
+  /** The signal had aborted when the call began. */
+  readonly tooLate: boolean;
+  /** The caller has made a mistake that the error does not show. */
+  readonly mistaken?: boolean;
+}
+
+/** No method throws, whatever the error or the functions of the program do. */
+export class Judge {
+  private readonly options: JudgeOptions;
+
+  constructor(
+    private readonly circuit: CircuitName,
+    options: JudgeOptions,
+  ) {
+    const { errorFilter, ignore } = options;
+    checkFunctions({ errorFilter, ignore });
+    this.options = { ...checkFailureOptions(options), errorFilter, ignore };
+  }
+
+  /** Records the end of a call, and tells the hook. */
+  end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
+    const recorded = gate.recorder.end(ticket, outcome);
+    if (ticket.isProbe) gate.admission.nesting.end(ticket);
+    this.tell(gate, recorded, ticket.endedAt - ticket.began);
+    return recorded;
+  }
+
+  tell({ context }: Gate, outcome: Outcome, duration: number): void {
+    const { onCall } = context.settings;
+    if (onCall) context.log.guard("onCall", () => onCall(this.circuit, outcome, duration));
+  }
+
+  fail(gate: Gate, ticket: Ticket, error: unknown, errorClass?: string, retryAfter?: number): Outcome {
+    const failure = this.describe(
+      gate,
+      error,
+      errorClass,
+      errorClass ? undefined : findBlame(error),
+      retryAfter,
+    );
+    return this.end(gate, ticket, failure);
+  }
+
+  cancel(gate: Gate, ticket: Ticket): Outcome {
+    const { settings, clock } = gate.context;
+    const limit = this.options.dropLimit ?? settings.failures.dropLimit ?? Infinity;
+    if (clock.now() - ticket.began < limit) return this.end(gate, ticket, "ignored");
+    const reason = `cancelled after the drop limit of ${limit} ms`;
+    return this.end(gate, ticket, { reason, errorClass: TIMEOUT, retryAfter: undefined });
+  }
+
+  /** Counts a call whose function has thrown. */
+  endWithError(gate: Gate, ticket: Ticket, error: unknown, circumstances: Circumstances): Verdict {
+    const { args, signal, tooLate, mistaken } = circumstances;
+    const found = mistaken ? "caller" : findBlame(error, signal);
+    // A timeout is what a stall by others causes. Other errors follow the call's own blocking.
+    if (found !== "timeout" || attempt(() => isFromBlockingCall(error))) gate.recorder.excuseBlocking(ticket);
+    if (found === "cancelled" && attempt(() => inspect(error).name === "AbortError")) {
+      this.cancel(gate, ticket);
+      return "aborted";
+    }
+    const filtered = this.filter(gate, error, args);
+    if (filtered) {
+      this.end(gate, ticket, filtered);
+      return filtered;
+    }
+    if (found === "cancelled") return this.cancel(gate, ticket) === "failure" ? "failure" : "ignored";
+    if (found === "caller" || (found === "timeout" && tooLate)) {
+      this.end(gate, ticket, "ignored");
+      return "ignored";
+    }
+    this.end(gate, ticket, this.describe(gate, error, undefined, found));
+    return "failure";
+  }
+
+  private filter(gate: Gate, error: unknown, args: unknown[]): "success" | "ignored" | undefined {
+    try {
+      if (error instanceof RejectedError || holds(this.options.ignore, error, args)) return "ignored";
+      if (holds(this.options.errorFilter, error, args)) return "success";
+    } catch (trouble) {
+      gate.context.log.warn("an error counts as a failure, as its filter failed", messageOf(trouble));
+    }
+    return undefined;
+  }
+
+  private describe(gate: Gate, error: unknown, named?: string, found?: Blame, retryAfter?: number): Failure {
+    const { settings, log } = gate.context;
+    const choose = (name: "reason" | "classify"): string | undefined => {
+      const chooser = this.options[name] ?? settings.failures[name];
+      const choice = chooser && log.guard(name, () => chooser(error));
+      return typeof choice === "string" || typeof choice === "number" ? String(choice) : undefined;
+    };
+    return describeError(error, {
+      reason: choose("reason"),
+      errorClass: named ?? choose("classify") ?? (found === "timeout" ? TIMEOUT : undefined),
+      retryAfter,
+      typeOnly: settings.reasons === "type",
+    });
+  }
+}
+
+function findBlame(error: unknown, signal?: AbortSignal): Blame {
+  return attempt(() => blame(error, signal)) ?? "dependency";
+}
+
+/** Getters are code of others. */
+function attempt<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch {
+    return undefined;
+  }
+}
+
+function holds(filter: Filter | undefined, error: unknown, args: unknown[]): boolean {
+  const answer = filter?.(error, ...args);
+  if (!isPromise(answer)) return !!answer;
+  // A promise is truthy, so each error would pass.
+  answer.catch(() => undefined);
+  throw new TypeError("a filter must not be async");
+}
