@@ -34,7 +34,7 @@ const GRPC_CODES = [
   ...["UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED"],
 ];
 const ABORT_TYPES = new Set<unknown>(["AbortError", "CanceledError", "CancelError", "APIUserAbortError"]);
-const TIMEOUT_TEXT = /time(?:d |d|-| )?out|deadline/i;
+const TIMEOUT_TEXT = /time(?:d |d|-| )?out(?!=)|deadline/i;
 const MISTAKE_CODES = new Set<unknown>([
   ...["ERR_INVALID_CHAR", "ERR_INVALID_HTTP_TOKEN", "ERR_HTTP_INVALID_HEADER_VALUE", "ERR_INVALID_URL"],
   ...["ERR_UNESCAPED_CHARACTERS", "ERR_INVALID_PROTOCOL", "ERR_BAD_OPTION", "ERR_BAD_OPTION_VALUE"],
@@ -54,7 +54,7 @@ const MISTAKE_TEXT = new RegExp(
 const SIGNAL_TIMER = "_onTimeout (node:internal/abort_controller";
 /** `fetch` gives all that it rejects with a new stack, which begins with this frame. */
 const FETCH_FRAME =
-  /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
+  /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|[\w.]*fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
 
 /** `signal` is the caller's, if the client knows it. */
 export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
@@ -79,7 +79,7 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
     return (["dependency", "timeout", "cancelled"] as const).find((each) => blames.has(each)) ?? "caller";
   }
   // For the network, `fetch` rejects with a TypeError that has a cause.
-  if (error instanceof Object && inspect(error).cause === undefined && isFromFetch(inspect(error))) {
+  if (inspect(error).cause === undefined && isFromFetch(inspect(error))) {
     if (inspect(error).name === "TypeError") return "caller";
     return meansTimeout(error) ? "timeout" : "cancelled";
   }

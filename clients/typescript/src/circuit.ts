@@ -53,7 +53,7 @@ export interface Shedding {
 export interface CallOptions {
   /** In the place of the circuit's `timeout`. */
   timeout?: number | false | undefined;
-  /** The caller's signal. It ends a wait for the cluster, and tells a cancellation from a timeout. */
+  /** The caller's signal. It ends a wait, and tells a cancellation from a timeout. */
   signal?: AbortSignal | null | undefined;
 }
 

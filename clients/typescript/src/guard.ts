@@ -58,14 +58,14 @@ function obey<Result>(
   args: unknown[],
   signal: AbortSignal | undefined,
 ): Promise<Result> {
-  const { judge, timeouts, observer } = plan;
+  const { judge, timeouts, observer, obeysSignal } = plan;
   if (ticket instanceof RejectedError) {
     judge.tell(gate, "rejected", 0);
     return observer ? observer.onRejection(ticket, args) : Promise.reject(ticket);
   }
   const tooLate = !!signal?.aborted;
   const controller = plan.wantsSignal ? new AbortController() : undefined;
-  const all = controller ? [either(controller.signal, plan.obeysSignal && signal), ...args] : args;
+  const all = controller ? [either(controller.signal, obeysSignal && signal), ...args] : args;
   let running: Running | undefined;
   const outcome = timeouts
     ? new Promise<Result>((resolve, reject) => {
@@ -76,7 +76,9 @@ function obey<Result>(
   return outcome.then(
     (result) => {
       if (running) timeouts?.remove(running);
-      if (isAsyncGenerator(result)) return follow(result, gate, ticket, plan, { args, signal, tooLate });
+      if (isAsyncGenerator(result)) {
+        return follow(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
+      }
       const failure = plan.failureIn?.(result);
       if (failure) judge.fail(gate, ticket, failure.text, failure.errorClass, failure.retryAfter);
       else judge.end(gate, ticket, "success");
@@ -89,6 +91,7 @@ function obey<Result>(
         args,
         signal,
         tooLate,
+        obeysSignal,
         mistaken: !!plan.isMistake?.(),
       });
       const latency = ticket.endedAt - ticket.began;

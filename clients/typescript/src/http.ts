@@ -28,7 +28,7 @@ export interface HttpResponse {
   readonly body: AsyncIterable<string>;
 }
 
-/** One request at a time. It fails when the socket closes, so the owner's deadline destroys that. */
+/** One request at a time. The owner sets a deadline by destroying the socket. */
 export class HttpLink {
   private unread: Buffer = Buffer.alloc(0);
   private closed = false;

@@ -31,6 +31,8 @@ export interface Circumstances {
   readonly signal: AbortSignal | undefined;
   /** The signal had aborted when the call began. */
   readonly tooLate: boolean;
+  /** The signal is an option of the call, so it explains any error after its abort. */
+  readonly obeysSignal: boolean;
   /** The caller has made a mistake that the error does not show. */
   readonly mistaken?: boolean;
 }
@@ -82,8 +84,9 @@ export class Judge {
 
   /** Counts a call whose function has thrown. */
   endWithError(gate: Gate, ticket: Ticket, error: unknown, circumstances: Circumstances): Verdict {
-    const { args, signal, tooLate, mistaken } = circumstances;
-    const found = mistaken ? "caller" : findBlame(error, signal);
+    const { args, signal, tooLate, obeysSignal, mistaken } = circumstances;
+    let found = mistaken ? "caller" : findBlame(error, signal);
+    if (found === "dependency" && obeysSignal && signal?.aborted) found = findBlame(signal.reason, signal);
     // A timeout is what a stall by others causes. Other errors follow the call's own blocking.
     if (found !== "timeout" || attempt(() => isFromBlockingCall(error))) gate.recorder.excuseBlocking(ticket);
     if (found === "cancelled" && attempt(() => inspect(error).name === "AbortError")) {

@@ -1,4 +1,4 @@
-/** All that a client has behind its circuits: creates their gates, and starts and stops its tasks. */
+/** Creates the gates of a client's circuits, and starts and stops its tasks. */
 
 import { Cluster } from "./cluster.js";
 import { Connection } from "./connection.js";

@@ -78,7 +78,7 @@ const OPTIONS = [
   ...["reasons", "onCall", "onConnectivity", ...FAILURE_OPTIONS],
 ];
 /**
- * A caller can have a deadline that the client does not see. With a cluster that hangs at the start,
+ * A caller can have a deadline that the client does not see. If the cluster hangs at the start,
  * a wait of a second would use up most such deadlines.
  */
 const FIRST_VIEW_TIMEOUT = 300;

@@ -1,0 +1,89 @@
+/** Stalls of the process, and fake timers. */
+
+import assert from "node:assert/strict";
+import { execFile, execFileSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { promisify } from "node:util";
+
+import { CircuitBreaker, Client } from "../src/index.js";
+import { block, listen, PATIENCE, temporaryFolder, until } from "./support.js";
+
+test("timeouts are ignored if other code has blocked the event loop", async () => {
+  const client = new Client({ standalone: true });
+  const breaker = new CircuitBreaker(() => new Promise(String), { client, name: "pay", timeout: 50 });
+  const calls = Array.from({ length: 8 }, () => assert.rejects(breaker.fire(), { code: "ETIMEDOUT" }));
+  block(500);
+  await Promise.all(calls);
+  const { state, ignored } = await breaker.circuit.status();
+  assert.deepEqual([state, ignored], ["closed", 8]);
+});
+
+test("the time for which an action itself blocks is no stall", async () => {
+  const hang = (): unknown => execFileSync("sleep", ["60"], { timeout: 500 });
+  for (const action of [hang, () => nextTurn().then(hang)]) {
+    const circuit = new Client({ standalone: true }).circuit("pay", { policy: { classes: { timeout: 1 } } });
+    // A stall of the machine can still make the client ignore one of these calls.
+    await until(() => circuit.call(action).then(Boolean, () => circuit.state === "open"));
+  }
+});
+
+test("Jest can switch between real and fake timers, also in jsdom", async () => {
+  const folder = temporaryFolder();
+  const tests = `
+    const { CircuitBreaker, Client } = require(${JSON.stringify(join(__dirname, "../src/index.js"))});
+    const client = new Client({ standalone: true });
+    const hang = () => new Promise(() => {});
+    const breaker = new CircuitBreaker((work) => work(), { client, name: "a", timeout: 50, policy: { maxAttempts: 99 } });
+    afterEach(() => jest.useRealTimers());
+    test.each(["fake", "real", "fake", "fake", "real"])("%s timers", async (kind) => {
+      if (kind === "fake") jest.useFakeTimers();
+      expect(await breaker.fire(() => 1)).toBe(1);
+      const hanging = breaker.fire(hang);
+      if (kind === "fake") jest.advanceTimersByTime(50);
+      await expect(hanging).rejects.toMatchObject({ code: "ETIMEDOUT" });
+    });
+    test("fake time opens a circuit, and lets it expire", async () => {
+      jest.useFakeTimers();
+      const slow = new CircuitBreaker(hang, { client, name: "b", timeout: 1e6, policy: { maxAttempts: 1 } });
+      const events = [];
+      for (const event of ["open", "halfOpen"]) slow.on(event, () => events.push(event));
+      slow.fallback(() => 0).fire();
+      await jest.advanceTimersByTimeAsync(1e6);
+      expect(events).toEqual(["open"]);
+      await jest.advanceTimersByTimeAsync(60001);
+      expect(events).toEqual(["open", "halfOpen"]);
+    });
+    test("a client without a node does not wait for fake time", async () => {
+      jest.useFakeTimers();
+      const logger = { debug() {}, info() {}, warn() {} };
+      const lost = new Client({ endpoints: process.env.SILENT, logger });
+      expect(await lost.circuit("c").call(() => 1)).toBe(1);
+      await lost.close(0);
+    });`;
+  for (const environment of ["node", "jsdom"]) {
+    writeFileSync(
+      join(folder, `${environment}.test.js`),
+      `/** @jest-environment ${environment} */\n${tests}`,
+    );
+  }
+  const config = {
+    rootDir: folder,
+    cacheDirectory: join(folder, "cache"),
+    transform: {},
+    testTimeout: PATIENCE,
+  };
+  const jest = [
+    require.resolve("jest/bin/jest"),
+    "--runInBand",
+    "--no-watchman",
+    "--config",
+    JSON.stringify(config),
+  ];
+  const env = { ...process.env, SILENT: await listen(createServer()) };
+  const { stderr } = await promisify(execFile)(process.execPath, jest, { env, timeout: 300_000 });
+  assert.match(stderr, /Tests: +14 passed/);
+});
