@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readFileSync, writeFileSync } from "node:fs";
+import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, test } from "node:test";
 import { promisify } from "node:util";
@@ -46,9 +46,63 @@ test("the first example protects a call, and reports it when it ends", async () 
   assert.equal((await cluster.circuit("payments"))?.policy.max_attempts, 3);
 });
 
-test("all examples run", async () => {
-  assert.match(await runProgram("all.mjs", examples.join("\n")), /pass 1\n/);
+test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe", async () => {
+  symlinkSync(join(source, "node_modules/@opentelemetry"), join(folder, "node_modules/@opentelemetry"));
+  const setup = `
+    import * as api from "@opentelemetry/api";
+    import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
+    const reader = new (class extends MetricReader { async onShutdown() {} async onForceFlush() {} })();
+    api.metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));`;
+  const report = `
+    await measured.circuit("measured").call(String);
+    for (const { descriptor, dataPoints } of (await reader.collect()).resourceMetrics.scopeMetrics[0].metrics) {
+      console.log(descriptor.name, JSON.stringify(dataPoints[0].attributes), dataPoints[0].value.count);
+    }`;
+  const output = await runProgram("all.mjs", [setup, ...examples, report].join("\n"));
+  assert.match(output, /pass 1\n/);
+  assert.match(output, /brama.call.duration {"circuit":"measured","scope":"","outcome":"success"} 1\n/);
+  assert.match(output, /brama.online {}/);
   assert.equal((await cluster.circuit("payments"))?.state, "closed");
+});
+
+test("npm installs the package from a git URL", async () => {
+  const [top, repository, project] = [join(source, "../.."), temporaryFolder(), temporaryFolder()];
+  // A copy has the changes that are not committed, and needs no history.
+  const own = ["src", "build.mjs", "package.json", "tsconfig.json", "tsconfig.package.json", ".gitignore"];
+  for (const path of ["package.json", ".gitignore", ...own.map((name) => `clients/typescript/${name}`)]) {
+    cpSync(join(top, path), join(repository, path), { recursive: true });
+  }
+  const author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"];
+  for (const command of [["init"], ["add", "."], [...author, "commit", "-m", "copy"]])
+    await run("git", command, repository);
+  writeFileSync(join(project, "package.json"), "{}");
+  await run(
+    "npm",
+    ["install", "--prefer-offline", "--no-audit", "--no-fund", `git+file://${repository}`],
+    project,
+  );
+  assert.equal(
+    await run(process.execPath, ["-p", 'typeof require("brama-client").Client'], project),
+    "function\n",
+  );
+  const [fromGit, fromTarball] = [project, folder].map((each) => {
+    const read = (file: string): string =>
+      readFileSync(join(each, "node_modules/brama-client", file), "utf8");
+    const { name, version, exports, engines, dependencies } = JSON.parse(read("package.json")) as Record<
+      string,
+      unknown
+    >;
+    return [
+      name,
+      version,
+      exports,
+      engines,
+      dependencies,
+      read("dist/node/circuit.d.ts"),
+      read("dist/module/index.js"),
+    ];
+  });
+  assert.deepEqual(fromGit, fromTarball);
 });
 
 test("require, import and bundlers get the same exports", async () => {
