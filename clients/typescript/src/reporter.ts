@@ -70,7 +70,7 @@ export class Reporter {
     const deadline = began + timeout;
     const wanted = ++this.flushes;
     this.work.notify();
-    while (this.flushed < wanted && clock() < deadline && !context.alone) {
+    while (this.flushed < wanted && clock() < deadline && !this.context.alone) {
       if (!patient && this.hasWork && context.nodes.allFailedSince(began)) break;
       await awaited(this.progress.wait(deadline - clock()));
     }

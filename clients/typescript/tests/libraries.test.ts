@@ -162,9 +162,9 @@ describe("HTTP", () => {
 test("gRPC codes are classes, and only the caller's cancellation is ignored", async (t) => {
   const service = new grpc.Server();
   const [encode, decode] = [(code: number) => Buffer.of(code), (bytes: Buffer) => bytes.readUInt8()];
-  // The request is the code of the answer. 0 is never answered.
-  const answer: grpc.handleUnaryCall<number, number> = ({ request }, done) => {
-    if (request > 0) done({ code: request, details: "from the server" });
+  // The request is the code of the answer. OK is never answered.
+  const answer: grpc.handleUnaryCall<grpc.status, number> = ({ request }, done) => {
+    if (request !== grpc.status.OK) done({ code: request, details: "from the server" });
   };
   service.register("/pay/Pay", answer, encode, decode, "unary");
   const port = await new Promise<number>((resolve) => {
@@ -174,7 +174,7 @@ test("gRPC codes are classes, and only the caller's cancellation is ignored", as
     "grpc.enable_http_proxy": 0,
   });
   t.after(() => [channel.close(), service.forceShutdown()]);
-  function pay(code: number, options: grpc.CallOptions = {}, cancels = false): Promise<unknown> {
+  function pay(code: grpc.status, options: grpc.CallOptions = {}, cancels = false): Promise<unknown> {
     return new Promise((_, reject) => {
       const call = channel.makeUnaryRequest("/pay/Pay", encode, decode, code, options, reject);
       if (cancels) call.cancel();
@@ -182,6 +182,8 @@ test("gRPC codes are classes, and only the caller's cancellation is ignored", as
   }
   await failsAs("NOT_FOUND", (circuit) => circuit.call(() => pay(grpc.status.NOT_FOUND)));
   await failsAs("CANCELLED", (circuit) => circuit.call(() => pay(grpc.status.CANCELLED)));
-  await failsAs("timeout", (circuit) => circuit.call(() => pay(0, { deadline: Date.now() + 20 })));
-  await areIgnored((circuit) => circuit.call(() => pay(0, {}, true)));
+  await failsAs("timeout", (circuit) =>
+    circuit.call(() => pay(grpc.status.OK, { deadline: Date.now() + 20 })),
+  );
+  await areIgnored((circuit) => circuit.call(() => pay(grpc.status.OK, {}, true)));
 });

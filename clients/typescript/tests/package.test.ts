@@ -55,6 +55,8 @@ test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe
     api.metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));`;
   const report = `
     await measured.circuit("measured").call(String);
+    await measured.circuit("measured").register();
+    while (!measured.health().connected) await new Promise((resolve) => setTimeout(resolve, 10));
     for (const { descriptor, dataPoints } of (await reader.collect()).resourceMetrics.scopeMetrics[0].metrics) {
       console.log(descriptor.name, JSON.stringify(dataPoints[0].attributes), dataPoints[0].value.count);
     }`;
