@@ -1,10 +1,11 @@
 /** What the two ways to get views have in common. */
 
+import type { Cluster } from "./cluster.js";
+import type { Context } from "./context.js";
 import type { ClusterError } from "./errors.js";
-import type { Gate } from "./gate.js";
-import type { Runtime } from "./runtime.js";
-import type { Endpoint } from "./settings.js";
-import { now, Signal } from "./time.js";
+import type { Gate } from "./gate/gate.js";
+import type { Node } from "./nodes.js";
+import { cancel, later, now, Signal } from "./time.js";
 
 /** The most circuits in a request. */
 export const MAX_CIRCUITS = 1000;
@@ -18,9 +19,17 @@ export abstract class Feed {
   protected awaitUntil = 0;
   protected readonly work = new Signal();
   private warned = false;
+  private offlineTimer: NodeJS.Timeout | undefined;
+  protected readonly context: Context;
 
-  constructor(protected readonly runtime: Runtime) {
-    this.offlineAt = now() + runtime.settings.unreachableAfter;
+  constructor(
+    protected readonly cluster: Cluster,
+    /** Called when the feed can have become current or offline. */
+    private readonly onChange: () => void,
+  ) {
+    this.context = cluster.context;
+    this.offlineAt = now() + this.context.settings.unreachableAfter;
+    this.awaitOffline();
   }
 
   /** One round of the feed's task. */
@@ -34,25 +43,26 @@ export abstract class Feed {
 
   add(gate: Gate): void {
     this.gates.push(gate);
-    gate.feed = this;
+    gate.state.feed = this;
     this.work.notify();
   }
 
   stop(): void {
-    for (const gate of this.gates) gate.feed = undefined;
+    for (const gate of this.gates) gate.state.feed = undefined;
     this.setOfflineAt(-Infinity);
     this.work.notify();
   }
 
   /** The views are old, which is not the fault of the cluster. It gets its full time to answer. */
   protected awaitViews(now: number): void {
-    const { acquireTimeout, unreachableAfter } = this.runtime.settings;
+    const { acquireTimeout, unreachableAfter } = this.context.settings;
     this.awaitUntil = now + acquireTimeout;
     this.setOfflineAt(now + unreachableAfter);
   }
 
-  protected onCurrent(node: Endpoint): void {
-    if (this.warned) this.runtime.log.write("info", `the cluster decides again, through ${node.label}`);
+  protected onCurrent(node: Node): void {
+    if (this.warned)
+      this.context.log.write("info", `the cluster decides again, through ${node.endpoint.label}`);
     this.warned = false;
     this.awaitUntil = 0;
     this.setOfflineAt(Infinity);
@@ -60,7 +70,7 @@ export abstract class Feed {
 
   /** `since` is when the node was last expected to answer. */
   protected onLost(error: ClusterError, since: number): void {
-    const { settings, log, alone, patience } = this.runtime;
+    const { settings, log, alone, patience } = this.context;
     if (alone) return;
     if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + patience);
     if (now() >= this.offlineAt && !this.warned) {
@@ -74,7 +84,21 @@ export abstract class Feed {
     this.offlineAt = at;
     for (const gate of this.gates) {
       gate.streamed &&= at === Infinity;
-      gate.changed();
+      gate.state.changed();
     }
+    this.awaitOffline();
+    this.onChange();
+  }
+
+  private awaitOffline(): void {
+    cancel(this.offlineTimer);
+    const left = this.offlineAt - now();
+    if (left <= 0 || left === Infinity) return;
+    this.offlineTimer = later(left, () => {
+      // After a standstill, this gives the cluster its full time.
+      this.context.clock.now();
+      this.awaitOffline();
+      this.onChange();
+    });
   }
 }
