@@ -1,6 +1,8 @@
 import os
+import threading
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
@@ -12,6 +14,8 @@ from conformance.proxy import Proxy
 @pytest.fixture(autouse=True)
 def _no_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in [name for name in os.environ if name.startswith("BRAMA_") and name != "BRAMA_BIN"]:
+        monkeypatch.delenv(name)
+    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
         monkeypatch.delenv(name)
 
 
@@ -38,3 +42,35 @@ def client(cluster: Cluster, proxy: Proxy, monkeypatch: pytest.MonkeyPatch) -> I
         monkeypatch.setenv(name, value)
     with Client(proxy.endpoints, acquire_timeout=40, unreachable_after=60) as client:
         yield client
+
+
+class Dependency(BaseHTTPRequestHandler):
+    """A path is a status, or another way to answer."""
+
+    def do_GET(self) -> None:
+        path = self.path.rpartition("/")[2]
+        if path == "digest":
+            path = "503" if "Authorization" in self.headers else "401"
+        if path == "hang-up":
+            return
+        self.send_response_only(200 if path == "no-body" else int(path))
+        self.send_header("Content-Length", "9" if path == "no-body" else "0")
+        if path == "429":
+            self.send_header("Retry-After", "300")
+        if path == "401":
+            self.send_header("WWW-Authenticate", 'Digest realm="bank", nonce="1", qop="auth"')
+        self.end_headers()
+        if path == "no-body":
+            self.do_POST()
+
+    def do_POST(self) -> None:
+        with suppress(OSError):
+            self.rfile.read()  # Until the caller leaves.
+
+
+@pytest.fixture(scope="session")
+def url() -> Iterator[str]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), Dependency) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()

@@ -3,7 +3,11 @@
 import json
 import os
 import sys
+import time
+from collections import Counter
 from contextlib import suppress
+from contextvars import Context
+from dataclasses import asdict
 from typing import Any
 
 import brama
@@ -11,51 +15,99 @@ import brama
 Json = dict[str, Any]
 
 
-def work(letter: str, error: str) -> None:
-    if letter == "f":
-        raise OSError(error)
+def in_seconds(fields: Json) -> Json:
+    return {key.removesuffix("_ms"): v / 1000 if key.endswith("_ms") else v for key, v in fields.items()}
+
+
+class Calls:
+    """The guarded calls of one command."""
+
+    def __init__(self, circuit: brama.Circuit, error: str = "", takes: float = 0) -> None:
+        self.counts = {"admitted": 0, "rejected": 0}
+        self._circuit, self._error, self._takes = circuit, error, takes
+        self.make = circuit.with_fallback(self._rejected)(self._work)
+        self.make_async = circuit.with_fallback(self._rejected)(self._work_async)
+
+    def _rejected(self, *_: object) -> None:
+        self.counts["rejected"] += 1
+        raise OSError("rejected")
+
+    def _work(self, letter: str, nested: bool) -> None:
+        self.counts["admitted"] += 1
+        if nested:
+            self.make(letter, False)
+        elif self._takes:
+            time.sleep(self._takes)
+        if letter == "f":
+            raise OSError(self._error)
+
+    async def _work_async(self, letter: str, nested: bool) -> None:
+        self.counts["admitted"] += 1
+        await (self.make_async(letter, False) if nested else sys.modules["asyncio"].sleep(self._takes))
+        if letter == "f":
+            raise OSError(self._error)
 
 
 class Driver:
     def __init__(self) -> None:
         self._calls: dict[str, brama.Call] = {}
         self._events: list[str] = []
-        self._declared: set[str] = set()
+        self._outcomes = Counter(success=0, failure=0, ignored=0, rejected=0)
+        self._connectivity: list[bool] = []
 
-    def _circuit(self, name: Json, policy: brama.Policy | None = None) -> brama.Circuit:
-        return self._client.circuit(name["identifier"], policy, scope=name.get("scope"))
+    def _circuit(self, name: Json, policy: brama.Policy | None = None, **options: Any) -> brama.Circuit:
+        return self._client.circuit(name["identifier"], policy, scope=name.get("scope"), **options)
 
     def features(self) -> Json:
-        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork"]}
+        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork", "v2"]}
 
     def create(self, **settings: Any) -> None:
-        for key in [key for key in settings if key.endswith("_ms")]:
-            settings[key.removesuffix("_ms")] = settings.pop(key) / 1000
-        self._client: brama.Client = brama.Client(timeout=30, **settings)
+        self._patience: float = settings.get("acquire_timeout_ms", 1000) / 1000
+        self._client: brama.Client = brama.Client(
+            timeout=30,
+            on_call=lambda _circuit, outcome, _duration: self._outcomes.update([outcome]),
+            on_connectivity=self._connectivity.append,
+            **in_seconds(settings),
+        )
 
     def register(self, name: Json, policy: Json) -> None:
-        expiry = policy.get("expiry_ms", 0) / 1000 or None
-        circuit = self._circuit(name, brama.Policy(max_attempts=policy.get("max_attempts"), expiry=expiry))
-        # The first time, this is left to the first call, as in most programs.
-        if repr(circuit) in self._declared:
-            circuit.register()
-        self._declared.add(repr(circuit))
+        circuit = self._circuit(name, brama.Policy(**in_seconds(policy)))
+        deadline = time.monotonic() + min(self._patience, 5)
+        while time.monotonic() < deadline:
+            try:
+                return circuit.register(timeout=min(self._patience, 1))
+            except brama.ClusterError as error:
+                if not error.temporary:
+                    raise
+                if error.reason == "NOT_CONNECTED":
+                    break
+        return None
 
-    def calls(self, name: Json, outcomes: str, error: str = "") -> Json:
-        guarded = self._circuit(name).with_fallback(lambda *_: rejections.append(1))(work)
-        rejections: list[int] = []
+    def calls(self, name: Json, outcomes: str, nested: bool = False, **fields: Any) -> Json:
+        fields = in_seconds(fields)
+        timeout = fields.pop("timeout", None)
+        calls = Calls(self._circuit(name, timeout=timeout), **fields)
+        if timeout:
+            import asyncio  # Most drivers start faster without it.
         for letter in outcomes:
             with suppress(OSError):
-                guarded(letter, error)
-        return {"admitted": len(outcomes) - len(rejections), "rejected": len(rejections)}
+                asyncio.run(calls.make_async(letter, nested)) if timeout else calls.make(letter, nested)
+        return calls.counts
 
     def begin(self, name: Json, call: str) -> Json:
         try:
-            self._calls[call] = self._circuit(name).guard().__enter__()
+            # Later commands are not inside this call.
+            self._calls[call] = Context().run(self._circuit(name).guard().__enter__)
         except brama.Rejected as rejected:
             ms = rejected.retry_after and rejected.retry_after * 1000
             return {"admitted": False, "reason": rejected.reason, "retry_after_ms": ms}
         return {"admitted": True}
+
+    def health(self) -> Json:
+        return asdict(self._client.health())
+
+    def hooks(self) -> Json:
+        return {**self._outcomes, "connectivity": self._connectivity}
 
     def end(self, call: str, outcome: str, reason: str = "", retry_after_ms: int = 0, **rest: str) -> None:
         block = self._calls.pop(call)

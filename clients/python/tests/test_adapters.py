@@ -1,34 +1,20 @@
-"""requests and httpx against a server whose paths are statuses."""
+"""requests, httpx and httpx2 against a server whose paths are statuses."""
 
 import asyncio
-import threading
+import socket
 from collections.abc import Callable, Iterator
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
 
 import httpx
+import httpx2
 import pytest
 import requests
 
 import brama.httpx
+import brama.httpx2
 import brama.requests
 from brama import Circuit, Client, Policy, Rejected
-
-
-class Handler(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        if self.path != "/hang-up":
-            self.send_response(int(self.path[1:]))
-            if self.path == "/429":
-                self.send_header("Retry-After", "300")
-            self.end_headers()
-
-
-@pytest.fixture(scope="module")
-def url() -> Iterator[str]:
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=[0.01]).start()
-        yield f"http://127.0.0.1:{server.server_port}"
-        server.shutdown()
+from support import totals
 
 
 def with_requests(circuit: Circuit, url: str) -> int:
@@ -51,9 +37,14 @@ def with_async_httpx(circuit: Circuit, url: str) -> int:
     return asyncio.run(get())
 
 
-@pytest.mark.parametrize("get", [with_requests, with_httpx, with_async_httpx])
+def with_httpx2(circuit: Circuit, url: str) -> int:
+    with brama.httpx2.guard(httpx2.Client(timeout=60), circuit) as client:
+        return client.get(url).status_code
+
+
+@pytest.mark.parametrize("get", [with_httpx2, with_requests, with_httpx, with_async_httpx])
 def test_responses_decide(client: Client, url: str, get: Callable[[Circuit, str], int]) -> None:
-    errors = requests.ConnectionError, httpx.TransportError
+    errors = requests.ConnectionError, httpx.TransportError, httpx2.TransportError
     circuit = client.circuit(get.__name__, Policy(honor_retry_after=True))
     with pytest.raises(errors):
         get(circuit, f"{url}/hang-up")
@@ -65,3 +56,50 @@ def test_responses_decide(client: Client, url: str, get: Callable[[Circuit, str]
         get(circuit, f"{url}/200")
     assert 200 < (caught.value.retry_after or 0) <= 300
     assert isinstance(caught.value, errors)
+
+
+def session_of(library: str, circuit: Circuit) -> Any:
+    if library == "httpx":
+        return brama.httpx.guard(httpx.Client(), circuit)
+    if library == "httpx2":
+        transport: Any = brama.httpx.Transport(circuit)
+        return httpx2.Client(transport=transport)
+    session = requests.Session()
+    session.mount("http://", brama.requests.Adapter(circuit))
+    return session
+
+
+@pytest.mark.parametrize("library", ["requests", "httpx", "httpx2"])
+def test_a_late_body_counts_and_the_callers_mistakes_do_not(brama_client: Client, url: str, library: str) -> None:
+    def upload() -> Iterator[bytes]:
+        yield b"begin"
+        raise OSError("the disk is gone")
+
+    circuit = brama_client.circuit("pay", Policy(classes={"timeout": 1}))
+    with session_of(library, circuit) as session:
+        with pytest.raises(Exception, match="disk"):
+            session.post(url, **{"data" if library == "requests" else "content": upload()})
+        with pytest.raises(Exception, match="header"):
+            session.get(f"{url}/200", headers={"Key": "SECRET\n\n"})
+        assert totals(circuit)[:2] == (0, 0)
+        with pytest.raises(Exception, match="timed out"):
+            session.get(f"{url}/no-body", timeout=(60, 0.2) if library == "requests" else (60, 0.2, 60, 60))
+    assert (totals(circuit)[:2], circuit.state) == ((0, 1), "open")
+
+
+@pytest.mark.parametrize("library", ["requests", "httpx"])
+def test_digest_authentication_counts_the_real_request(brama_client: Client, url: str, library: str) -> None:
+    circuit = brama_client.circuit("pay")
+    auth = (requests.auth.HTTPDigestAuth if library == "requests" else httpx.DigestAuth)("me", "secret")
+    with session_of(library, circuit) as session:
+        assert session.get(f"{url}/digest", auth=auth).status_code == 503
+    assert totals(circuit) == (0, 1, 1, 0)
+
+
+def test_a_client_keeps_its_proxy(brama_client: Client, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HTTP_PROXY", url)
+    circuit = brama_client.circuit("pay")
+    with brama.httpx.guard(httpx.Client(timeout=60), circuit) as client, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        assert client.get(f"http://127.0.0.1:{closed.getsockname()[1]}/503").status_code == 503
+    assert totals(circuit) == (0, 1, 0, 0)

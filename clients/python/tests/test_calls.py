@@ -1,33 +1,24 @@
 """The ways to guard a call, with a standalone client."""
 
 import asyncio
+import copy
 import inspect
 import pickle
 from collections.abc import Iterator
 from typing import Any
 
+import cloudpickle
 import pytest
+from freezegun import freeze_time
 
-from brama import Circuit, Client, ConfigError, Event, Policy, Rejected
+from brama import Client, ConfigError, Event, Policy, Rejected
 from conformance.expect import until
+from support import fail, totals
 
 # As the module of an application has it.
 GLOBAL = Client(standalone=True).circuit("global")
-
-
-def throw(error: BaseException) -> None:
-    raise error
-
-
-def fail(circuit: Circuit, error: BaseException) -> None:
-    with pytest.raises(type(error)) as caught:
-        circuit.call(throw, error)
-    assert caught.value is error
-
-
-def totals(circuit: Circuit) -> tuple[int, int, int, int]:
-    status = circuit.status()
-    return status.successes, status.failures, status.ignored, status.rejected
+EVENTS: list[Event] = []
+SUBSCRIBED = Client(standalone=True)
 
 
 def test_a_decorated_function_is_rejected_after_its_failures(brama_client: Client) -> None:
@@ -43,9 +34,9 @@ def test_a_decorated_function_is_rejected_after_its_failures(brama_client: Clien
             divide(1, by=0)
     with pytest.raises(Rejected, match="eu / pay") as caught:
         divide(1, by=1)
-    copy = pickle.loads(pickle.dumps(caught.value))
-    assert (copy.state, copy.reason) == ("open", "ZeroDivisionError: division by zero")
-    assert 0 < copy.retry_after <= 60
+    loaded = pickle.loads(pickle.dumps(caught.value))
+    assert (loaded.state, loaded.reason) == ("open", "ZeroDivisionError: division by zero")
+    assert 0 < loaded.retry_after <= 60
     assert totals(circuit) == (1, 2, 0, 1)
 
 
@@ -131,6 +122,9 @@ def test_the_fixture_renews_the_circuits_of_modules(brama_client: Client, turn: 
         ({"endpoints": "localhost:1", "token": "a\nb"}, "one line"),
         ({"endpoints": "localhost:1", "token_file": "missing"}, "token file"),
         ({"endpoints": "localhost:1", "ca": "missing"}, "missing"),
+        ({"standalone": True, "reasons": "none"}, "BRAMA_REASONS"),
+        ({"standalone": True, "drop_limit": -1}, "drop_limit"),
+        ({"standalone": True, "on_call": asyncio.sleep}, "on_call"),
         ({"standalone": True, "timeout": 0}, "timeout"),
         ({"standalone": True, "on_unreachable": "open"}, "on_unreachable"),
     ],
@@ -155,24 +149,74 @@ def test_invalid_policies_fail_at_the_start(options: dict[str, Any]) -> None:
         Policy(**options)
 
 
-@pytest.mark.parametrize(
-    ("text", "reason"),
-    [
-        ("is it up? no: 50% of 3/4? me@example.com", "is it up? no: 50% of 3/4? me@example.com"),
-        ("(http://[::1]:80/a@b?k=SECRET).", "(http://[::1]:80/a@b)."),
-        ("redis://:1%2FSECRET@cache", "redis://cache"),
-        ("http://p/https%253A%252F%252Fa%253Fk%253DSECRET", "http://p/https://a"),
-        (
-            "Bearer SECRET password='SE CRET' {'api_key': 'SECRET'}",
-            "Bearer *** password=*** {'api_key': ***}",
-        ),
-        pytest.param(f"refused: http://me:{'x' * 100_000}@bank/", "refused:", id="long"),
-        ("half \ud83d", "half  "),
-    ],
-)
-def test_reasons_have_no_secrets(brama_client: Client, text: str, reason: str) -> None:
-    circuit = brama_client.circuit("pay", Policy(max_attempts=1))
-    fail(circuit, OSError(text))
-    with pytest.raises(Rejected) as caught:
+@pytest.fixture(scope="module")
+def _subscription() -> Iterator[None]:
+    with SUBSCRIBED.subscribe(EVENTS.append):
+        yield
+
+
+@pytest.mark.usefixtures("_subscription")
+@pytest.mark.parametrize("name", ["first", "second"])
+def test_the_fixture_keeps_the_subscriptions_of_modules(brama_client: Client, name: str) -> None:
+    SUBSCRIBED.circuit(name).open()
+    until(lambda: [event.circuit for event in EVENTS], {"$has": name})
+
+
+def test_methods_of_a_class_can_be_guarded(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+    members = {"name": circuit(classmethod(lambda cls: cls.__name__)), "size": circuit(staticmethod(len))}  # type: ignore[type-var]
+    bank = type("Bank", (), members)()
+    assert (bank.name(), bank.size("ab"), totals(circuit)) == ("Bank", 2, (2, 0, 0, 0))
+
+
+def test_a_used_function_can_be_pickled_and_copied(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay", exclude=KeyError)
+    double = circuit(lambda number: 2 * number)
+    assert (double(1), pickle.loads(cloudpickle.dumps(double))(2)) == (2, 4)
+    assert copy.deepcopy([circuit]) == [circuit]
+
+
+def test_fake_time_ends_an_open_period(brama_client: Client) -> None:
+    with freeze_time() as clock:
+        circuit = brama_client.circuit("pay")
+        circuit.open(expiry=600)
+        clock.tick(601)
+        assert circuit.state == "half_open"
+
+
+def test_ignored_options_are_named_once(brama_client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    for name in "ab":
+        brama_client.circuit(name, Policy(max_attempts=2, half_open_successes=3, adaptive=True)).call(int)
+    assert [record.args for record in caplog.records] == [("half_open_successes",), ("adaptive",)]
+
+
+def test_only_calls_inside_a_probe_share_it(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+    circuit.open(expiry=0.001)
+    until(lambda: circuit.state, "half_open")
+
+    async def outer() -> None:
+        await asyncio.gather(circuit.call_async(asyncio.sleep, 0), asyncio.to_thread(circuit.call, int))
+
+    probe = circuit.call(outer)
+    with pytest.raises(Rejected):
         circuit.call(int)
-    assert caught.value.reason == f"OSError: {reason}"
+    asyncio.run(probe)
+    assert (circuit.state, totals(circuit)) == ("closed", (3, 0, 0, 1))
+
+
+def test_the_hook_sees_each_outcome_and_may_fail(caplog: pytest.LogCaptureFixture) -> None:
+    seen = []
+
+    def on_call(circuit: Any, outcome: str, duration: float) -> None:
+        seen.append((outcome, sum(totals(circuit)), duration >= 0))
+        raise LookupError("a broken hook")
+
+    circuit = Client(standalone=True, on_call=on_call).circuit("pay", Policy(max_attempts=1))
+    circuit.call(int)
+    fail(circuit, KeyboardInterrupt())
+    fail(circuit, OSError())
+    with pytest.raises(Rejected):
+        circuit.call(int)
+    assert seen == [("success", 1, True), ("ignored", 2, True), ("failure", 3, True), ("rejected", 4, True)]
+    assert "a broken hook" in caplog.text

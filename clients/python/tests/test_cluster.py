@@ -1,19 +1,18 @@
-"""What only Python has, against a node: threads, asyncio, forks and exits."""
+"""What only Python has, against a node: threads, asyncio and events."""
 
 import asyncio
-import subprocess
-import sys
 import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from dataclasses import fields
+from dataclasses import fields, replace
 from random import Random
 
 import pytest
 
 from brama import Client, ClusterError, Event, Policy, Rejected
+from brama._policy import to_json
 from conformance.cluster import Cluster
 from conformance.expect import until
 from conformance.proxy import Proxy
@@ -49,8 +48,15 @@ EVERY_OPTION = Policy(
 
 def test_the_cluster_knows_every_option(client: Client) -> None:
     status = client.circuit("a/b ?", EVERY_OPTION, metadata={"team": "pay"}).status().data
-    assert set(status["policy"]["own"]) == {field.name for field in fields(Policy)} - {"window_calls"}
+    assert set(status["policy"]["own"]) == {field.name for field in fields(Policy)} - {"window_calls", "adaptive"}
     assert (status["policy"]["probe_timeout_ms"], status["metadata"]) == (9000, {"team": "pay"})
+
+
+def test_the_options_are_those_of_the_nodes_schema(cluster: Cluster) -> None:
+    schema = cluster.request("GET", "/openapi.json")["components"]["schemas"]["Policy"]
+    policy = replace(EVERY_OPTION, adaptive=True)
+    assert [name for name, value in vars(policy).items() if value is None] == ["window"]
+    assert set(to_json(policy)) == set(schema["properties"])
 
 
 def test_threads_count_each_call_once_through_all_states(client: Client) -> None:
@@ -102,33 +108,6 @@ def test_a_task_waits_without_blocking_and_returns_its_permit(
     assert circuit.status().state == "closed"
 
 
-FORKS = """
-import multiprocessing, os, sys, brama
-client = brama.Client(report_interval=60, acquire_timeout=40)
-circuit = client.circuit(sys.argv[1])
-work = circuit(lambda: None)
-work()
-for _ in range(3):
-    if sys.argv[1] == "multiprocessing":
-        child = multiprocessing.get_context("fork").Process(target=work)
-        child.start()
-        child.join()
-        continue
-    with circuit.guard():
-        pid = os.fork()
-    if pid == 0:
-        work()
-        sys.exit()
-    assert os.waitpid(pid, 0)[1] == 0
-"""
-
-
-@pytest.mark.parametrize(("way", "calls"), [("fork", 7), ("multiprocessing", 4)])
-def test_children_report_their_own_calls_at_their_exit(client: Client, way: str, calls: int) -> None:
-    subprocess.run([sys.executable, "-c", FORKS, way], check=True, timeout=120)
-    until(lambda: client.circuit(way).status().successes, calls)
-
-
 def test_close_ends_the_threads_and_calls_go_on(client: Client) -> None:
     circuit = client.circuit("closed")
     circuit.call(int)
@@ -170,3 +149,27 @@ def test_a_subscription_continues_after_a_cursor_and_shows_gaps(client: Client, 
         until(lambda: events[-1].type, "gap")
     with pytest.raises(ClusterError, match="no_such_event"):
         client.subscribe(print, events="no_such_event")
+
+
+def test_a_new_client_knows_its_health_and_the_state(client: Client) -> None:
+    client.circuit("known").open()
+    assert not [thread for thread in threading.enumerate() if thread.name.startswith("brama-")]
+    with Client(acquire_timeout=40, unreachable_after=60) as new:
+        assert (new.health().connected, new.circuit("known").state) == (True, "open")
+
+
+@pytest.mark.usefixtures("client")
+def test_a_client_that_is_garbage_reports_and_ends_its_threads(cluster: Cluster) -> None:
+    for _ in range(3):
+        Client(acquire_timeout=40, report_interval=60).circuit("garbage").call(int)
+    until(lambda: [thread for thread in threading.enumerate() if thread.name.startswith("brama-")], [])
+    assert cluster.request("GET", "/v1/circuits/garbage")["circuit"]["totals"]["successes"] == 3
+
+
+def test_a_subscription_can_have_many_circuits(client: Client) -> None:
+    events: list[Event] = []
+    circuits = [client.circuit(f"{number:0100}") for number in range(1000)]
+    with client.subscribe(events.append, *circuits):
+        client.circuit("not subscribed").open()
+        circuits[-1].open()
+        until(lambda: [event.circuit for event in events], [circuits[-1].name])

@@ -24,13 +24,13 @@ def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
     client = Client(proxy.endpoints, timeout=40, acquire_timeout=40, unreachable_after=60)
     circuit, runtime = owner.enter_context(client).circuit("pay"), client._runtime()
     circuit.call(monotonic)
-    until(lambda: runtime.patience, {"$min": 0.2})
+    until(lambda: runtime.shared.patience, {"$min": 0.2})
 
     circuit.open()
     assert max(request["timeout_ms"] for request in proxy.requests) > 2000
 
     # With this draw, the random part of the wait for a permit lasts for hours.
-    runtime.random = lambda: 1e5
+    runtime.shared.random = lambda: 1e5
     circuit.open(expiry=0.001)
     until(lambda: circuit.state, "half_open")
     with pytest.raises(Rejected):
@@ -39,7 +39,7 @@ def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
 
     lost_at = monotonic()
     proxy.set("down")
-    until(lambda: runtime.reconnect_at > lost_at)
+    until(lambda: runtime.link.reconnect_at > lost_at)
     proxy.set("pass")
     status = circuit.status()
     assert (status.successes, status.rejected) == (1, 1)

@@ -14,6 +14,20 @@ from conformance.expect import until
 
 PACKAGE = Path(__file__).parent.parent
 EXAMPLES = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text("utf-8"), re.DOTALL)
+METRICS = """
+def test_the_metrics_reach_the_sdk():
+    import time
+    from opentelemetry.sdk.metrics import MeterProvider, export
+    metrics.set_meter_provider(MeterProvider([reader := export.InMemoryMetricReader()]))
+    measured.circuit("measured").call(int)
+    points = {}
+    while "brama.online" not in points:
+        time.sleep(0.01)
+        for metric in reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics:
+            points[metric.name] = metric.data.data_points[0]
+    duration = points["brama.call.duration"]
+    assert (duration.count, duration.attributes) == (1, {"circuit": "measured", "outcome": "success"})
+"""
 
 
 @pytest.mark.parametrize("source", ["git", "wheel"])
@@ -44,6 +58,6 @@ def test_the_readme_works_after_an_installation(source: str, tmp_path: Path, clu
     expected = {"circuit": {"totals": {"successes": 1}, "policy": {"max_attempts": 3}}}
     until(lambda: cluster.request("GET", "/v1/circuits/payments"), expected)
 
-    (tmp_path / "test_readme.py").write_text("\n".join(EXAMPLES))
-    assert "1 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
+    (tmp_path / "test_readme.py").write_text("\n".join([*EXAMPLES, METRICS]))
+    assert "2 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
     assert cluster.request("GET", "/v1/circuits/payments")["circuit"]["state"] == "closed"

@@ -46,7 +46,7 @@ FAULTS = {
         "'probes_in_flight': 1",
     ),
     "all failures picked": Fault(
-        "_gate.py",
+        "_recorder.py",
         "report.failure_factor if",
         "inf if",
         "fleet/*alike",

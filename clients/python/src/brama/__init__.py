@@ -2,8 +2,9 @@
 
 from ._circuit import Call, Circuit, Status
 from ._client import Client, Health
-from ._errors import BramaError, ClusterError, ConfigError, Rejected
+from ._errors import BramaError, CallTimeout, ClusterError, ConfigError, Rejected
 from ._policy import Policy
+from ._rules import Outcome
 from ._settings import VERSION
 from ._subscription import Event, Subscription
 
@@ -11,12 +12,14 @@ __version__ = VERSION
 __all__ = [
     "BramaError",
     "Call",
+    "CallTimeout",
     "Circuit",
     "Client",
     "ClusterError",
     "ConfigError",
     "Event",
     "Health",
+    "Outcome",
     "Policy",
     "Rejected",
     "Status",

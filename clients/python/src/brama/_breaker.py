@@ -1,10 +1,34 @@
 """The breaker that decides while the cluster cannot."""
 
-from collections import Counter
 from collections.abc import Callable
 
-from ._failure import Failure
 from ._view import OfflineRules
+
+
+class Window:
+    """Counts the recent calls of this process. It moves in steps of a tenth."""
+
+    def __init__(self) -> None:
+        self.calls = self.failures = 0
+        self._steps: dict[int, list[int]] = {}
+
+    def add(self, calls: int, failures: int, rules: OfflineRules, now: float) -> None:
+        step = int(now * 10 / rules.window)
+        if step not in self._steps:
+            self._steps = {s: counts for s, counts in self._steps.items() if step - 10 < s < step}
+            self._steps[step] = [0, 0]
+            self.calls, self.failures = map(sum, zip(*self._steps.values(), strict=True))
+        self._steps[step][0] += calls
+        self._steps[step][1] += failures
+        self.calls += calls
+        self.failures += failures
+
+    def reaches(self, rules: OfflineRules) -> bool:
+        return self.calls >= max(rules.min_calls, 1) and self.failures / self.calls >= rules.rate > 0
+
+    def lacks_only_calls(self, rules: OfflineRules) -> bool:
+        """Whether the rate is reached with `min_calls`, even if the next calls succeed."""
+        return self.calls < rules.min_calls and self.failures / rules.min_calls >= rules.rate > 0
 
 
 class Breaker:
@@ -13,28 +37,17 @@ class Breaker:
         self.reason: str | None = None
         self.retry_at = 0.0
         self.probe: object = None
+        self.window = Window()
         self._on_change = on_change
-        self._window: dict[int, Counter[str]] = {}
 
     def enter(self, state: str, reason: str | None = None, retry_at: float = 0) -> None:
         if state != self.state:
             self._on_change(self.state, state, reason)
         self.state, self.reason, self.retry_at, self.probe = state, reason, retry_at, None
-        self._window.clear()
+        self.window = Window()
 
     def state_at(self, now: float) -> str:
         # This also gives up a probe that has not ended by `retry_at`.
         if self.state != "closed" and now >= self.retry_at:
             self.enter("half_open", self.reason)
         return self.state
-
-    def reaches_rate(self, failure: Failure | None, rules: OfflineRules, now: float) -> bool:
-        """Counts a call in the window, which moves in steps of a tenth."""
-        step = int(now * 10 / rules.window)
-        if step not in self._window:
-            self._window = {s: calls for s, calls in self._window.items() if step - 10 < s < step}
-            self._window[step] = Counter()
-        self._window[step]["failures" if failure else "successes"] += 1
-        calls = sum(counts.total() for counts in self._window.values())
-        failures = sum(counts["failures"] for counts in self._window.values())
-        return calls >= rules.min_calls and failures / calls >= rules.rate

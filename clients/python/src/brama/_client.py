@@ -7,31 +7,38 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
-from math import inf
-from typing import ClassVar
-from weakref import WeakSet
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, ClassVar, get_args
+from weakref import WeakSet, finalize
 
-from ._circuit import Circuit, Matcher
+from ._attempt import view_seconds
+from ._circuit import Circuit, checked_seconds
 from ._errors import ConfigError
-from ._failure import CONTROL
+from ._json import Json
 from ._policy import Policy, to_json
+from ._reason import CONTROL
+from ._rules import Matcher, Namer, Outcome, Rules
 from ._runtime import Runtime
-from ._settings import Endpoint, File, OnUnreachable, Settings, default_timeout, variable
+from ._settings import Endpoint, File, OnUnreachable, Reasons, Settings, default_timeout, variable
 from ._subscription import Event, Subscription
-from ._transport import Json
 
 Exceptions = type[Exception] | Iterable[type[Exception]] | Matcher
 _MAX_METADATA_ENTRIES, _MAX_METADATA_BYTES = 32, 1024
 _clients: WeakSet[Client] = WeakSet()
+_runtimes: WeakSet[Runtime] = WeakSet()
 
 
 @dataclass(frozen=True)
 class Health:
-    """Whether the circuits in use get updates, and the number of outcomes that were given up."""
+    """Whether the client gets updates, and the number of outcomes that it has given up.
+
+    `last_error` explains the latest failed attempt or refused policy. It stays after a recovery.
+    """
 
     connected: bool
     dropped: int
+    last_error: str | None = None
 
 
 class Client:
@@ -59,6 +66,13 @@ class Client:
         report_interval: float = 1,
         unreachable_after: float = 3,
         on_unreachable: OnUnreachable = "local",
+        stream: bool | None = None,
+        reasons: Reasons | None = None,
+        reason: Namer | None = None,
+        classify: Namer | None = None,
+        drop_limit: float | None = None,
+        on_call: Callable[[Circuit, Outcome, float], object] | None = None,
+        on_connectivity: Callable[[bool], object] | None = None,
     ) -> None:
         if standalone is None:
             standalone = variable("STANDALONE") in ("1", "true")
@@ -74,7 +88,7 @@ class Client:
             )
         self._settings = Settings(
             endpoints=list(nodes),
-            service=service or os.path.basename("".join(sys.argv[:1])) or "python",
+            service=service or variable("SERVICE") or os.path.basename("".join(sys.argv[:1])) or "python",
             ca=_absolute(ca),
             cert=_absolute(cert or variable("CERT")),
             key=_absolute(key or variable("KEY")),
@@ -85,10 +99,30 @@ class Client:
             report_interval=report_interval,
             unreachable_after=unreachable_after,
             on_unreachable=on_unreachable,
+            stream=variable("STREAM") not in ("0", "false") if stream is None else stream,
+            on_connectivity=on_connectivity,
         )
         self._settings.check()
+        _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)
+        chosen: Any = reasons or variable("REASONS") or "text"
+        if chosen not in get_args(Reasons):
+            raise ConfigError(f"reasons and BRAMA_REASONS must be one of {get_args(Reasons)}")
+        self._rules = Rules(
+            reasons=chosen,
+            reason=reason,
+            classify=classify,
+            drop_limit=checked_seconds("drop_limit", drop_limit),
+            on_call=on_call,
+        )
         self._runtimes: dict[int, Runtime] = {}
         self._registrations: dict[tuple[str | None, str], Json] = {}
+        _clients.add(self)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_runtimes": {}}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state)
         _clients.add(self)
 
     def circuit(
@@ -100,12 +134,28 @@ class Client:
         metadata: Mapping[str, str] | None = None,
         exclude: Exceptions = (),
         ignore: Exceptions = (),
+        timeout: float | None = None,
+        drop_limit: float | None = None,
+        reason: Namer | None = None,
+        classify: Namer | None = None,
     ) -> Circuit:
         """Declares a circuit. Its first use registers it, unless the cluster has it already.
 
         Exceptions in `exclude` count as successes, and those in `ignore` for no rule. Both take
-        types or a predicate. Raises `ConfigError` for an invalid name or too much metadata.
+        types or a predicate. A call fails with the class `timeout` if it runs for `timeout`
+        seconds, or if it is cancelled after `drop_limit` seconds. `reason` and `classify` give the
+        reason and the class for an exception, or None for the client's own choice.
+
+        Raises `ConfigError` for an invalid name or option, or too much metadata.
         """
+        _check_functions(reason=reason, classify=classify)
+        rules = replace(
+            self._rules,
+            timeout=checked_seconds("timeout", timeout),
+            drop_limit=checked_seconds("drop_limit", drop_limit) or self._rules.drop_limit,
+            reason=reason or self._rules.reason,
+            classify=classify or self._rules.classify,
+        )
         full_name = ({} if scope is None else {"scope": scope}) | {"identifier": name}
         for part in full_name.values():
             if not isinstance(part, str) or CONTROL.search(part) or not 0 < len(part.encode()) <= 255:
@@ -118,9 +168,11 @@ class Client:
         registration = self._registrations.setdefault((scope, name), {"policy": {}, "metadata": {}})
         if policy:
             registration["policy"] = to_json(policy)
+            if not self._settings.endpoints:
+                self._runtime().warn_of_ignored_options(registration["policy"])
         if texts:
             registration["metadata"] = texts
-        return Circuit(self._runtime, full_name, registration, _matcher(exclude), _matcher(ignore))
+        return Circuit(self._runtime, full_name, registration, _matcher(exclude), _matcher(ignore), rules)
 
     def subscribe(
         self,
@@ -147,18 +199,22 @@ class Client:
         return Subscription(self._runtime(), callback, query)
 
     def health(self) -> Health:
-        """What this process knows, without a request."""
+        """What this process knows. A new client connects, and waits as its first call would."""
         runtime = self._runtime()
-        connected = not runtime.alone and {watcher.offline_at for watcher in runtime.watchers} == {inf}
-        return Health(connected, runtime.reporter.dropped)
+        connected = runtime.connected(view_seconds(runtime.shared))
+        return Health(connected, runtime.shared.dropped, runtime.shared.last_error)
 
     def flush(self, timeout: float | None = None) -> bool:
         """Reports all outcomes so far. Returns whether the cluster took them within `timeout`."""
-        return self._runtime().reporter.flush(self._settings.timeout if timeout is None else timeout)
+        return self._runtime().flush(self._settings.timeout if timeout is None else timeout)
 
     def close(self, timeout: float | None = None) -> bool:
-        """Like `flush`, and ends the threads. Later calls in this process are decided locally."""
-        return self._runtime().close(self._settings.timeout if timeout is None else timeout)
+        """Like `flush`, and ends the threads. Later calls in this process are decided locally.
+
+        Without a `timeout`, it gives up as soon as all nodes refuse connections.
+        """
+        limit = self._settings.timeout if timeout is None else timeout
+        return self._runtime().close(limit, patient=timeout is not None)
 
     def __enter__(self) -> Client:
         return self
@@ -167,13 +223,27 @@ class Client:
         self.close()
 
     def _runtime(self) -> Runtime:
+        # Some servers, such as uWSGI, fork without Python's hooks.
+        return self._runtimes.get(os.getpid()) or self._new_runtime()
+
+    def _new_runtime(self) -> Runtime:
+        new = Runtime(self._settings, Client._isolated)
         # `setdefault` is atomic. A lock could be held during a fork.
-        runtimes, pid = self._runtimes, os.getpid()
-        return runtimes.get(pid) or runtimes.setdefault(pid, Runtime(self._settings, Client._isolated))
+        if (runtime := self._runtimes.setdefault(os.getpid(), new)) is new:
+            _runtimes.add(new)
+            if not new.shared.standalone:
+                finalize(self, new.release).atexit = False
+        return runtime
 
 
 def _absolute(file: File | None) -> str | None:
     return os.path.abspath(file) if file else None
+
+
+def _check_functions(**functions: object) -> None:
+    for name, function in functions.items():
+        if function is not None and (not callable(function) or inspect.iscoroutinefunction(function)):
+            raise ConfigError(f"{name} must be a function that is not `async`, not {function!r}")
 
 
 def _matcher(exceptions: Exceptions) -> Matcher:
@@ -182,29 +252,46 @@ def _matcher(exceptions: Exceptions) -> Matcher:
     types = (exceptions,) if isinstance(exceptions, type) else tuple(exceptions)
     if not all(isinstance(kind, type) for kind in types):
         raise ConfigError("exclude and ignore take exception types, or one predicate")
-    return lambda error: isinstance(error, types)
+    return partial(_is_one_of, types)
 
 
-def _retire_runtimes(close: bool = False) -> None:
+def _is_one_of(types: tuple[type, ...], error: Exception) -> bool:
+    return isinstance(error, types)
+
+
+def _disown_runtimes() -> None:
     for client in list(_clients):
-        runtimes, client._runtimes = client._runtimes, {}
-        for runtime in runtimes.values():
-            if close:
-                runtime.close()
-            runtime.retire()
+        client._runtimes = {}
+    for runtime in list(_runtimes):
+        runtime.disown()
 
 
 @contextmanager
 def isolated() -> Iterator[None]:
-    """Makes all clients standalone, with new circuits, until the block ends."""
+    """Makes all clients standalone, with new circuits, until the block ends.
+
+    Earlier subscriptions stay. Those of a standalone client get the events of the block.
+    """
     previous, Client._isolated = Client._isolated, True
-    _retire_runtimes(close=True)
+    earlier = {client: client._runtimes for client in _clients}
+    borrowed = []
+    for client, runtimes in earlier.items():
+        client._runtimes = {}
+        if (runtime := runtimes.get(os.getpid())) and runtime.shared.standalone:
+            listeners = client._runtime().shared.listeners
+            listeners |= runtime.shared.listeners
+            borrowed.append((listeners, runtime.shared.listeners))
     try:
         yield
     finally:
         Client._isolated = previous
-        _retire_runtimes(close=True)
+        for listeners, lent in borrowed:
+            listeners -= lent
+        for client in list(_clients):
+            for runtime in client._runtimes.values():
+                runtime.close(client._settings.timeout)
+            client._runtimes = earlier.get(client, {})
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_retire_runtimes)
+    os.register_at_fork(after_in_child=_disown_runtimes)

@@ -32,6 +32,10 @@ class Rejected(BramaError):
         return f"the circuit {self.circuit} ({self.state}) rejected the call"
 
 
+class CallTimeout(BramaError, TimeoutError):
+    """A guarded call has passed its `timeout`, and was cancelled."""
+
+
 class ClusterError(BramaError):
     """The cluster refused a request or did not answer. A guarded call never raises this.
 

@@ -1,52 +1,91 @@
-"""Describes a failed call to the fleet: a reason without secrets, and a class."""
+"""What the exceptions of common libraries mean. It knows them by name, and imports none of them.
+
+Their properties and `__str__` are code of others, so these functions can raise any `Exception`.
+"""
 
 import re
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from email.utils import mktime_tz, parsedate_tz
-from typing import NamedTuple
-from urllib.parse import unquote
+from typing import Any
 
-_MAX_TEXT = 2048
-_MAX_RETRY_SECONDS = 30 * 86_400
-CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
-_USER = re.compile(r"://[^/?#]*@")
-# A password can have a `/`, `?` or `#`. Then what looks like the port is no number.
-_ODD_USER = re.compile(r"://(?!(\[[^\]/]*\]|[^/?#:]*)(:\d*)?([/?#]|$)).*@")
-_QUERY = re.compile(r"(://[^?#;]*)[?#;].*", re.DOTALL)
-_LABELLED = re.compile(
-    r"""(\bbearer[ ] | authorization['"]?:[ ]?['"]?basic[ ]
-        | (?:password|secret|token|api[-_]?key)(?:=|['"]:[ ]?))
-        (?:"[^"]*" | '[^']*' | \S+)""",
-    re.IGNORECASE | re.VERBOSE,
-)
+from ._errors import Rejected
+
+TIMEOUT = "timeout"
+_MAX_CAUSES = 8
+_HTTPX_MISTAKES = {"LocalProtocolError", "PoolTimeout", "UnsupportedProtocol", "InvalidURL", "StreamConsumed"}
+# The caller's own mistakes and its own pools, by package.
+_MISTAKES = {
+    **dict.fromkeys(("httpx", "httpx2", "httpcore", "httpcore2"), _HTTPX_MISTAKES),
+    "requests": {
+        *("InvalidHeader", "InvalidURL", "InvalidProxyURL", "InvalidSchema", "MissingSchema"),
+        *("InvalidJSONError", "URLRequired", "UnrewindableBodyError"),
+    },
+    "urllib3": {"EmptyPoolError", "LocationParseError", "LocationValueError", "URLSchemeUnknown"},
+    "aiohttp": {"InvalidURL", "InvalidUrlClientError", "NonHttpUrlClientError"},
+    "http": {"InvalidURL"},
+    "botocore": {"ParamValidationError"},
+    "redis": {"MaxConnectionsError", "DataError"},
+    "sqlalchemy": {"TimeoutError"},
+    "concurrent": {"CancelledError"},
+    "grpc": {"FutureCancelledError"},
+}
+# How http.client and aiohttp refuse a header.
+_INVALID_HEADER = ("Invalid header ", "Newline or carriage return", "Forbidden control character")
+_TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
+_RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
 
 
-class Failure(NamedTuple):
-    reason: str
-    error_class: str
-    retry_after_ms: int | None
+def is_interruption(error: BaseException) -> bool:
+    """Whether the call was cancelled or killed. The timeouts of gevent and eventlet are not."""
+    if isinstance(error, Exception):
+        return False
+    return not any(
+        kind.__name__ == "Timeout" and _package(kind) in ("gevent", "eventlet")
+        for kind in type(error).__mro__
+    )
 
 
-def describe(reason: str, error_class: str = "", retry_after: float | None = None) -> Failure:
-    ms = round(min(retry_after, _MAX_RETRY_SECONDS) * 1000) if retry_after and retry_after > 0 else None
-    return Failure(_cut(without_secrets(reason), 1024), _cut(error_class, 64), ms)
+def is_the_callers(error: BaseException) -> bool:
+    """Whether the dependency has no part in the error, or in the one that it wraps."""
+    return any(
+        isinstance(cause, Rejected)
+        or type(cause).__name__ in _MISTAKES.get(_package(type(cause)), ())
+        or (type(cause) is ValueError and str(cause).startswith(_INVALID_HEADER))
+        or (_grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
+        for cause in _causes(error)
+    )
 
 
-def of_exception(error: BaseException) -> Failure:
-    reason = error_class = type(error).__name__
-    retry_after = None
-    with suppress(Exception):  # `__str__` and properties are code of others.
-        reason = f"{reason}: {error}".removesuffix(": ")
-        response = getattr(error, "response", error)
-        status = getattr(response, "status_code", None) or getattr(response, "status", None)
-        kinds = (*type(error).__mro__, type(getattr(error, "reason", None)))
-        if any("Timeout" in kind.__name__ for kind in kinds):
-            error_class = "timeout"
-        elif isinstance(status, int) and 100 <= status < 600:
-            error_class = str(int(status))
-            retry_after = parse_retry_after(getattr(response, "headers", {}).get("Retry-After"))
-    return describe(reason, error_class, retry_after)
+def members(error: BaseException) -> list[BaseException]:
+    """The exceptions in a group, also in its subgroups. Empty for other exceptions."""
+    if not _is_a(error, "BaseExceptionGroup"):
+        return []
+    group: Any = error
+    return [leaf for member in group.exceptions for leaf in members(member) or [member]]
+
+
+def text_of(error: BaseException) -> str:
+    code = _grpc_code(error)
+    text = f"{code}: {_details(error)}" if code else str(error).lstrip()
+    return f"{type(error).__name__}: {text}".removesuffix(": ")
+
+
+def class_of(error: BaseException) -> tuple[str, float | None]:
+    """The class of a failure, and the seconds for which the dependency asks to wait."""
+    for cause in _causes(error):
+        if code := _grpc_code(cause):
+            return TIMEOUT if code == "DEADLINE_EXCEEDED" else code, None
+        # In urllib3, a refused connection inherits from a timeout.
+        if _is_a(cause, "NewConnectionError"):
+            break
+        if any(_TIMEOUT_NAME.search(kind.__name__) for kind in type(cause).__mro__):
+            return TIMEOUT, None
+        status, retry_after = _http_response(cause)
+        if isinstance(status, int) and 100 <= status < 600:
+            return str(int(status)), parse_retry_after(retry_after)
+    return type(error).__name__, None
 
 
 def is_failure_status(status: int) -> bool:
@@ -60,28 +99,38 @@ def parse_retry_after(header: str | None) -> float | None:
     return None
 
 
-def without_secrets(text: str) -> str:
-    """Removes credentials, queries and fragments of URLs, and labelled secrets. In doubt, more."""
-    if len(text) > _MAX_TEXT:
-        # Only the missing end of the last word could show that it is a password.
-        text = text[:_MAX_TEXT].rpartition(" ")[0]
-    return _LABELLED.sub(r"\1***", re.sub(r"\S+", lambda word: _clean(word[0]), text))
+def _http_response(error: BaseException) -> tuple[object, str | None]:
+    response = getattr(error, "response", error)
+    if isinstance(response, dict):  # botocore
+        metadata = response.get("ResponseMetadata", {})
+        return metadata.get("HTTPStatusCode"), metadata.get("HTTPHeaders", {}).get("retry-after")
+    if _package(type(error)) == "urllib3" and (retried := _RETRIED_STATUS.fullmatch(str(error))):
+        return int(retried[1]), None
+    status = getattr(response, "status_code", None) or getattr(response, "status", None)
+    return status, (getattr(response, "headers", None) or {}).get("Retry-After") if status else None
 
 
-def _clean(word: str, encodings: int = 4) -> str:
-    if "/" not in word and "%" not in word:
-        return word
-    body = word.rstrip(")]}>.,;:!?#'\"`\\")
-    url = _QUERY.sub(r"\1", _ODD_USER.sub("://", _USER.sub("://", body)))
-    path, _, query = url.partition("?")
-    if "/" in path and "=" in query:
-        url = path
-    decoded = unquote(url).replace("\\/", "/")
-    if decoded != url:
-        cleaned = _clean(decoded, encodings - 1) if encodings else ""
-        url = url if cleaned == decoded else cleaned
-    return url + word[len(body) :]
+def _causes(error: BaseException) -> Iterator[BaseException]:
+    """The error and those that it wraps. An error that only happened before it is none of them."""
+    for _ in range(_MAX_CAUSES):
+        yield error
+        wrapped = (error.__cause__, getattr(error, "reason", None), *error.args[:2])
+        if not (causes := [cause for cause in wrapped if isinstance(cause, BaseException)]):
+            return
+        error = causes[0]
 
 
-def _cut(text: str, size: int) -> str:
-    return CONTROL.sub(" ", text).encode()[:size].decode(errors="ignore")
+def _grpc_code(error: Any) -> str | None:
+    return str(error.code().name) if _is_a(error, "RpcError") and hasattr(error, "details") else None
+
+
+def _details(error: Any) -> str:
+    return error.details() or ""
+
+
+def _is_a(error: object, name: str) -> bool:
+    return any(kind.__name__ == name for kind in type(error).__mro__)
+
+
+def _package(kind: type) -> str:
+    return kind.__module__.partition(".")[0]

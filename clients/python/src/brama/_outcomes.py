@@ -4,13 +4,14 @@ from collections import Counter
 from math import inf
 from typing import Literal
 
-from ._failure import Failure
-from ._transport import Json
+from ._reason import Failure
+from ._json import Json
 from ._view import Reporting
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
 MAX_ITEMS = 128
+_MAX_COUNT = 1_000_000_000
 _MAX_CLASSES = 16
 _MAX_RUNS = 256
 _RUN_CODES = {"successes": 0, "failures": 1, "slow": 2}
@@ -47,7 +48,8 @@ class Tally:
                 self.order.append(4 * count + code)
 
     def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
-        fields: Json = {"summary": +self.counts, "classes": self.classes}
+        summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
+        fields: Json = {"summary": summary, "classes": self.classes}
         if sample:
             counts = sample.counts
             fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])

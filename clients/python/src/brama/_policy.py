@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._errors import ConfigError
-from ._transport import Json
+from ._json import Json
 
 _OFF = 2**32 - 1
 _DURATIONS = ("_expiry", "_timeout", "_duration")
@@ -17,7 +17,9 @@ _CHOICES = {
     "half_open_timeout_to": ("open", "closed"),
     "slow_as_failure": (False, True),
     "honor_retry_after": (False, True),
+    "adaptive": (False, True),
 }
+_LOCAL_OPTIONS = ("max_attempts", "expiry", "window", "minimum_calls", "failure_rate_threshold", "classes")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,6 +56,8 @@ class Policy:
     ramp_duration: float | None = None
     ramp_min: float | None = None
     honor_retry_after: bool | None = None
+    # Sheds load by the results of the whole fleet, instead of opening for all.
+    adaptive: bool | None = None
 
     def __post_init__(self) -> None:
         if self.window is not None and self.window_calls is not None:
@@ -91,6 +95,12 @@ def _option(name: str, value: Any) -> tuple[str, object]:
 
 def _class_rule(rule: object) -> Json:
     return {"ignored": True} if rule == "ignored" else dict([_option("max_attempts", rule)])
+
+
+def cluster_options(policy: Json) -> list[str]:
+    """The options of a policy that only a cluster applies, with their names in `Policy`."""
+    names = [name.removesuffix("_ms") for name in policy if name not in _LOCAL_OPTIONS]
+    return [*names, "window_calls"] if "calls" in policy.get("window", {}) else names
 
 
 def offline_view(policy: Json, defaults: Json) -> Json:

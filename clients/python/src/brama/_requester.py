@@ -1,94 +1,92 @@
-"""The thread that asks for what calls wait for: registrations and permits."""
+"""Asks for what calls wait for: views, registrations and permits."""
 
-from __future__ import annotations
-
-import os
-import threading
 from itertools import islice, zip_longest
-from time import monotonic
-from typing import TYPE_CHECKING
+from math import inf
 
+from ._clock import real_time
 from ._errors import ClusterError
-from ._gate import Gate, Ticket
-from ._transport import Connection, Json
+from ._gate import Gate
+from ._json import Json
+from ._link import Link
+from ._ticket import Ticket
+from ._transport import Connection
 from ._view import seconds
 
-if TYPE_CHECKING:
-    from ._runtime import Runtime
-
-_PER_REQUEST = 16
+_PERMITS_PER_REQUEST, _VIEWS_PER_REQUEST = 16, 16
 _MIN_PAUSE = 0.02
 
 
 class Requester:
-    """`register` and `acquire` need the lock of the runtime."""
+    """One thread at a time calls `step` or `send`."""
 
-    def __init__(self, runtime: Runtime) -> None:
-        self.wake = threading.Condition(runtime.lock)
-        self._runtime = runtime
-        self._missing: dict[Gate, None] = {}
-        self._permits: dict[Gate, str] = {}
+    def __init__(self, link: Link) -> None:
+        self._link, self._shared, self._agenda = link, link.shared, link.shared.agenda
 
-    def register(self, gate: Gate) -> None:
-        self._missing[gate] = None
-        self.wake.notify()
-
-    def acquire(self, gate: Gate) -> None:
-        self._permits.setdefault(gate, os.urandom(16).hex())
-        self.wake.notify()
+    def has_work(self) -> bool:
+        return bool(self._agenda.views or self._agenda.permits)
 
     def step(self, connection: Connection) -> None:
-        with self.wake:
-            self.wake.wait_for(lambda: self._missing or self._permits or self._runtime.alone)
-            permits = dict(islice(self._permits.items(), _PER_REQUEST))
-            missing = list(islice(self._missing, _PER_REQUEST))
+        with self._shared.lock:
+            self._agenda.requester.wait_for(lambda: self.has_work() or self._shared.alone)
+        self.send(connection)
+
+    def send(self, connection: Connection, timeout: float = inf) -> None:
+        gates, agenda = self._link.gates, self._agenda
+        with self._shared.lock:
+            permits = {gates[key]: id_ for key, id_ in islice(agenda.permits.items(), _PERMITS_PER_REQUEST)}
+            viewless = [gates[key] for key in islice(agenda.views, _VIEWS_PER_REQUEST)]
         if permits:
             self._acquire(connection, permits)
-        if missing and not self._runtime.alone:
-            self._register(connection, missing)
+        if viewless and not self._shared.alone:
+            self._fetch_views(connection, viewless, timeout)
 
-    def _register(self, connection: Connection, gates: list[Gate]) -> None:
+    def _fetch_views(self, connection: Connection, gates: list[Gate], timeout: float) -> None:
         try:
-            self._runtime.sync(connection, {"circuits": [gate.wanted() for gate in gates]})
+            self._link.sync(connection, {"circuits": [gate.wanted() | {"tag": ""} for gate in gates]}, timeout)
         except ClusterError as error:
             if error.temporary:
-                self._runtime.fail_over(connection, error)
+                self._link.fail_over(connection, error)
                 return
-            self._runtime.warn("cannot register circuits: %s", error)
-        with self.wake:
+            self._link.note_error(error)
+            self._shared.warn("cannot register circuits: %s", error)
+        with self._shared.lock:
             for gate in gates:
-                del self._missing[gate]
-                if gate.view.missing:
+                del self._agenda.views[gate.key]
+                if gate.standing.view.missing:
                     gate.on_refused()
+                else:
+                    gate.registration.asked_at = None
+                    gate.changed()
 
     def _acquire(self, connection: Connection, permits: dict[Gate, str]) -> None:
-        runtime = self._runtime
+        shared = self._shared
         request = {
             "circuits": [gate.wanted() for gate in permits],
             "acquire": [{"name": gate.name, "permit_id": permit} for gate, permit in permits.items()],
         }
-        deadline = monotonic() + runtime.settings.acquire_timeout
+        deadline = real_time() + shared.settings.acquire_timeout
         results: list[Json] = []
         unsure = False
-        while not results and not runtime.alone and (left := deadline - monotonic()) > 0:
+        while not (results or shared.alone or shared.nodes.down) and (left := deadline - real_time()) > 0:
             try:
-                results = runtime.sync(connection, request, left)["permits"]
+                results = self._link.sync(connection, request, left)["permits"][: len(permits)]
             except ClusterError as error:
                 unsure |= error.maybe_applied
-                runtime.fail_over(connection, error)
-        if runtime.patience:
+                self._link.fail_over(connection, error)
+        if shared.patience:
             # That this short time has passed says nothing against a crowded node.
             connection.failures = 0
-        with self.wake:
+        with shared.lock:
             for gate, result in zip_longest(permits, results):
-                self._answer(gate, self._permits.pop(gate), result or {}, unsure)
+                self._answer(gate, self._agenda.permits.pop(gate.key), result or {}, unsure)
 
     def _answer(self, gate: Gate, permit: str, result: Json, unsure: bool) -> None:
         answer = result.get("answer", {})
         if answer.get("admitted"):
-            gate.on_permit(Ticket(answer["generation"], self._runtime.cluster, answer.get("permit_id", "")))
+            granted = answer.get("permit_id", "")
+            gate.on_permit(Ticket(answer["generation"], self._shared.cluster, granted, probe=bool(granted)))
             return
         if not answer and (unsure or result.get("error", {}).get("reason") == "OUTCOME_UNKNOWN"):
-            gate.end(Ticket(None, "", permit), "ignored")
-        current = answer.get("generation") == gate.view.generation
+            gate.recorder.return_permit(Ticket(None, "", permit), real_time())
+        current = answer.get("generation") == gate.standing.view.generation
         gate.on_permit(None, max(_MIN_PAUSE, seconds(result, "pause_ms") if current else 0))

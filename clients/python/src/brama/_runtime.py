@@ -1,229 +1,250 @@
-"""All that a client has in one process: circuits, threads and the lock. A fork gets a new one."""
+"""All that a client has in one process: it starts, joins and ends the parts. A fork gets a new one."""
 
-import atexit
+import _thread
 import os
-import socket
-import ssl
-import sys
 import threading
-from collections.abc import Callable
-from contextlib import closing
-from dataclasses import replace
+from contextlib import suppress
 from math import inf
-from random import Random
-from time import monotonic
 
-from ._errors import ClusterError, log
+from . import _process
+from ._clock import real_time
+from ._errors import log
+from ._feed import MAX_CIRCUITS, POLL_SECONDS, Feed, Poller
 from ._gate import Gate
+from ._inline import Inline
+from ._json import Json, Key, key_of
+from ._link import Link
+from ._policy import cluster_options
 from ._reporter import Reporter
 from ._requester import Requester
-from ._settings import VERSION, Endpoint, Settings
-from ._subscription import Subscription
-from ._transport import Connection, Json, jitter
-from ._view import seconds
-from ._watcher import MAX_CIRCUITS, Watcher
+from ._settings import Settings
+from ._shared import Shared
+from ._threads import Threads
+from ._watcher import Watcher
 
-_ATTEMPT_SECONDS = 2
-# From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies.
-_CROWDED_SPREAD = 0.1
 _EXIT_SECONDS = 2
-_WARNING_GAP = 10
+# A worker that can be terminated waits for its reports: so many seconds, and this share of its time.
+_REPORT_BUDGET, _REPORT_SHARE = 2, 0.1
 
 
 class Runtime:
     def __init__(self, settings: Settings, alone: bool) -> None:
-        nodes = jitter.sample(settings.endpoints, len(settings.endpoints))
-        self.settings = replace(settings, endpoints=nodes)
-        self.pid = os.getpid()
-        # Standalone, or closed.
-        self.alone = alone or not nodes
-        # Never held during I/O. Reentrant, because a finalizer or signal handler can end a call.
-        self.lock = threading.RLock()
-        self.stopped = threading.Event()
-        self.random = Random().random
-        self.gates: dict[tuple[str | None, str], Gate] = {}
-        self.watchers: list[Watcher] = []
-        self.subscriptions: set[Subscription] = set()
-        self.reporter, self.requester = Reporter(self), Requester(self)
-        # What the nodes have said, and the one to which requests go first.
-        self.cluster, self.pace, self.max_share = "", 0.0, 1.0
-        self.node: Endpoint | None = None
-        # Whether that node has a stream.
-        self.streaming = False
-        # What each timeout gets in addition. 0 unless the node is crowded.
-        self.patience = 0.0
-        # After the loss of a crowded node, reports that can wait do so until this time.
-        self.reconnect_at = 0.0
-        self._threads: dict[threading.Thread, Connection] = {}
-        self._warned: dict[str, float] = {}
-        self._identity = {
-            "instance": os.urandom(16).hex(),
-            "service": settings.service,
-            "host": socket.gethostname(),
-            "version": f"python/{VERSION}",
-        }
+        self.shared = Shared(settings, alone or not settings.endpoints, self._on_down, self._on_pause)
+        self.gates: dict[Key, Gate] = {}
+        self.link = Link(self.shared, self.gates)
+        # Set while the callers do the work of the threads.
+        self.inline: Inline | None = None
+        # Whether the end of a call must call `after_call`.
+        self.needs_caller = False
+        self._reporter, self._requester = Reporter(self.link), Requester(self.link)
+        self._threads = Threads(self.link)
+        self._feeds: list[Feed] = []
+        self._feeds_changed = threading.Condition(self.shared.lock)
+        self._started_at: float | None = None
+        self._threads_fail = False
+        self._in_debt_until = -inf
+        self._ignored_options: set[str] = set()
 
-    @property
-    def attempt_seconds(self) -> float:
-        return _ATTEMPT_SECONDS + self.patience
-
-    def gate(self, name: Json, registration: Json) -> Gate:
-        """The gate of a circuit. From its first use on, the circuit is watched."""
-        with self.lock:
-            if gate := self.gates.get(_key(name)):
-                return gate
-            gate = self.gates[_key(name)] = Gate(self, name, registration)
-            gate.offline_at = -inf
-            if not self.alone:
-                try:
-                    self._watch(gate)
-                except RuntimeError as error:
-                    log.warning("deciding without the cluster, because no thread starts: %s", error)
-                    self.close(0)
+    def gate(self, name: Json, declared: Json) -> Gate:
+        self.warn_of_ignored_options(declared["policy"])
+        with self.shared.lock:
+            if not (gate := self.gates.get(key_of(name))):
+                gate = self.gates[key_of(name)] = Gate(self.shared, name, declared)
             return gate
 
-    def _watch(self, gate: Gate) -> None:
-        if not self.watchers:
-            self._spawn("reporter", self.reporter.step)
-            self._spawn("requester", self.requester.step)
-            atexit.register(self.close)
-            if util := sys.modules.get("multiprocessing.util"):  # Its children skip `atexit`.
-                util.Finalize(None, self.close, exitpriority=0)
-        if not self.watchers or len(self.watchers[-1].gates) == MAX_CIRCUITS:
-            self.watchers.append(Watcher(self))
-            self._spawn("watcher", self.watchers[-1].step)
-        self.watchers[-1].add(gate)
-        gate.register(monotonic())
+    def warn_of_ignored_options(self, policy: Json) -> None:
+        for option in cluster_options(policy) if self.shared.standalone else ():
+            if option not in self._ignored_options:
+                self._ignored_options.add(option)
+                log.warning("a standalone client ignores the option %s, which needs a cluster", option)
 
-    def _spawn(self, name: str, step: Callable[[Connection], None]) -> None:
-        connection = self.connection(self.stopped)
+    # The start
 
-        def run() -> None:
-            with closing(connection):
-                while not self.alone:
-                    try:
-                        step(connection)
-                    except Exception:
-                        log.exception("the %s failed, and continues in a second", name)
-                        self.stopped.wait(1)
+    def watch(self, gate: Gate) -> None:
+        """Keeps the view of a circuit current from now on. The first one starts the threads."""
+        self._start()
+        with self.shared.lock:
+            if gate.watched or self.shared.alone:
+                return
+            if self.inline:
+                self.inline.prepare(gate)
+                return
+            if len(self._feeds[-1].gates) == MAX_CIRCUITS:
+                with suppress(RuntimeError):
+                    self._add_feed()
+            self._feeds[-1].add(gate)
+            gate.watched = True
+            if real_time() >= gate.registration.answered_at + POLL_SECONDS:
+                gate.distrust_view()
+            gate.changed()
 
-        thread = threading.Thread(target=run, name=f"brama-{name}", daemon=True)
-        thread.start()
-        self._threads[thread] = connection
-
-    def connection(self, stopped: threading.Event) -> Connection:
-        return Connection(self.settings, self.node or self.settings.endpoints[0], stopped)
-
-    def fail_over(self, connection: Connection, error: ClusterError) -> None:
-        log.debug("trying the next node: %s", error)
-        if error.status in (404, 501):
-            self.warn("this client needs a cluster at feature level 7: %s", error)
-        elif error.status in (401, 403) or isinstance(error.__cause__, ssl.SSLCertVerificationError):
-            self.warn("check the token and the certificates: %s", error)
-        connection.fail_over(error, self._stays(connection, error))
-
-    def _stays(self, connection: Connection, error: ClusterError) -> bool:
-        """If all clients left a crowded node during an election, they would overload the next."""
-        watched = self.streaming and connection.node == self.node
-        return watched and self.patience > 0 and error.reason == "NO_LEADER"
-
-    def warn(self, message: str, *arguments: object) -> None:
-        if monotonic() >= self._warned.get(message, -inf) + _WARNING_GAP:
-            self._warned[message] = monotonic()
-            log.warning(message, *arguments)
-
-    def log_warning(self, response: Json) -> None:
-        if warning := response.get("warning"):
-            self.warn("the cluster warns: %s", warning)
-
-    def envelope(self, timeout: float = inf) -> Json:
-        client = self._identity | {"dropped_outcomes": self.reporter.dropped}
-        timeout_ms = int(min(timeout, self.attempt_seconds) * 950) or 1
-        return {"client": client, "cluster_id": self.cluster, "timeout_ms": timeout_ms}
-
-    def sync(self, connection: Connection, request: Json, timeout: float = inf) -> Json:
-        """Makes one attempt, and applies the views of its response."""
-        timeout, first = min(timeout, self.attempt_seconds), not connection.failures
-        if first and self.node:
-            connection.use(self.node)
-        response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
-        self.log_warning(response)
-        if response.get("has_quorum"):
-            self.apply(response, streamed=False)
-        elif not (response.get("results") or response.get("permits")):
-            raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
-        connection.failures = 0
-        return response
-
-    def request(self, path: str, body: Json | None, deadline: float, repeatable: bool = True) -> Json:
-        """Sends a request in the caller's thread, to one node after the other."""
-        with closing(self.connection(self.stopped)) as connection:
-            while True:
-                left = max(deadline - monotonic(), 0.01)
-                timeout = min(left, self.attempt_seconds) if repeatable else left
+    def _start(self) -> None:
+        shared, problem = self.shared, None
+        with shared.lock:
+            if self._started_at is not None or shared.alone:
+                return
+            _process.at_exit(self._exit)
+            if _process.lacks_threads() and not _process.is_uwsgi_master():
+                problem = "start uWSGI with --enable-threads"
+            elif not (self._threads_fail or _process.is_uwsgi_master()):
                 try:
-                    return connection.request(path, body, timeout)
-                except ClusterError as error:
-                    if not error.temporary or (error.maybe_applied and not repeatable):
-                        raise
-                    connection.fail_over(error, self._stays(connection, error))
-                    if monotonic() >= deadline or self.alone:
-                        raise
+                    self._start_threads()
+                    return
+                except RuntimeError as error:
+                    problem, self._threads_fail = str(error), True
+            if self.inline:
+                return
+            self.inline, self.needs_caller = Inline(self.link, self._reporter, self._requester), True
+        if problem:
+            log.warning("no thread runs, so guarded calls send the client's requests: %s", problem)
+        if self._threads_fail and shared.ticker.trusted_until < inf:
+            self.close(0)  # Some threads run, so callers cannot take over.
 
-    def apply(self, response: Json, streamed: bool) -> None:
-        cluster, pace = response["header"]["cluster_id"], response.get("pace", {})
-        views = response.get("views", ())
-        with self.lock:
-            if replaced := self.cluster not in ("", cluster):
-                for known in self.gates.values():
-                    known.on_new_cluster()
-            self.cluster, self.max_share = cluster, float(pace.get("max_share", 1))
-            if streamed:
-                self.pace, spread = seconds(pace, "report_ms"), seconds(pace, "spread_ms")
-                self.patience = 2 * spread if spread >= _CROWDED_SPREAD else 0
-            for view in views:
-                if gate := self.gates.get(_key(view["name"])):
-                    gate.on_view(view, streamed)
-                    if gate.view.missing and not gate.seen:
-                        gate.register(monotonic())
-        if replaced:
-            log.warning("the cluster was replaced by %s; circuits are registered again", cluster)
-        for view in views:
-            if "error" in view:
-                self.warn("the cluster refuses %s: %s", view["name"], view["error"].get("message"))
+    def _start_threads(self) -> None:
+        self.shared.ticker.start()
+        self._threads.repeat("reporter", self._reporter.step)
+        self._threads.repeat("requester", self._requester.step)
+        self._add_feed()
+        if self.shared.settings.on_connectivity:
+            self._threads.start("connectivity", self._announce_connectivity)
+        self._started_at, self.inline, self.needs_caller = real_time(), None, _process.can_be_terminated()
 
-    def announce(self, name: Json, previous: str, state: str, reason: str | None) -> None:
-        """Without a cluster, the transitions of the local breakers are the events."""
-        for subscription in self.subscriptions if self.alone else ():
-            subscription._offer(name, previous, state, reason)
+    def _add_feed(self) -> None:
+        link, changed = self.link, self._feeds_changed
+        feed = Watcher(link, changed, self._threads) if link.shared.settings.stream else Poller(link, changed)
+        self._threads.repeat("watcher", feed.step)
+        self._feeds.append(feed)
 
-    def close(self, timeout: float = _EXIT_SECONDS) -> bool:
-        if self.pid != os.getpid():
-            return True
-        deadline = monotonic() + timeout
-        atexit.unregister(self.close)
-        flushed = self.reporter.flush(timeout)
-        with self.lock:
-            self.alone = True
-            self.stopped.set()
-            self.reporter.wake.notify_all()
-            self.requester.wake.notify_all()
+    # The connection
+
+    def connected(self, wait: float) -> bool:
+        """Whether all circuits get updates. It waits in the first `wait` seconds of the client."""
+        shared = self.shared
+        self._start()
+        with shared.lock:
+            if self._started_at is not None:
+                self._feeds_changed.wait_for(
+                    lambda: self._offline_at() == inf or shared.nodes.down or shared.alone,
+                    self._started_at + wait - real_time(),
+                )
+            return not shared.alone and (self.inline.connected if self.inline else self._offline_at() == inf)
+
+    def _offline_at(self) -> float:
+        return min(feed.offline_at for feed in self._feeds)
+
+    def _announce_connectivity(self) -> None:
+        shared, announced = self.shared, None
+        while (hook := shared.settings.on_connectivity) and not shared.alone:
+            with shared.lock:
+                left = -shared.wake_time() + self._offline_at()
+                online = left == inf or (announced if left > 0 else False)
+                if online is None or online == announced:
+                    if not shared.alone:
+                        self._feeds_changed.wait(left if 0 < left < inf else None)
+                    continue
+            try:
+                hook(announced := online)
+            except Exception:
+                log.exception("`on_connectivity` failed")
+
+    def _on_down(self) -> None:
+        with self.shared.lock:
             for gate in self.gates.values():
-                gate.offline_at = -inf
-                gate.changed()
-            subscriptions = list(self.subscriptions)
-        for connection in self._threads.values():
-            connection.interrupt()
-        for subscription in subscriptions:
-            subscription.close(deadline - monotonic())
-        for thread in self._threads:
-            thread.join(max(deadline - monotonic(), 0))
+                if gate.waiters:
+                    gate.changed()
+            self.shared.agenda.reporter.notify_all()
+            if real_time() < (self._started_at or 0) + self.shared.settings.acquire_timeout:
+                self._feeds_changed.notify_all()
+
+    def _on_pause(self) -> None:
+        """See "After a suspension of the process" in docs/protocol.md."""
+        for feed in self._feeds:
+            feed.on_pause()
+            for gate in feed.gates:
+                gate.standing.runs.clear()
+                gate.distrust_view()
+        for connection in self.link.connections():
+            connection.end_pause()
+
+    # Reports and the end
+
+    def after_call(self, can_block: bool) -> None:
+        """Reports in the caller, in a process that cannot rely on its threads or on its exit."""
+        shared, began = self.shared, real_time()
+        if shared.pid != os.getpid():
+            return
+        if shared.alone:
+            shared.warn("the client is closed, so the outcomes of further calls are dropped")
+        elif self.inline:
+            if _process.is_uwsgi_master():
+                self._reporter.ask_for_flush()
+            self.inline.work(shared.settings.acquire_timeout)
+        elif can_block and self._in_debt_until - began < _REPORT_BUDGET / _REPORT_SHARE:
+            self.flush(shared.settings.acquire_timeout, patient=False)
+            self._in_debt_until = max(self._in_debt_until, began) + (real_time() - began) / _REPORT_SHARE
+
+    def flush(self, timeout: float, patient: bool = True) -> bool:
+        """Unless it is `patient`, it gives up as soon as no node can be reached."""
+        shared, reporter = self.shared, self._reporter
+        with shared.lock:
+            if shared.alone or not any(gate.watched or self.inline for gate in self.gates.values()):
+                return True
+            for gate in self.gates.values():
+                if not gate.waiters:
+                    gate.permits.give_back(real_time())
+            dropped, number = shared.dropped, reporter.ask_for_flush()
+            if not self.inline:
+                shared.agenda.reporter.wait_for(
+                    lambda: reporter.has_flushed(number) or shared.alone or (not patient and shared.nodes.down),
+                    timeout,
+                )
+        if inline := self.inline:
+            inline.work(timeout, insist=True)
+        return reporter.has_flushed(number) and dropped == shared.dropped
+
+    def close(self, timeout: float, patient: bool = True) -> bool:
+        shared, deadline = self.shared, real_time() + timeout
+        if shared.pid != os.getpid():
+            return True
+        if not patient:  # Each node gets one more attempt.
+            shared.nodes.forget_failures()
+            for connection in self.link.connections():
+                connection.end_pause()
+        flushed = self.flush(timeout, patient)
+        _process.not_at_exit(self._exit)
+        with shared.lock:
+            for gate in self.gates.values():
+                gate.recorder.settle(shared.now())
+            was_alone, shared.alone, self.needs_caller = shared.alone, True, not shared.standalone
+            for condition in (shared.agenda.reporter, shared.agenda.requester, self._feeds_changed):
+                condition.notify_all()
+            for gate in self.gates.values():
+                gate.set_offline_at(-inf)
+            listeners = list(shared.listeners)
+        for connection in self.link.connections():
+            connection.stop()
+        if not was_alone:
+            self._reporter.give_up()
+        for listener in listeners:
+            listener.close(deadline - real_time())
+        shared.ticker.stop(deadline - real_time())
+        self._threads.join(deadline)
         return flushed
 
-    def retire(self) -> None:
-        """Makes circuits look for another runtime. After a fork, a lost thread can own the lock."""
-        self.pid, self.lock = 0, threading.RLock()
+    def _exit(self) -> None:
+        self.close(_EXIT_SECONDS, patient=False)
 
+    def release(self) -> None:
+        """Closes the runtime of a client that is garbage. A finalizer must not wait for that."""
+        shared = self.shared
+        if self._started_at is not None and shared.pid == os.getpid() and not (shared.alone or shared.listeners):
+            with suppress(RuntimeError):
+                _thread.start_new_thread(self.close, (shared.settings.timeout, False))
 
-def _key(name: Json) -> tuple[str | None, str]:
-    return name.get("scope"), name["identifier"]
+    def disown(self) -> None:
+        """Ends the copy of a runtime in the child of a fork. A lost thread can own the lock."""
+        shared = self.shared
+        shared.pid, shared.alone, shared.lock = 0, True, threading.RLock()
+        _process.not_at_exit(self._exit)
+        for connection in self.link.connections():
+            connection.disown()

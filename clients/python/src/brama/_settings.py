@@ -4,6 +4,7 @@ import ipaddress
 import os
 import re
 import ssl
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Literal, NamedTuple, get_args
@@ -14,6 +15,7 @@ from ._errors import ConfigError
 VERSION = "0.8.0"
 File = str | os.PathLike[str]
 OnUnreachable = Literal["local", "allow", "reject"]
+Reasons = Literal["text", "type"]
 _UNITS = {"ms|msec|millis": 0.001, "s|secs?|seconds?": 1, "m|mins?|minutes?": 60}
 
 
@@ -60,6 +62,8 @@ class Settings:
     report_interval: float
     unreachable_after: float
     on_unreachable: OnUnreachable
+    stream: bool
+    on_connectivity: Callable[[bool], object] | None
 
     def check(self) -> None:
         limits = {"timeout": 60, "acquire_timeout": 60, "report_interval": 60, "unreachable_after": 3600}

@@ -6,18 +6,21 @@ import os
 import threading
 from collections import deque
 from collections.abc import Callable
+from contextlib import closing
+from contextvars import Context
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
 from ._errors import ClusterError, log
-from ._transport import Connection, Json, encode
-
-if TYPE_CHECKING:
-    from ._runtime import Runtime
+from ._json import Json, encode, key_of
+from ._process import is_uwsgi_master
+from ._runtime import Runtime
+from ._transport import Connection
 
 _SILENCE_SECONDS = 7
 _MAX_LOCAL_EVENTS = 10_000
+# Longer lists of names would not fit into a URL. The client then chooses the events itself.
+_MAX_NAMES_BYTES = 8000
 _TRANSITIONS = {"open": "circuit_opened", "half_open": "circuit_half_opened", "closed": "circuit_closed"}
 
 
@@ -49,15 +52,18 @@ class Subscription:
 
     def __init__(self, runtime: Runtime, callback: Callable[[Event], object], query: Json) -> None:
         self.error: ClusterError | None = None
-        self._runtime, self._callback, self._query = runtime, callback, query
+        self._link, self._shared, self._callback, self._query = runtime.link, runtime.shared, callback, query
+        self._keys = {key_of(name) for name in query["names"]}
         self._started, self._stopped, self._offered = threading.Event(), threading.Event(), threading.Event()
         self._local: deque[Event] = deque()
-        self._connection = None if runtime.alone else runtime.connection(self._stopped)
-        self._thread = threading.Thread(target=self._run, name="brama-subscription", daemon=True)
-        with runtime.lock:
+        self._connection = None if runtime.shared.alone else runtime.link.connect()
+        if self._connection and is_uwsgi_master():
+            log.warning("a subscription in the master of uWSGI can make workers hang: use `postfork`")
+        self._thread = threading.Thread(target=Context().run, args=[self._run], name="brama-subscription", daemon=True)
+        with self._shared.lock:
             self._thread.start()
-            runtime.subscriptions.add(self)
-        if self._connection and not self._started.wait(runtime.settings.timeout):
+            self._shared.listeners.add(self)
+        if self._connection and not self._started.wait(self._shared.settings.timeout):
             log.warning("the subscription begins when the cluster answers")
         if self.error:
             self.close()
@@ -65,14 +71,14 @@ class Subscription:
 
     def close(self, timeout: float = 5) -> None:
         """Ends the subscription. Waits for at most `timeout` seconds for a running callback."""
-        if self._runtime.pid != os.getpid():
+        if self._shared.pid != os.getpid():
             return
-        with self._runtime.lock:
-            self._runtime.subscriptions.discard(self)
+        with self._shared.lock:
+            self._shared.listeners.discard(self)
         self._stopped.set()
         self._offered.set()
         if self._connection:
-            self._connection.interrupt()
+            self._connection.stop()
         if self._thread is not threading.current_thread():
             self._thread.join(max(timeout, 0))
 
@@ -98,10 +104,11 @@ class Subscription:
             self._offered.set()
 
     def _run(self) -> None:
-        while self._local or not (self._stopped.is_set() or self.error):
+        # With gevent, this loop also exists in the child of a fork.
+        while self._shared.pid and (self._local or not (self._stopped.is_set() or self.error)):
             if self._local:
                 self._deliver(self._local.popleft())
-            elif self._connection:
+            elif self._connection and not self._connection.stopped:
                 try:
                     self._follow(self._connection)
                 except ClusterError as error:
@@ -112,10 +119,12 @@ class Subscription:
 
     def _follow(self, connection: Connection) -> None:
         query = {key: encode(v) if key == "names" else v for key, v in self._query.items() if v}
+        if chooses := len(query.get("names", "")) > _MAX_NAMES_BYTES:
+            del query["names"]
         path = f"/v1/events?{urlencode(query, doseq=True)}"
-        with connection.stream(path, None, self._runtime.attempt_seconds) as messages:
-            connection.allow_silence(_SILENCE_SECONDS)
+        with closing(connection.stream(path, None, self._link.attempt_seconds)) as messages:
             for cursor, message in messages:
+                connection.allow_silence(_SILENCE_SECONDS)
                 if self._stopped.is_set():
                     return
                 if "event" not in message and not message.get("progress", message).get("has_quorum"):
@@ -123,14 +132,16 @@ class Subscription:
                 self._query["from"], connection.failures = f"after:{cursor}", 0
                 self._started.set()
                 if "event" in message:
-                    self._deliver(_event(message["event"], cursor))
+                    event = _event(message["event"], cursor)
+                    if not chooses or (event.scope, event.circuit) in self._keys:
+                        self._deliver(event)
 
     def _recover(self, connection: Connection, error: ClusterError) -> None:
         if error.reason in ("EVENTS_COMPACTED", "CURSOR_FOREIGN"):
             self._query["from"] = "oldest"
             self._deliver(Event("gap", reason=str(error)))
         elif error.temporary:
-            self._runtime.fail_over(connection, error)
+            self._link.fail_over(connection, error)
         else:
             log.error("the subscription has ended: %s", error)
             self.error = error

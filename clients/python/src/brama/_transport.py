@@ -1,92 +1,146 @@
-"""HTTP with the nodes: requests, streams of events, and the choice of the next node."""
+"""HTTP with one node at a time: requests and streams of events."""
 
-import json
+import os
 import selectors
 import socket
 import threading
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException, HTTPResponse
-from random import SystemRandom
-from time import monotonic
+from io import BytesIO
 from typing import Any
 
+from ._clock import real_time
 from ._errors import ClusterError
-from ._settings import Endpoint, Settings
+from ._json import Json, decode, encode
+from ._nodes import Node, Nodes, jitter
+from ._settings import Settings
 
-Json = dict[str, Any]
 _MAX_IDLE_SECONDS = 30
 _MAX_MESSAGE_BYTES = 16 << 20
-jitter = SystemRandom()
+_MAX_HEAD_BYTES = 128 << 10
+_FRAMING = (b"content-length:", b"transfer-encoding:", b"connection:")
+# The ids and the data of server-sent events.
+Messages = Generator[tuple[str, Json], None, None]
 
 
-def encode(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+class _Response(HTTPResponse):
+    """http.client takes `103 Early Hints` for the answer, and refuses more than 100 headers."""
 
-
-def _decode(data: bytes) -> Json:
-    value = json.loads(data, object_pairs_hook=lambda pairs: {k: v for k, v in pairs if v is not None})
-    if not isinstance(value, dict):
-        raise ValueError("the response is no JSON object")
-    return value
+    def begin(self) -> None:
+        stream: Any = self.fp
+        head: list[bytes] = []
+        room = _MAX_HEAD_BYTES
+        while line := stream.readline(room):
+            if not (room := room - len(line)):
+                raise HTTPException("the headers of the response are too long")
+            if not head or line.lower().startswith(_FRAMING):
+                head.append(line)
+            elif line.isspace() and head[0].partition(b" ")[2].startswith(b"1"):
+                head.clear()
+            elif line.isspace():
+                break
+        filtered: Any = BytesIO(b"".join(head))
+        self.fp = filtered
+        try:
+            super().begin()
+        finally:
+            self.fp = stream
 
 
 class Connection:
-    """The connection of one thread. Other threads may only `interrupt` it."""
+    """The connection of one thread. Other threads may only `stop` it and end its pause."""
 
-    def __init__(self, settings: Settings, node: Endpoint, stopped: threading.Event) -> None:
+    def __init__(self, settings: Settings, nodes: Nodes, node: Node) -> None:
         self.node = node
         self.failures = 0
-        self._settings, self._stopped = settings, stopped
+        self.stopped = False
+        self._settings, self._nodes = settings, nodes
+        self._woken = threading.Event()
         self._http: HTTPConnection | None = None
         self._socket: socket.socket | None = None
         self._used = 0.0
         self._token = ""
 
-    def use(self, node: Endpoint) -> None:
+    def use(self, node: Node) -> None:
         if node != self.node:
             self.close()
             self.node = node
 
     def fail_over(self, error: ClusterError, stay: bool = False) -> None:
         """Chooses the next node, and pauses after each round. With `stay`, its node is a round."""
-        nodes = [self.node] if stay else self._settings.endpoints
-        self.use(nodes[(nodes.index(self.node) + 1) % len(nodes)])
+        if not stay:
+            self.use(self._nodes.after(self.node))
         self.failures += 1
-        rounds, rest = divmod(self.failures, len(nodes))
+        rounds, rest = divmod(self.failures, 1 if stay else len(self._nodes.all()))
         if error.status in (401, 403, 404, 501) and not self._reload_token():
-            self._stopped.wait(1)
+            self.pause(1)
         elif rest == 0:
-            self._stopped.wait(min(0.5, 0.01 * 2 ** min(rounds, 6)) * jitter.uniform(0.5, 1))
+            self.pause(min(0.5, 0.01 * 2 ** min(rounds, 6)) * jitter.uniform(0.5, 1))
+
+    def pause(self, seconds: float) -> None:
+        if not self.stopped and self._woken.wait(seconds):
+            self._woken.clear()
+
+    def end_pause(self) -> None:
+        self._woken.set()
 
     def request(self, path: str, body: Json | None, timeout: float) -> Json:
         """Makes one attempt: a POST, or without a body a GET."""
         with self._exchange(path, body, timeout) as response:
-            answer = _decode(response.read(_MAX_MESSAGE_BYTES))
-        self._used = monotonic()
+            answer = decode(response.read(_MAX_MESSAGE_BYTES))
+        self._used = real_time()
         return answer
 
-    @contextmanager
-    def stream(self, path: str, body: Json | None, timeout: float) -> Iterator[Iterator[tuple[str, Json]]]:
-        """Gives the ids and data of server-sent events. Their end is a `ClusterError`."""
+    def stream(self, path: str, body: Json | None, timeout: float) -> Messages:
+        """Follows a stream of events. Its end is a `ClusterError`."""
         with closing(self), self._exchange(path, body, timeout) as response:
-            yield self._events(response)
+            fields: dict[bytes, bytes] = {}
+            while line := response.readline(_MAX_MESSAGE_BYTES):
+                name, _, value = line.partition(b":")
+                if name in (b"id", b"event", b"data"):
+                    fields[name] = value.strip()
+                elif line.isspace() and b"data" in fields:
+                    if fields.get(b"event") == b"problem":
+                        raise self._problem(fields[b"data"], 0)
+                    self._nodes.note(self.node, failed=False)
+                    yield fields.get(b"id", b"").decode(), decode(fields[b"data"])
+                    fields = {}
+        raise ClusterError(f"{self.node}: the stream has ended")
 
     def allow_silence(self, seconds: float) -> None:
-        if self._socket:
-            self._socket.settimeout(seconds)
-
-    def interrupt(self) -> None:
         if sock := self._socket:
-            # SSLSocket.shutdown would take the TLS state from the thread that reads.
-            with suppress(OSError):
-                socket.socket.shutdown(sock, socket.SHUT_RDWR)
+            sock.settimeout(seconds)
+
+    def stop(self) -> None:
+        """Ends what the connection does now, and all later attempts."""
+        self.stopped = True
+        self.end_pause()
+        self._shut_down()
+
+    def disown(self) -> None:
+        """`stop` for the child of a fork, whose parent goes on with the socket.
+
+        Greenlets survive a fork. So the descriptor gets a dead socket, which they can use and close.
+        """
+        self.stopped = True
+        if self._socket and (descriptor := self._socket.fileno()) >= 0:
+            with suppress(OSError), socket.socket(socket.AF_UNIX) as dead:
+                dead.setblocking(False)
+                os.dup2(dead.fileno(), descriptor, inheritable=False)
 
     def close(self) -> None:
-        self.interrupt()  # A forked child can have a copy of the socket.
-        if self._http:
-            self._http.close()
+        self._shut_down()  # A child that was forked without Python's hooks has a copy of the socket.
+        for part in (self._http, self._socket):
+            if part:
+                part.close()
         self._http = self._socket = None
+
+    def _shut_down(self) -> None:
+        if sock := self._socket:
+            with suppress(OSError):
+                # SSLSocket.shutdown would take the TLS state from the thread that reads.
+                socket.socket.shutdown(sock, socket.SHUT_RDWR)
 
     def _reload_token(self) -> bool:
         previous = self._token
@@ -95,7 +149,7 @@ class Connection:
         return self._token != previous
 
     def _connect(self, timeout: float) -> HTTPConnection:
-        if self._http and self._http.sock and monotonic() < self._used + _MAX_IDLE_SECONDS:
+        if self._http and self._http.sock and real_time() < self._used + _MAX_IDLE_SECONDS:
             with selectors.DefaultSelector() as selector:
                 selector.register(self._http.sock, selectors.EVENT_READ)
                 if not selector.select(0):  # An idle connection is readable after its end.
@@ -103,16 +157,27 @@ class Connection:
                     return self._http
         self.close()
         self._reload_token()
-        http = self._http = HTTPConnection(self.node.host, self.node.port, timeout)
-        http.connect()
-        if self.node.tls:
-            http.sock = self._settings.read_tls().wrap_socket(http.sock, server_hostname=self.node.host)
-        self._socket = http.sock
+        endpoint, address = self.node = self._nodes.resolve(self.node)
+        assert address, "a resolved node has an address"
+        sock = self._socket = socket.socket(address[0])
+        if self.stopped:
+            raise ConnectionAbortedError("the client is closed")
+        sock.settimeout(timeout)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        sock.connect(address[1])
+        if endpoint.tls:
+            sock = self._socket = self._settings.read_tls().wrap_socket(
+                sock, server_hostname=endpoint.host, do_handshake_on_connect=False
+            )
+            sock.do_handshake()
+        http = self._http = HTTPConnection(endpoint.host, endpoint.port, timeout)
+        # A connection that http.client opens by itself would have no TLS.
+        http.sock, http.auto_open, http.response_class = sock, False, _Response
         return http
 
     @contextmanager
     def _exchange(self, path: str, body: Json | None, timeout: float) -> Iterator[HTTPResponse]:
-        reason = "NOT_CONNECTED"
+        reason, answered = "NOT_CONNECTED", False
         try:
             http = self._connect(timeout)
             reason = "OUTCOME_UNKNOWN"
@@ -121,29 +186,24 @@ class Connection:
                 headers["Authorization"] = f"Bearer {self._token}"
             http.request("POST" if body else "GET", path, encode(body) if body else None, headers)
             with http.getresponse() as response:
+                answered = True
+                self._nodes.note(self.node, failed=False)
                 if response.status != 200:
                     raise self._problem(response.read(_MAX_MESSAGE_BYTES), response.status)
                 yield response
         except (OSError, HTTPException, ValueError) as error:
             self.close()
+            if not (answered or self.stopped):
+                self._nodes.note(self.node, failed=not isinstance(error, TimeoutError))
             raise ClusterError(f"{self.node}: {error}", reason) from error
-
-    def _events(self, response: HTTPResponse) -> Iterator[tuple[str, Json]]:
-        fields: dict[bytes, bytes] = {}
-        while line := response.readline(_MAX_MESSAGE_BYTES):
-            name, _, value = line.partition(b":")
-            if name in (b"id", b"event", b"data"):
-                fields[name] = value.strip()
-            elif line.isspace() and b"data" in fields:
-                if fields.get(b"event") == b"problem":
-                    raise self._problem(fields[b"data"], 0)
-                yield fields.get(b"id", b"").decode(), _decode(fields[b"data"])
-                fields = {}
-        raise ClusterError(f"{self.node}: the stream has ended")
 
     def _problem(self, data: bytes, status: int) -> ClusterError:
         problem: Json = {"detail": f"HTTP status {status}", "reason": "", "status": status}
-        with suppress(ValueError):  # The errors of proxies are no JSON.
-            problem |= _decode(data)
+        try:
+            problem |= decode(data)
+        except ValueError:  # Proxies answer without JSON, and so does a node that wants TLS.
+            text = data[:200].decode(errors="replace").strip().partition("\n")[0].strip()
+            if text and text.isprintable() and not text.startswith("<"):
+                problem["detail"] += f": {text}"
         message = f"{self.node}: {problem['detail']}"
         return ClusterError(message, str(problem["reason"]), status or int(problem["status"]))

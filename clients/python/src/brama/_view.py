@@ -5,7 +5,7 @@ Durations become seconds or times of the monotonic clock. "Never" and "off" beco
 
 from math import inf
 
-from ._transport import Json
+from ._json import Json
 
 
 def seconds(message: Json, field: str, default: float = 0) -> float:
@@ -47,10 +47,14 @@ class View:
         self.reason: str | None = view.get("reason")
         self.retry_at = now + seconds(view, "retry_after_ms", inf)
         self.mode_until = now + seconds(view["mode"], "remaining_ms", inf) if "mode" in view else 0
-        ramp = view.get("ramp", {})
+        # With `shedding`, a ramp says the same to older clients.
+        ramp = {} if "shedding" in view else view.get("ramp", {})
         self.ramp_from = now - seconds(ramp, "elapsed_ms")
         self.ramp_until = self.ramp_from + seconds(ramp, "total_ms")
         self.ramp_min = float(ramp.get("min", 0))
+        shedding = view.get("shedding")
+        self.shed_share = float(shedding.get("share", 0)) if shedding is not None else None
+        self.shed_reason: str | None = (shedding or {}).get("reason")
         self.slow = seconds(view, "slow_ms")
         self.hold_after = int(view.get("hold_after", 0)) or inf
         classes = view.get("classes", {}).items()
@@ -59,6 +63,8 @@ class View:
         self.offline = OfflineRules(view.get("offline", {}))
 
     def admitted_share(self, now: float) -> float:
+        if self.shed_share is not None:
+            return self.shed_share
         if now >= self.ramp_until:
             return 1
         return max(self.ramp_min, (now - self.ramp_from) / (self.ramp_until - self.ramp_from))

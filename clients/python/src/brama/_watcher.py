@@ -1,136 +1,182 @@
-"""The thread that keeps the views of up to 1,000 circuits current: "Watch" in docs/protocol.md."""
+"""The feed that follows a stream: "Watch" in docs/protocol.md.
 
-from __future__ import annotations
+Its own thread opens streams. Each stream that works gets a reader, and only then the old one ends.
+"""
 
 import threading
+from contextlib import closing
 from math import inf
-from time import monotonic
-from typing import TYPE_CHECKING
 
-from ._errors import ClusterError, log
+from ._clock import real_time
+from ._errors import ClusterError
+from ._feed import Feed
 from ._gate import Gate
-from ._transport import Connection, jitter
+from ._link import Link
+from ._nodes import Node, jitter
+from ._threads import Threads
+from ._transport import Connection
 from ._view import seconds
 
-if TYPE_CHECKING:
-    from ._runtime import Runtime
-
-MAX_CIRCUITS = 1000
 _NO_QUORUM_SECONDS = 0.5
 # A new stream names all circuits again. So a stream lasts at least this long for each of them.
 _SECONDS_PER_CIRCUIT = 0.002
 
 
-class Watcher:
-    def __init__(self, runtime: Runtime) -> None:
-        self.gates: list[Gate] = []
-        # Infinite while there is a stream.
-        self.offline_at = monotonic() + runtime.settings.unreachable_after
-        self._runtime = runtime
-        self._current: Connection | None = None
-        self._interrupted = self._warned = False
-        self._timer: threading.Timer | None = None
-        self._reopen_at = self._expected_at = self._spread = 0.0
+class Stream:
+    """One attempt to watch. Needs the lock of the client for its creation."""
 
-    def add(self, gate: Gate) -> None:
-        """Needs the lock of the runtime."""
-        self.gates.append(gate)
-        gate.offline_at = self.offline_at
-        self._plan_reopening()
+    def __init__(self, link: Link, node: Node, gates: list[Gate]) -> None:
+        self.connection, self.size = link.connect(node), len(gates)
+        self.spread = self.expected_at = 0.0
+        self._link = link
+        circuits = [
+            {
+                "name": gate.name,
+                "seen": gate.registration.seen,
+                "tag": gate.standing.view.tag if gate.standing.streamed else "",
+            }
+            for gate in gates
+        ]
+        request = link.envelope() | {"circuits": circuits}
+        self._messages = self.connection.stream("/v1/client/watch", request, link.attempt_seconds)
 
-    def _plan_reopening(self) -> None:
-        if self._current and not self._timer:
-            self._timer = threading.Timer(self._reopen_at - monotonic(), self._interrupt)
-            self._timer.daemon = True
-            self._timer.start()
+    def read(self) -> None:
+        """Applies messages until the views are complete. Raises `ClusterError` at the end."""
+        try:
+            self._read()
+        except (LookupError, TypeError, AttributeError, ValueError, OSError) as error:
+            raise ClusterError(f"{self.connection.node}: invalid message: {error!r}") from error
 
-    def _interrupt(self) -> None:
-        with self._runtime.lock:
-            if self._current:
-                self._interrupted = True
-                self._current.interrupt()
+    def close(self) -> None:
+        self._messages.close()
+
+    def _read(self) -> None:
+        connection, shared, leave_at = self.connection, self._link.shared, inf
+        for _, message in self._messages:
+            with shared.lock:
+                now = shared.wake_time()
+            if connection.stopped:
+                break
+            if not message.get("has_quorum"):
+                leave_at = min(leave_at, now + _NO_QUORUM_SECONDS + shared.patience)
+                if now >= leave_at or not self.expected_at or message.get("views"):
+                    raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
+                connection.allow_silence(leave_at - now)
+                continue
+            pace = message.get("pace", {})
+            heartbeat, self.spread = seconds(pace, "heartbeat_ms") or 1, seconds(pace, "spread_ms")
+            leave_at, self.expected_at = inf, now + heartbeat
+            connection.allow_silence(2 * heartbeat + self.spread)
+            self._link.apply(message, streamed=True)
+            if not message.get("more"):
+                return
+        raise ClusterError(f"{connection.node}: the stream is closed")
+
+
+class Watcher(Feed):
+    def __init__(self, link: Link, changed: threading.Condition, threads: Threads) -> None:
+        super().__init__(link, changed)
+        self._threads = threads
+        self._current: Stream | None = None
+        # Why the last stream has ended, and the delay before the next one.
+        self._loss: tuple[ClusterError, float] | None = None
+        self._reopen_at = self._go_home_at = 0.0
+
+    def on_pause(self) -> None:
+        """The messages that have waited in the socket are out of date."""
+        super().on_pause()
+        if stream := self._current:
+            self._current, self._link.streaming = None, False
+            stream.connection.stop()
+            self._changed.notify_all()
 
     def step(self, connection: Connection) -> None:
-        lost = None
+        """`connection` only keeps the node for the next stream, and the pauses between attempts."""
+        link, shared = self._link, self._shared
+        with shared.lock:
+            while not shared.alone and (wait := self._next_stream_at() - real_time()) > 0:
+                self._changed.wait(min(wait, 60))
+            if shared.alone:
+                return
+            loss, self._loss = self._loss, None
+            goes_home = self._current is not None and self._current.size == len(self.gates)
+            if goes_home:
+                self._go_home_at = real_time() + jitter.uniform(5, 30)
+            stream = Stream(link, shared.nodes.all()[0] if goes_home else connection.node, self.gates)
+        if loss:
+            self.log_state(loss[0])
+            connection.pause(loss[1])
+            link.fail_over(connection, loss[0])
+            return
         try:
-            self._follow(connection)
+            stream.read()
         except ClusterError as error:
-            lost = error
-        except (LookupError, TypeError, AttributeError) as error:
-            lost = ClusterError(f"{connection.node}: invalid message: {error!r}")
-        with self._runtime.lock:
-            interrupted, self._interrupted, self._current = self._interrupted, False, None
-            if self._timer:
-                self._timer.cancel()
-                self._timer = None
-        if lost and not interrupted and not self._runtime.alone:
-            self._leave(connection, lost)
+            stream.close()
+            if not goes_home:
+                connection.node = stream.connection.node
+                self._on_refusal(error)
+                link.fail_over(connection, error)
+            return
+        connection.node = stream.connection.node
+        self._adopt(stream, connection)
 
-    def _follow(self, connection: Connection) -> None:
-        """Follows one stream. Its loss and its interruption raise `ClusterError`."""
-        runtime, home = self._runtime, self._runtime.settings.endpoints[0]
-        with runtime.lock:
-            circuits = [
-                {"name": gate.name, "seen": gate.seen, "tag": gate.view.tag if gate.streamed else ""}
-                for gate in self.gates
-            ]
-        leave_at, go_home_at = inf, monotonic() + jitter.uniform(5, 30)
-        request = runtime.envelope() | {"circuits": circuits}
-        with connection.stream("/v1/client/watch", request, runtime.attempt_seconds) as messages:
-            for _, message in messages:
-                now = monotonic()
-                if not message.get("has_quorum"):
-                    leave_at = min(leave_at, now + _NO_QUORUM_SECONDS + runtime.patience)
-                    if now >= leave_at or not self._current or message.get("views"):
-                        raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
-                    connection.allow_silence(leave_at - now)
-                    continue
-                pace = message.get("pace", {})
-                heartbeat, self._spread = seconds(pace, "heartbeat_ms") or 1, seconds(pace, "spread_ms")
-                leave_at, self._expected_at = inf, now + heartbeat
-                connection.allow_silence(2 * heartbeat + self._spread)
-                runtime.apply(message, streamed=True)
-                if message.get("more"):
-                    continue
-                if self._warned:
-                    self._warned = False
-                    log.info("the cluster decides again, through %s", connection.node)
-                with runtime.lock:
-                    if self._current:
-                        connection.failures = 0
-                    else:
-                        self._current, runtime.node, runtime.streaming = connection, connection.node, True
-                        self._reopen_at = now + len(circuits) * _SECONDS_PER_CIRCUIT
-                    self._set_offline_at(inf)
-                    if runtime.alone:
-                        return
-                    if len(circuits) < len(self.gates):
-                        self._plan_reopening()
-                if self._spread and now >= go_home_at and connection.node != home:
-                    self._spread = 0
-                    break
-        connection.use(home)
+    def _next_stream_at(self) -> float:
+        if not (stream := self._current):
+            return -inf
+        if stream.size < len(self.gates):
+            return self._reopen_at
+        return self._go_home_at if stream.connection.node != self._shared.nodes.all()[0] else inf
 
-    def _leave(self, connection: Connection, error: ClusterError) -> None:
-        runtime, delay = self._runtime, jitter.uniform(0.5, 2) * self._spread
-        with runtime.lock:
-            lost_at = min(monotonic(), self._expected_at)
-            runtime.streaming = False
-            if runtime.patience:
-                runtime.reconnect_at = monotonic() + delay
-            if self.offline_at == inf:
-                self._set_offline_at(lost_at + runtime.settings.unreachable_after + runtime.patience)
-        if monotonic() >= self.offline_at and not self._warned:
-            self._warned = True
-            log.warning("deciding without the cluster (%s): %s", runtime.settings.on_unreachable, error)
-        runtime.stopped.wait(delay)
-        self._spread = 0
-        runtime.fail_over(connection, error)
+    def _on_refusal(self, error: ClusterError) -> None:
+        with self._shared.lock:
+            at = real_time() + self._shared.settings.unreachable_after
+            for gate in self.gates[self._current.size :] if self._current else ():
+                gate.set_offline_at(min(at, gate.standing.offline_at))
+        self.log_state(error)
 
-    def _set_offline_at(self, at: float) -> None:
-        if at != self.offline_at and not self._runtime.alone:
-            self.offline_at = at
+    def _adopt(self, stream: Stream, planner: Connection) -> None:
+        with self._shared.lock:
+            if self._shared.alone:
+                stream.close()
+                return
+            self._threads.start("stream", lambda: self._follow(stream, planner))
+            if self._current:
+                self._current.connection.stop()
+            self._current, self._loss = stream, None
+            self._link.node, self._link.streaming = stream.connection.node, True
+            self._reopen_at = real_time() + stream.size * _SECONDS_PER_CIRCUIT
+            self._go_home_at = inf
+            self._plan_return(stream)
+            self._set_offline_at(inf)
             for gate in self.gates:
-                gate.offline_at = at
-                gate.streamed &= at == inf
-                gate.changed()
+                gate.set_offline_at(inf)
+        self.log_state(None)
+
+    def _plan_return(self, stream: Stream) -> None:
+        if not stream.spread:
+            self._go_home_at = inf
+        elif self._go_home_at == inf:
+            self._go_home_at = real_time() + jitter.uniform(5, 30)
+            self._changed.notify_all()
+
+    def _follow(self, stream: Stream, planner: Connection) -> None:
+        link, shared = self._link, self._shared
+        try:
+            with closing(stream):
+                while True:
+                    stream.read()
+                    with shared.lock:
+                        if self._current is stream:
+                            planner.failures = 0
+                            self._plan_return(stream)
+        except ClusterError as error:
+            with shared.lock:
+                now = shared.wake_time()
+                if self._current is not stream or shared.alone:
+                    return
+                delay = jitter.uniform(0.5, 2) * stream.spread
+                self._current, self._loss, link.streaming = None, (error, delay), False
+                if shared.patience:
+                    link.reconnect_at = now + delay
+                self._on_loss(min(now, stream.expected_at))
+                self._changed.notify_all()

@@ -1,14 +1,17 @@
 """Guards the requests of an `httpx.Client` or `httpx.AsyncClient`."""
 
 from collections.abc import Callable
+from typing import TypeVar
 
 import httpx
 
-from ._circuit import Call, Circuit
+from ._circuit import Circuit
 from ._errors import Rejected
-from ._failure import is_failure_status, parse_retry_after
+from ._failure import is_failure_status
+from ._httpx import Guard, wrap_transports
 
 Circuits = Circuit | Callable[[httpx.Request], Circuit]
+_Client = TypeVar("_Client", bound=httpx.Client | httpx.AsyncClient)
 
 
 class RequestRejected(Rejected, httpx.TransportError):
@@ -17,12 +20,20 @@ class RequestRejected(Rejected, httpx.TransportError):
     _request = None
 
 
+def guard(client: _Client, circuit: Circuits, *, is_failure: Callable[[int], bool] = is_failure_status) -> _Client:
+    """Puts a `Transport` around all transports of `client`, also of its proxies, and returns it."""
+    kind = AsyncTransport if isinstance(client, httpx.AsyncClient) else Transport
+    wrap_transports(client, lambda transport: kind(circuit, transport, is_failure=is_failure))
+    return client
+
+
 class Transport(httpx.BaseTransport):
     """Sends requests through `transport` if the circuit admits them. Else raises `RequestRejected`.
 
     `circuit` can be a function of the request. Exceptions are failures, and so are the statuses for
-    which `is_failure` holds: 429, and 500 and above. Such responses are still returned. The call
-    ends with the headers of the response.
+    which `is_failure` holds: 429, and 500 and above. Such responses are still returned. Other calls
+    end with the body of the response. Prefer `guard`: a client that is given a transport ignores
+    the proxies of the environment, and its `proxy` passes the transport by.
     """
 
     def __init__(
@@ -32,22 +43,19 @@ class Transport(httpx.BaseTransport):
         *,
         is_failure: Callable[[int], bool] = is_failure_status,
     ) -> None:
-        self._circuit, self._is_failure = circuit, is_failure
-        self._transport = transport or httpx.HTTPTransport()
+        self._guard = Guard(circuit, transport, is_failure)
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
-        try:
-            with _guard(self._circuit, request) as call:
-                return _judge(call, self._transport.handle_request(request), self._is_failure)
-        except Rejected as rejected:
-            raise RequestRejected(*rejected.args) from None
+        response: httpx.Response = self._guard.send(request)
+        return response
 
     def close(self) -> None:
-        self._transport.close()
+        for transport in self._guard.transports():
+            transport.close()
 
 
 class AsyncTransport(httpx.AsyncBaseTransport):
-    """`Transport` for asyncio."""
+    """`Transport` for asyncio and trio."""
 
     def __init__(
         self,
@@ -56,26 +64,12 @@ class AsyncTransport(httpx.AsyncBaseTransport):
         *,
         is_failure: Callable[[int], bool] = is_failure_status,
     ) -> None:
-        self._circuit, self._is_failure = circuit, is_failure
-        self._transport = transport or httpx.AsyncHTTPTransport()
+        self._guard = Guard(circuit, transport, is_failure)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
-        try:
-            async with _guard(self._circuit, request) as call:
-                return _judge(call, await self._transport.handle_async_request(request), self._is_failure)
-        except Rejected as rejected:
-            raise RequestRejected(*rejected.args) from None
+        response: httpx.Response = await self._guard.send_async(request)
+        return response
 
     async def aclose(self) -> None:
-        await self._transport.aclose()
-
-
-def _guard(circuit: Circuits, request: httpx.Request) -> Call:
-    return (circuit if isinstance(circuit, Circuit) else circuit(request)).guard()
-
-
-def _judge(call: Call, response: httpx.Response, is_failure: Callable[[int], bool]) -> httpx.Response:
-    if is_failure(status := response.status_code):
-        retry_after = parse_retry_after(response.headers.get("Retry-After"))
-        call.fail(f"HTTP status {status}", error_class=str(status), retry_after=retry_after)
-    return response
+        for transport in self._guard.transports():
+            await transport.aclose()

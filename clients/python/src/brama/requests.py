@@ -1,14 +1,18 @@
 """Guards the requests of a `requests.Session`."""
 
-from collections.abc import Callable
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import Any, cast
+from weakref import ref
 
 import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 
 from ._circuit import Circuit
+from ._decorator import run_part
 from ._errors import Rejected
-from ._failure import is_failure_status, parse_retry_after
+from ._failure import is_failure_status
+from ._http import Upload, judge_headers
+from ._later import Owner
 
 
 class RequestRejected(Rejected, requests.ConnectionError):
@@ -22,7 +26,8 @@ class Adapter(BaseAdapter):
     """Sends requests through `adapter`, if the circuit admits them. Else raises `RequestRejected`.
 
     `circuit` can be a function of the request. Exceptions are failures, and so are the statuses for
-    which `is_failure` holds: 429, and 500 and above. Such responses are still returned.
+    which `is_failure` holds: 429, and 500 and above. Such responses are still returned. Other calls
+    end with the body of the response, or with its headers if the request has `stream=True`.
     """
 
     def __init__(
@@ -39,19 +44,45 @@ class Adapter(BaseAdapter):
         self, request: requests.PreparedRequest, stream: bool = False, *args: Any, **kwargs: Any
     ) -> requests.Response:
         circuit = self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request)
+        attempt, body = circuit._begin(), request.body
         try:
-            with circuit.guard() as call:
-                response = self._adapter.send(request, stream, *args, **kwargs)
-                if self._is_failure(status := response.status_code):
-                    retry_after = parse_retry_after(response.headers.get("Retry-After"))
-                    call.fail(f"HTTP status {status}", error_class=str(status), retry_after=retry_after)
-                elif not stream:
-                    _ = response.content  # A body that breaks off is a failure, too.
-                return response
+            if not attempt.admit_at_once():
+                attempt.wait()
+            if hasattr(body, "read") or isinstance(body, Iterator):
+                request.body = cast(Any, Upload(attempt, body))
+            response: requests.Response = run_part(
+                attempt, lambda: self._adapter.send(request, stream, *args, **kwargs)
+            )
         except Rejected as rejected:
             error = RequestRejected(*rejected.args)
             error.request = request
             raise error from None
+        finally:
+            request.body = body
+        owner = Owner(attempt, "successes")
+        # Authentication repeats a request through this.
+        response.connection = cast(Any, self)
+        judge_headers(attempt, request, response, self._is_failure)
+        if stream or response._content is not False:
+            attempt.succeed()
+        elif not attempt.ended:
+            _end_with_the_body(owner, response)
+        return response
 
     def close(self) -> None:
         self._adapter.close()
+
+
+def _end_with_the_body(owner: Owner, response: requests.Response) -> None:
+    """The session reads the body after it has measured `elapsed`, through `iter_content`."""
+    weak = ref(response)
+
+    def iter_content(*args: Any, **kwargs: Any) -> Iterator[Any]:
+        target = cast(requests.Response, weak())
+        vars(target).pop("iter_content", None)
+        chunks = target.iter_content(*args, **kwargs)
+        while (chunk := run_part(owner.attempt, lambda: next(chunks, None))) is not None:
+            yield chunk
+        owner.attempt.succeed()
+
+    vars(response)["iter_content"] = iter_content

@@ -1,0 +1,47 @@
+"""The work that circuits ask of the threads. All methods need the lock of the client."""
+
+import os
+import threading
+from math import inf
+
+from ._json import Key
+from ._nodes import jitter
+
+
+class Agenda:
+    def __init__(self, lock: threading.RLock, regular_at: float) -> None:
+        self.reporter, self.requester = threading.Condition(lock), threading.Condition(lock)
+        # The circuits to report. The value says whether the report is a regular one.
+        self.due: dict[Key, bool] = {}
+        self.can_wait = True
+        self.regular_at = regular_at
+        # When the reporter must call `Gate.check`.
+        self.checks: dict[Key, float] = {}
+        # The circuits that need a view, and those that need the permit with this id.
+        self.views: dict[Key, None] = {}
+        self.permits: dict[Key, str] = {}
+
+    def hurry(self, key: Key, can_wait: bool = False, regular: bool = False) -> None:
+        if not self.due or (self.can_wait and not can_wait):
+            self.reporter.notify_all()
+        self.due[key] = regular or self.due.get(key, False)
+        self.can_wait &= can_wait
+
+    def report_within(self, seconds: float, now: float) -> None:
+        if now + seconds < self.regular_at:
+            self.regular_at = now + jitter.random() * seconds
+            self.reporter.notify_all()
+
+    def check(self, key: Key, at: float) -> None:
+        if at < self.checks.get(key, inf):
+            self.checks[key] = at
+            self.reporter.notify_all()
+
+    def fetch_view(self, key: Key) -> None:
+        self.views[key] = None
+        self.requester.notify()
+
+    def acquire(self, key: Key) -> None:
+        if key not in self.permits:
+            self.permits[key] = os.urandom(16).hex()
+            self.requester.notify()

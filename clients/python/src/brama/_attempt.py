@@ -1,0 +1,184 @@
+"""One guarded call, from its admission to its outcome. All ways to guard a call use it."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from math import inf
+
+from ._errors import CallTimeout, Rejected, log
+from ._gate import Gate, Patience
+from ._loops import (
+    AsyncWakeup,
+    Wakeup,
+    asyncio_loop,
+    cancel_after,
+    in_event_loop,
+    interrupt_after,
+    visible_deadline,
+)
+from ._outcomes import Kind
+from ._reason import Failure
+from ._rules import Outcome, Rules
+from ._runtime import Runtime
+from ._shared import Shared
+from ._ticket import Running, Ticket
+
+# The shares of a deadline for which a call waits.
+_VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
+_OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
+_UNLIMITED = nullcontext()
+# The probes inside which the current code runs.
+_probes: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_probes", default=())
+
+
+def view_seconds(shared: Shared) -> float:
+    """How long a caller waits for a view. In an event loop, it can have a deadline that we miss."""
+    settings = shared.settings
+    hurried = settings.on_unreachable != "reject" and in_event_loop()
+    return settings.acquire_timeout * (_VIEW_SHARE if hurried else 1)
+
+
+def patience_of(gate: Gate, deadline: float, now: float) -> Patience:
+    """For a call that has `deadline` seconds, or infinity."""
+    limit = gate.shared.settings.acquire_timeout
+    until, permit_until = now + min(limit, deadline * _VIEW_SHARE), now + min(limit, deadline * _PERMIT_SHARE)
+    return Patience(until, permit_until, limit if deadline < inf else view_seconds(gate.shared))
+
+
+@contextmanager
+def waiting(gate: Gate, wakeup: Wakeup | AsyncWakeup) -> Iterator[None]:
+    """Each change of the circuit ends a wait of `wakeup` in the block."""
+    try:
+        with gate.shared.lock:
+            gate.waiters.add(wakeup.wake)
+        yield
+    finally:
+        with gate.shared.lock:
+            gate.waiters.discard(wakeup.wake)
+
+
+class Attempt(Running):
+    """Admit it once. Then end it; only its first end counts."""
+
+    ended = False
+    _is_async = False
+    _patience: Patience | None = None
+
+    def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
+        self._circuit, self._runtime, self.gate, self.rules = circuit, runtime, gate, rules
+        self.timeout = rules.timeout
+
+    # Admission. Each of these raises `Rejected`.
+
+    def admit_at_once(self) -> bool:
+        """Returns false if the call must wait."""
+        gate = self.gate
+        now = self.began = gate.shared.now()
+        if (ticket := gate.fast) and now < gate.shared.ticker.trusted_until and not self.timeout:
+            self.ticket = ticket
+            if gate.standing.view.slow:
+                self._start_timers()
+            return True
+        if any(probe.gate is gate and not probe.ended for probe in _probes.get()):
+            return True
+        if not gate.watched:
+            self._runtime.watch(gate)
+        self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
+        return self._decide(first=True) is None
+
+    def wait(self) -> None:
+        """Admits a call that `admit_at_once` has not."""
+        with waiting(self.gate, wakeup := Wakeup()):
+            while (seconds := self._decide()) is not None:
+                wakeup.wait(seconds)
+
+    async def wait_async(self) -> None:
+        with waiting(self.gate, wakeup := AsyncWakeup()):
+            while (seconds := self._decide()) is not None:
+                await wakeup.wait(seconds)
+
+    def _decide(self, first: bool = False) -> float | None:
+        """Admits the call, or returns the seconds for which it waits for a change."""
+        gate, inline = self.gate, self._runtime.inline
+        assert self._patience, "`admit_at_once` comes first"
+        try:
+            answer = gate.decide(self._patience)
+            if inline and not first and not isinstance(answer, Ticket):
+                inline.work(answer - gate.shared.now())
+                answer = gate.decide(self._patience)
+        except Rejected:
+            self.ended = True
+            self._finish("rejected")
+            raise
+        now = gate.shared.now()
+        if not isinstance(answer, Ticket):
+            return max(answer - now, 0)
+        self.ticket, self.waited, self.began = answer, now - self.began, now
+        if self.timeout or gate.standing.view.slow:
+            self._start_timers()
+        return None
+
+    def _start_timers(self) -> None:
+        self.slow_at = self.began + (self.gate.standing.view.slow or inf)
+        # What can be cancelled fails by `limit`, with an exception for its caller.
+        self.fail_at = self.began + (inf if self._is_async else self.timeout or inf)
+        if min(self.slow_at, self.fail_at) < inf:
+            with self.gate.shared.lock:
+                self.gate.timers.add(self)
+
+    # While it runs
+
+    def join_task(self) -> None:
+        """Says that the current task makes the call."""
+        self._is_async = True
+        if loop := asyncio_loop():
+            self.loop, self.task = self.gate.shared.ticker.of_loop(loop), id(sys.modules["asyncio"].current_task())
+
+    def enter(self) -> None:
+        """Until `leave`, calls of the same circuit in this context share the permit of a probe."""
+        if self.ticket.probe:
+            _probes.set((*(probe for probe in _probes.get() if not probe.ended), self))
+
+    def leave(self) -> None:
+        if self.ticket.probe:
+            _probes.set(tuple(probe for probe in _probes.get() if probe is not self))
+
+    def limit(self, awaits: bool) -> AbstractContextManager[None]:
+        """Raises `CallTimeout` in its block when the call passes its `timeout`, if that is possible."""
+        if not self.timeout:
+            return _UNLIMITED
+        left = max(self.timeout - self.duration(), 0)
+        error = CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
+        return (cancel_after if awaits else interrupt_after)(left, error)
+
+    def duration(self) -> float:
+        return self.gate.shared.now() - self.began
+
+    # The end
+
+    def succeed(self) -> None:
+        if not self.ended:
+            self.ended = True
+            self.gate.succeed(self)
+            if self.rules.on_call or self._runtime.needs_caller:
+                self._finish(_OUTCOMES.get(self.counted, "ignored"))
+
+    def raised(self, error: BaseException) -> None:
+        if not self.ended:
+            self.end(*self.rules.judge(error, self.duration()))
+
+    def end(self, kind: Kind, failure: Failure | None = None) -> None:
+        if not self.ended:
+            self.ended = True
+            self.gate.end(self, kind, failure, self.gate.shared.random())
+            self._finish(_OUTCOMES.get(self.counted, "ignored"))
+
+    def _finish(self, outcome: Outcome) -> None:
+        if hook := self.rules.on_call:
+            try:
+                hook(self._circuit, outcome, 0.0 if outcome == "rejected" else self.duration())
+            except Exception:
+                log.exception("`on_call` failed")
+        if self._runtime.needs_caller:
+            self._runtime.after_call(can_block=not self._is_async)

@@ -1,0 +1,15 @@
+"""The clocks, in seconds. Tools such as freezegun replace `time.monotonic` in all modules."""
+
+import time
+from functools import partial
+
+# Deadlines of the network must pass, also while the time of a test stands still.
+if hasattr(time, "clock_gettime"):
+    real_time = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+else:
+    real_time = partial(time.monotonic)
+
+
+def program_time() -> float:
+    """The clock of a standalone client. A test can move it, to let an open circuit expire."""
+    return time.monotonic()

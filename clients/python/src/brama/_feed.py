@@ -1,0 +1,80 @@
+"""Keeps the views of up to 1,000 circuits current, and knows whether that works."""
+
+import threading
+from abc import ABC, abstractmethod
+from math import inf
+
+from ._clock import real_time
+from ._errors import ClusterError, log
+from ._gate import Gate
+from ._link import Link
+from ._transport import Connection
+
+MAX_CIRCUITS = 1000
+POLL_SECONDS = 1
+
+
+class Feed(ABC):
+    """All methods but `step` and `log_state` need the lock of the client."""
+
+    def __init__(self, link: Link, changed: threading.Condition) -> None:
+        self.gates: list[Gate] = []
+        # Infinite while updates come.
+        self.offline_at = real_time() + link.shared.settings.unreachable_after
+        self._link, self._shared, self._changed = link, link.shared, changed
+        self._warned = False
+
+    @abstractmethod
+    def step(self, connection: Connection) -> None:
+        """The work of its thread."""
+
+    def add(self, gate: Gate) -> None:
+        self.gates.append(gate)
+        gate.set_offline_at(self.offline_at)
+        self._changed.notify_all()
+
+    def on_pause(self) -> None:
+        """After a suspension of the process, the cluster gets its time again."""
+        self._set_offline_at(real_time() + self._shared.settings.unreachable_after)
+
+    def _set_offline_at(self, at: float) -> None:
+        if at != self.offline_at and not self._shared.alone:
+            self.offline_at = at
+            for gate in self.gates:
+                gate.set_offline_at(at)
+            self._changed.notify_all()
+
+    def _on_loss(self, lost_at: float) -> None:
+        if self.offline_at == inf:
+            self._set_offline_at(lost_at + self._shared.settings.unreachable_after + self._shared.patience)
+
+    def log_state(self, error: ClusterError | None) -> None:
+        if error and real_time() >= self.offline_at and not (self._warned or self._shared.alone):
+            self._warned = True
+            log.warning("deciding without the cluster (%s): %s", self._shared.settings.on_unreachable, error)
+        elif self._warned and not error:
+            self._warned = False
+            log.info("the cluster decides again, through %s", self._link.node)
+
+
+class Poller(Feed):
+    """Asks for the views once a second: "Without a stream" in docs/protocol.md."""
+
+    def step(self, connection: Connection) -> None:
+        with self._shared.lock:
+            asked_at = self._shared.wake_time()
+            circuits = [gate.wanted() for gate in self.gates]
+        for wanted in circuits:
+            wanted.pop("register", None)  # Otherwise the cluster could remove no idle circuit.
+        try:
+            self._link.sync(connection, {"circuits": circuits})
+        except ClusterError as error:
+            with self._shared.lock:
+                self._on_loss(asked_at)
+            self.log_state(error)
+            self._link.fail_over(connection, error)
+            return
+        with self._shared.lock:
+            self._set_offline_at(inf)
+        self.log_state(None)
+        connection.pause(POLL_SECONDS)

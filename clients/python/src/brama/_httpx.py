@@ -1,0 +1,133 @@
+"""The transports for httpx and httpx2. The type of a request says which library has sent it."""
+
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
+from functools import cache
+from importlib import import_module
+from typing import Any
+
+from ._attempt import Attempt
+from ._circuit import Circuit
+from ._decorator import run_part
+from ._errors import Rejected
+from ._http import Upload, judge_headers
+from ._later import Owner, run_async
+
+Circuits = Circuit | Callable[[Any], Circuit]
+
+
+class Guard:
+    """Guards the requests of one inner transport. Without one, it uses the library's default."""
+
+    def __init__(self, circuit: Circuits, transport: Any, is_failure: Callable[[int], bool]) -> None:
+        self._circuit, self._is_failure = circuit, is_failure
+        self._given = transport
+        self._defaults: dict[type, Any] = {}
+
+    def transports(self) -> list[Any]:
+        return [self._given] if self._given else list(self._defaults.values())
+
+    def send(self, request: Any) -> Any:
+        transport, attempt = self._transport(_library(request).HTTPTransport), self._begin(request)
+        with _rejections_as_transport_errors(request):
+            if not attempt.admit_at_once():
+                attempt.wait()
+            with _own_upload(attempt, request):
+                response = run_part(attempt, lambda: transport.handle_request(request))
+        return self._follow(attempt, request, response, _Body, _library(request).SyncByteStream)
+
+    async def send_async(self, request: Any) -> Any:
+        transport, attempt = self._transport(_library(request).AsyncHTTPTransport), self._begin(request)
+        attempt.join_task()
+        with _rejections_as_transport_errors(request):
+            if not attempt.admit_at_once():
+                await attempt.wait_async()
+            with _own_upload(attempt, request):
+                response = await run_async(attempt, lambda: transport.handle_async_request(request), False)
+        return self._follow(attempt, request, response, _AsyncBody, _library(request).AsyncByteStream)
+
+    def _transport(self, default: type) -> Any:
+        return self._given or self._defaults.get(default) or self._defaults.setdefault(default, default())
+
+    def _begin(self, request: Any) -> Attempt:
+        return (self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request))._begin()
+
+    def _follow(self, attempt: Attempt, request: Any, response: Any, body: type, base: type) -> Any:
+        owner = Owner(attempt, "successes")
+        judge_headers(attempt, request, response, self._is_failure)
+        if response.is_closed or response.status_code == 101:
+            attempt.succeed()
+        elif not attempt.ended:
+            response.stream = _stream_type(body, base)(owner, response.stream)
+        return response
+
+
+def wrap_transports(client: Any, wrap: Callable[[Any], object]) -> None:
+    """httpx has no public way to reach the transports that it has made, such as those of proxies."""
+    client._transport = wrap(client._transport)
+    client._mounts = {pattern: mounted and wrap(mounted) for pattern, mounted in client._mounts.items()}
+
+
+class _Body:
+    """The body of a response. The call ends with it."""
+
+    def __init__(self, owner: Owner, stream: Any) -> None:
+        self._owner, self._stream = owner, stream
+
+    def __iter__(self) -> Iterator[bytes]:
+        chunks = iter(self._stream)
+        while (chunk := run_part(self._owner.attempt, lambda: next(chunks, None))) is not None:
+            yield chunk
+
+    def close(self) -> None:
+        self._owner.attempt.succeed()
+        self._stream.close()
+
+
+class _AsyncBody:
+    def __init__(self, owner: Owner, stream: Any) -> None:
+        self._owner, self._stream = owner, stream
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        chunks = aiter(self._stream)
+        while (chunk := await run_async(self._owner.attempt, lambda: anext(chunks, None), False)) is not None:
+            yield chunk
+
+    async def aclose(self) -> None:
+        self._owner.attempt.succeed()
+        await self._stream.aclose()
+
+
+def _library(request: object) -> Any:
+    packages = (kind.__module__.partition(".")[0] for kind in type(request).__mro__)
+    return sys.modules["httpx2" if "httpx2" in packages else "httpx"]
+
+
+@cache
+def _stream_type(*bases: type) -> type:
+    """Both libraries assert that a stream inherits from their own class."""
+    return type(bases[0].__name__, bases, {})
+
+
+@contextmanager
+def _own_upload(attempt: Attempt, request: Any) -> Iterator[None]:
+    library, stream = _library(request), request.stream
+    if isinstance(stream, library.ByteStream):
+        yield
+        return
+    bases = [base for base in (library.SyncByteStream, library.AsyncByteStream) if isinstance(stream, base)]
+    upload = request.stream = _stream_type(Upload, *bases)(attempt, stream)
+    try:
+        yield
+    finally:
+        if request.stream is upload:
+            request.stream = stream
+
+
+@contextmanager
+def _rejections_as_transport_errors(request: Any) -> Iterator[None]:
+    try:
+        yield
+    except Rejected as rejected:
+        raise import_module(f"brama.{_library(request).__name__}").RequestRejected(*rejected.args) from None

@@ -1,0 +1,57 @@
+"""Does the work of the threads in the callers, for a process that must have no threads."""
+
+import threading
+from contextlib import closing
+from math import inf
+
+from ._clock import real_time
+from ._feed import POLL_SECONDS
+from ._gate import Gate
+from ._link import Link
+from ._reporter import Reporter
+from ._requester import Requester
+
+# After a failure, callers leave the cluster alone for so long.
+_REST_SECONDS = 5
+
+
+class Inline:
+    def __init__(self, link: Link, reporter: Reporter, requester: Requester) -> None:
+        self.connected = False
+        self._link, self._shared, self._reporter, self._requester = link, link.shared, reporter, requester
+        self._busy = threading.Lock()
+        self._rest_until = -inf
+
+    def prepare(self, gate: Gate) -> None:
+        """Makes a call ask for a view if the last one is old. Needs the lock of the client."""
+        now, registration = real_time(), gate.registration
+        if now >= max(registration.answered_at + POLL_SECONDS, self._rest_until):
+            gate.set_offline_at(inf)
+            gate.distrust_view()
+        elif now < self._rest_until:
+            gate.set_offline_at(min(gate.standing.offline_at, now))
+
+    def work(self, seconds: float, insist: bool = False) -> None:
+        """Sends all that is due, for at most `seconds`. It leaves no socket open for a fork."""
+        shared, deadline = self._shared, real_time() + seconds
+        if (real_time() < self._rest_until and not insist) or not self._busy.acquire(blocking=False):
+            return
+        try:
+            shared.nodes.forget_failures()
+            with closing(self._link.connect()) as connection:
+                while not shared.alone:
+                    with shared.lock:
+                        reports = self._reporter.plan() <= 0
+                    if not (reports or self._requester.has_work()):
+                        return
+                    if (left := deadline - real_time()) <= 0 or shared.nodes.down:
+                        if connection.failures:
+                            self._rest_until, self.connected = real_time() + _REST_SECONDS, False
+                            self._link.node = connection.node
+                            shared.warn("deciding without the cluster: %s", shared.last_error)
+                        return
+                    (self._reporter if reports else self._requester).send(connection, left)
+                    if not connection.failures:
+                        self._rest_until, self.connected = -inf, True
+        finally:
+            self._busy.release()

@@ -1,0 +1,23 @@
+"""The JSON of the protocol."""
+
+import json
+from typing import Any
+
+Json = dict[str, Any]
+# The scope and the identifier of a circuit.
+Key = tuple[str | None, str]
+
+
+def key_of(name: Json) -> Key:
+    return name.get("scope"), name["identifier"]
+
+
+def encode(value: object) -> bytes:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+
+
+def decode(data: bytes) -> Json:
+    value = json.loads(data, object_pairs_hook=lambda pairs: {k: v for k, v in pairs if v is not None})
+    if not isinstance(value, dict):
+        raise ValueError("the response is no JSON object")
+    return value

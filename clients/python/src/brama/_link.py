@@ -1,0 +1,156 @@
+"""The requests of a client to its cluster, and what their answers mean for the circuits."""
+
+import os
+import socket
+import ssl
+from contextlib import closing
+from math import inf
+from weakref import WeakSet
+
+from ._clock import real_time
+from ._errors import ClusterError, log
+from ._gate import Gate
+from ._json import Json, Key, key_of
+from ._nodes import Node
+from ._settings import VERSION
+from ._shared import Shared
+from ._transport import Connection
+from ._view import seconds
+
+_ATTEMPT_SECONDS = 2
+# From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies.
+_CROWDED_SPREAD = 0.1
+
+
+class Link:
+    def __init__(self, shared: Shared, gates: dict[Key, Gate]) -> None:
+        self.shared, self.gates = shared, gates
+        # The node to which requests go first, and whether it has a stream.
+        self.node: Node | None = None
+        self.streaming = False
+        # After the loss of a crowded node, reports that can wait do so until this time.
+        self.reconnect_at = -inf
+        self._connections: WeakSet[Connection] = WeakSet()
+        self._identity = {
+            "instance": os.urandom(16).hex(),
+            "service": shared.settings.service,
+            "host": socket.gethostname(),
+            "version": f"python/{VERSION}",
+        }
+
+    @property
+    def attempt_seconds(self) -> float:
+        return _ATTEMPT_SECONDS + self.shared.patience
+
+    def connect(self, node: Node | None = None) -> Connection:
+        shared = self.shared
+        connection = Connection(shared.settings, shared.nodes, node or self.node or shared.nodes.all()[0])
+        with shared.lock:
+            connection.stopped = shared.alone
+            self._connections.add(connection)
+        return connection
+
+    def connections(self) -> list[Connection]:
+        with self.shared.lock:
+            return list(self._connections)
+
+    def note_error(self, error: ClusterError) -> None:
+        """Logs why an attempt has failed, and keeps that for `health`."""
+        shared = self.shared
+        if shared.alone:
+            return
+        log.debug("an attempt failed: %s", error)
+        shared.last_error = str(error)
+        if error.status in (404, 501):
+            shared.warn("this client needs a cluster at feature level 7: %s", error)
+        elif error.status in (401, 403) or isinstance(error.__cause__, ssl.SSLError):
+            shared.warn("check the token and the certificates: %s", error)
+        elif error.status == 400:
+            shared.warn("a node refuses this client: %s", error)
+
+    def fail_over(self, connection: Connection, error: ClusterError) -> None:
+        self.note_error(error)
+        # If all clients left a crowded node during an election, they would overload the next.
+        watched = self.streaming and connection.node == self.node
+        connection.fail_over(error, watched and self.shared.patience > 0 and error.reason == "NO_LEADER")
+
+    def envelope(self, timeout: float = inf) -> Json:
+        client = self._identity | {"dropped_outcomes": self.shared.dropped}
+        timeout_ms = int(min(timeout, self.attempt_seconds) * 950) or 1
+        return {"client": client, "cluster_id": self.shared.cluster, "timeout_ms": timeout_ms}
+
+    def sync(self, connection: Connection, request: Json, timeout: float = inf) -> Json:
+        """Makes one attempt, and applies the views of its response."""
+        timeout, first = min(timeout, self.attempt_seconds), not connection.failures
+        if first and self.node:
+            connection.use(self.node)
+        response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
+        for asked, answered in (("items", "results"), ("acquire", "permits")):
+            if len(response.get(answered, ())) < len(request.get(asked, ())):
+                raise ClusterError(f"{connection.node}: the answer lacks its {answered}")
+        if warning := response.get("warning"):
+            self.shared.warn("the cluster warns: %s", warning)
+        if response.get("has_quorum"):
+            self.apply(response, streamed=False)
+            if not self.streaming:
+                self.node = connection.node
+        elif not (request.get("items") or request.get("acquire")):
+            raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
+        connection.failures = 0
+        return response
+
+    def request(self, path: str, body: Json | None, deadline: float, repeatable: bool = True) -> Json:
+        """Sends a request of the general API in the caller's thread."""
+        with closing(self.connect()) as connection:
+            while True:
+                left = max(deadline - real_time(), 0.01)
+                try:
+                    return connection.request(path, body, min(left, self.attempt_seconds) if repeatable else left)
+                except ClusterError as error:
+                    self._retry(connection, error, deadline if repeatable or not error.maybe_applied else -inf)
+
+    def fetch_view(self, gate: Gate, deadline: float, register: bool = False) -> None:
+        """Reads a view in the caller's thread. Raises `ClusterError`, also for a refused policy."""
+        wanted = {"name": gate.name, "register": gate.registration.declared} if register else gate.wanted()
+        with closing(self.connect()) as connection:
+            while True:
+                try:
+                    response = self.sync(connection, {"circuits": [wanted]}, max(deadline - real_time(), 0.01))
+                    break
+                except ClusterError as error:
+                    self._retry(connection, error, deadline)
+        for view in response.get("views", ()):
+            if refusal := view.get("error"):
+                raise ClusterError(f"{gate}: {refusal['message']}", refusal["reason"], 400)
+
+    def _retry(self, connection: Connection, error: ClusterError, deadline: float) -> None:
+        if error.temporary and real_time() < deadline and not self.shared.alone:
+            self.fail_over(connection, error)
+            if real_time() < deadline:
+                return
+        if not error.reason or error.temporary:
+            self.note_error(error)
+        raise error
+
+    def apply(self, response: Json, streamed: bool) -> None:
+        shared, views = self.shared, response.get("views", ())
+        cluster, pace = response["header"]["cluster_id"], response.get("pace", {})
+        with shared.lock:
+            if replaced := shared.cluster not in ("", cluster):
+                for known in self.gates.values():
+                    known.on_new_cluster()
+            shared.cluster, shared.max_share = cluster, float(pace.get("max_share", 1))
+            if streamed or not self.streaming:
+                shared.pace = seconds(pace, "report_ms")
+            if streamed:
+                spread = seconds(pace, "spread_ms")
+                shared.patience = 2 * spread if spread >= _CROWDED_SPREAD else 0
+            for view in views:
+                if gate := self.gates.get(key_of(view["name"])):
+                    gate.on_view(view, streamed)
+        if replaced:
+            log.warning("the cluster was replaced by %s; circuits are registered again", cluster)
+        for view in views:
+            if "error" in view:
+                shared.last_error = f"{' / '.join(view['name'].values())}: {view['error'].get('message')}"
+                shared.warn("the cluster refuses %s", shared.last_error)

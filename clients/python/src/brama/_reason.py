@@ -1,0 +1,110 @@
+"""Makes a reason without secrets from a text: "Reasons" in docs/protocol.md."""
+
+import re
+from functools import cache
+from string import ascii_letters, digits
+from typing import NamedTuple
+
+CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+_MAX_LINE, _MAX_REASON, _MAX_CLASS = 2048, 1024, 64
+_MAX_RETRY_SECONDS = 30 * 86_400
+_AUTHORITY = re.compile(r"[^/?#]*")
+_HOST = re.compile(r"(\[[^\]]*\]|[^:]*)(:[0-9]*)?")
+_ESCAPE = re.compile(r"%(2[35F]|3[ABDF]|40)|\\/", re.IGNORECASE)
+
+_KEY = r"(?:password|passwd|pwd|passphrase|secret|token|(?:api|access|secret|private)[-_]?key)"
+_HEADER = r"(?:authorization|cookie)"
+_FIELD = r"(?:auth|bearer|credentials?|userinfo|query)"
+_QUOTED = r"""(?:"(?:[^"\\]|\\.?)*"?|'(?:[^'\\]|\\.?)*'?)"""
+_CLOSED = rf"""(?:(?:b|~c|Some)?(?:{_QUOTED}|[\[{{(](?:{_QUOTED}|[^\]}})"'])*[\]}})]?))"""
+_BARE = r"""(?:[^ ]*[^ )\]}>.,;:'"\\])"""
+_IS = r"""(?:(?:\\?["'])? *(?:=>|=|:) *)"""
+_LABELS = (
+    r"(Command )'(?:.*'( (?:returned|timed out|died) )|.*)",
+    r"(Command failed: |\[SQL: |\[parameters: |input_value=).+",
+    rf"""(?i)((?:{_KEY}|{_HEADER}|{_FIELD})(?:{_IS}|["'], *)"""
+    rf"|:bearer, *|header value:? |Headers\.\w+: ){_CLOSED}",
+    rf"(?i)({_HEADER}{_IS})(?:\*\*\*|[^ ].*)",
+    rf"""(?i)/token["']?: |{_KEY}::|({_KEY}{_IS})(?:\*\*\*|{_BARE})""",
+    rf"(?i)((?:\bbearer|--password|--token) +)(?:\*\*\*|{_CLOSED}|{_BARE})",
+)
+
+
+class Failure(NamedTuple):
+    """A failed call, as the fleet sees it."""
+
+    reason: str
+    error_class: str
+    retry_after_ms: int | None
+
+
+def describe(text: str, error_class: str = "", retry_after: float | None = None) -> Failure:
+    ms = round(min(retry_after, _MAX_RETRY_SECONDS) * 1000) if retry_after and retry_after > 0 else None
+    return Failure(reason_of(text), _cut(error_class, _MAX_CLASS), ms)
+
+
+def reason_of(text: str) -> str:
+    whole = text.lstrip(" \t\r\n")[: _MAX_LINE + 1].partition("\n")[0].partition("\r")[0]
+    line = _cut(whole, _MAX_LINE)
+    if len(line) < len(whole):
+        # Only the missing end of the last word could show that it is a password.
+        line = line[: line.rfind(" ") + 1]
+    line = " ".join(map(_clean_word, line.split(" ")))
+    for label in _labels():
+        line = label.sub(_mask, line)
+    return _cut(line, _MAX_REASON).rstrip(" ")
+
+
+@cache
+def _labels() -> list[re.Pattern[str]]:
+    return [re.compile(label, re.ASCII | re.DOTALL) for label in _LABELS]
+
+
+def _mask(match: re.Match[str]) -> str:
+    label, *rest = match.groups("")
+    return f"{label}***{''.join(rest)}" if label else match[0]
+
+
+def _clean_word(word: str, decodings: int = 4) -> str:
+    if not ("/" in word or "%" in word or "@" in word):
+        return word
+    body = word.rstrip(")]}>.,;:!?#'\"`\\")
+    word = _without_dsn_user(_without_query(_without_users(body))) + word[len(body) :]
+    decoded = _ESCAPE.sub(lambda escape: chr(int(escape[1], 16)) if escape[1] else "/", word)
+    if decodings and decoded != word and (cleaned := _clean_word(decoded, decodings - 1)) != decoded:
+        return cleaned
+    return word
+
+
+def _without_users(word: str) -> str:
+    kept, position, last_at = [], 0, word.rfind("@")
+    while (scheme_end := word.find("://", position)) >= 0:
+        kept.append(word[position : scheme_end + 3])
+        authority = _AUTHORITY.match(word, scheme_end + 3)
+        assert authority, "the expression matches the empty text"
+        host = authority[0].rpartition("@")[2]
+        position = authority.end() - len(host)
+        # A password can have a `/`, `?` or `#`. Then what looks like the port is no number.
+        if last_at >= position and not _HOST.fullmatch(host):
+            position = last_at + 1
+    return "".join(kept) + word[position:]
+
+
+def _without_query(word: str) -> str:
+    scheme, separator, rest = word.partition("://")
+    word = scheme + separator + re.split("[?#;]", rest, maxsplit=1)[0]
+    path, _, query = word.partition("?")
+    return path if "/" in path and "=" in query else word
+
+
+def _without_dsn_user(word: str) -> str:
+    at = max(word.rfind(f"@{network}(") for network in ("tcp", "tcp4", "tcp6", "unix"))
+    if 0 <= (colon := word.find(":")) < at:
+        return word[:colon].rstrip(ascii_letters + digits + "_.-") + word[at + 1 :]
+    return word
+
+
+def _cut(text: str, size: int) -> str:
+    """The whole characters in the first `size` bytes, with spaces for control characters."""
+    characters = len(text[:size].encode(errors="replace")[:size].decode(errors="ignore"))
+    return CONTROL.sub(" ", text[:characters])

@@ -1,0 +1,220 @@
+"""Counts the calls of one circuit, and says when to report them: "Report" in docs/protocol.md.
+
+All methods need the lock of the client.
+"""
+
+from math import inf
+
+from ._breaker import Breaker, Window
+from ._failure import TIMEOUT
+from ._json import Json, Key
+from ._outcomes import Item, Kind, Outcomes
+from ._reason import Failure
+from ._shared import Shared
+from ._standing import Hold, Run, Standing
+from ._ticket import UNCOUNTED, Running, Ticket
+
+_RATE_REPORT_GAP = 0.1
+
+
+class Recorder:
+    def __init__(self, shared: Shared, key: Key, standing: Standing) -> None:
+        self.outcomes = Outcomes()
+        self.report_next_success = False
+        self._shared, self._key, self._standing = shared, key, standing
+        self._recovered_at = -inf
+        # The calls of the current generation. If they reach the rate, a report is owed.
+        self._window = Window()
+        self._rate_report_at = -inf
+        self._owes_rate_report = False
+        # The fast path; see `allow_quiet`.
+        self._quiet: Ticket | None = None
+        self._successes = 0
+        self._room = self._share = 0.0
+
+    def count_quietly(self, ticket: Ticket, draw: float) -> bool:
+        """Counts a success if it changes nothing. It is picked if `draw` is below the share."""
+        if ticket is self._quiet and draw >= self._share and self._successes < self._room:
+            self._successes += 1
+            return True
+        return False
+
+    def allow_quiet(self, steady: bool) -> None:
+        standing, rules = self._standing, self._standing.view.offline
+        matters = standing.runs or self.report_next_success or (standing.breaker and rules.rate)
+        self._quiet = None
+        if steady and not matters and not self._window.lacks_only_calls(rules):
+            self._quiet = standing.ticket
+        self._share = min(standing.report.share or 0.0, self._shared.max_share)
+        # Without room, a report is due already.
+        room = standing.report.every_calls - self.outcomes.period.summary.calls
+        self._room = room - 1 if room > 0 else inf
+
+    def settle(self, now: float) -> None:
+        """Moves the successes of the fast path into an item."""
+        self.outcomes.expire(self.old_before(now))
+        if count := self._successes:
+            standing, self._successes = self._standing, 0
+            item = self._record(standing.ticket, "successes", now, count=count)
+            item.picked.add("successes", count if standing.report.share is None else 0)
+            self._window.add(count, 0, standing.view.offline, now)
+
+    def old_before(self, now: float) -> float:
+        """Outcomes from before this time must not open the circuit."""
+        interval = min(self._shared.report_interval(), self._standing.report.every)
+        return max(self._recovered_at, now - max(self._standing.view.offline.window, 2 * interval))
+
+    def begin_generation(self) -> None:
+        self.outcomes.period, self._window = Item(), Window()
+
+    def count_rejection(self, now: float) -> None:
+        self._record(UNCOUNTED, "rejected", now)
+
+    def count_slow(self, call: Running, now: float) -> None:
+        self._record(call.ticket, "slow", now)
+        call.was_slow = True
+        if self._standing.report.slow_calls:
+            self._shared.agenda.hurry(self._key)
+
+    def return_permit(self, ticket: Ticket, now: float) -> None:
+        self._record(ticket, "ignored", now)
+
+    def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
+        standing, ticker = self._standing, self._shared.ticker
+        if call.began < ticker.resumed_at:  # The process was suspended during the call.
+            if call.ticket.probe:
+                kind, failure = "ignored", None
+            else:
+                call.ticket = UNCOUNTED
+        if failure and (
+            failure.error_class in standing.view.ignored
+            or (failure.error_class == TIMEOUT and call.lost_its_time(ticker, now))
+        ):
+            kind = "ignored"
+        call.counted = kind
+        if kind == "ignored":
+            if standing.breaker and standing.breaker.probe is call.ticket:
+                standing.breaker.probe = None
+            if not call.was_slow:
+                self._record(call.ticket, "ignored", now)
+        elif not (call.was_slow and call.ticket.permit):
+            self._count_result(call, failure, draw, now)
+
+    def check(self, now: float) -> float:
+        """Sends the report that a rate asks for, if it is due. Returns when to check again."""
+        if self._owes_rate_report and now >= self._rate_report_at:
+            self._owes_rate_report, self._rate_report_at = False, now + _RATE_REPORT_GAP
+            self._shared.agenda.hurry(self._key, regular=True)
+        return self._rate_report_at if self._owes_rate_report else inf
+
+    def _count_result(self, call: Running, failure: Failure | None, draw: float, now: float) -> None:
+        standing, agenda, ticket = self._standing, self._shared.agenda, call.ticket
+        report = standing.report
+        kind: Kind = "failures" if failure else "successes"
+        share = self._share * (report.failure_factor if failure else 1)
+        picked = report.share is None or draw < share or bool(ticket.permit)
+        item = self._record(ticket, kind, now, failure, was_slow=call.was_slow)
+        item.picked.add(kind, int(picked))
+        if failure and failure.retry_after_ms and report.retry_after:
+            item.complete = True
+            agenda.hurry(self._key)
+        breaker = standing.local_breaker(now)
+        if breaker and breaker.probe is ticket:
+            self._end_local_probe(breaker, failure, now)
+        if not (standing.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
+            return
+        if report.failures if failure else self.report_next_success:
+            agenda.hurry(self._key)
+        elif picked and report.share is not None:
+            agenda.hurry(self._key, can_wait=True)
+        if failure:
+            self.report_next_success |= report.failures and report.share is None
+            self._extend_run(item, failure, picked, now)
+        else:
+            self.report_next_success = False
+            standing.runs.clear()
+        if standing.view.offline.rate:
+            self._count_for_rate(breaker, failure, now)
+
+    def _count_for_rate(self, breaker: Breaker | None, failure: Failure | None, now: float) -> None:
+        rules = self._standing.view.offline
+        self._window.add(1, bool(failure), rules, now)
+        if breaker and breaker.state == "closed":
+            breaker.window.add(1, bool(failure), rules, now)
+            if breaker.window.reaches(rules):
+                breaker.enter("open", failure.reason if failure else "too many calls fail", now + rules.open)
+        elif not breaker and self._standing.report.rates and self._window.reaches(rules):
+            self._owes_rate_report = True
+            self._shared.agenda.check(self._key, self.check(now))
+
+    def _rule(self, failure: Failure) -> str:
+        return failure.error_class if failure.error_class in self._standing.view.class_limits else ""
+
+    def _extend_run(self, item: Item, failure: Failure, picked: bool, now: float) -> None:
+        standing, settings = self._standing, self._shared.settings
+        view, breaker = standing.view, standing.breaker
+        rule = item.rule = self._rule(failure)
+        run = standing.runs.setdefault(rule, Run(now))
+        run.failures += 1
+        run.unpicked += not picked
+        limit = view.class_limits.get(rule, view.offline.failures if breaker else view.hold_after)
+        if run.failures < limit:
+            return
+        if breaker:
+            if breaker.state == "closed":
+                breaker.enter("open", failure.reason, now + view.offline.open)
+        elif not standing.hold:
+            if now - run.began <= limit * standing.report.burst:
+                item.picked.add("failures", run.unpicked)
+            self._shared.agenda.hurry(self._key)
+            if settings.on_unreachable == "allow":
+                standing.runs.clear()
+            else:
+                standing.hold = Hold(now + settings.acquire_timeout, failure.reason)
+
+    def _end_local_probe(self, breaker: Breaker, failure: Failure | None, now: float) -> None:
+        standing = self._standing
+        if failure:
+            breaker.enter("open", failure.reason, now + standing.view.offline.open)
+        else:
+            breaker.enter("closed")
+            standing.runs.clear()
+            standing.suspended, self._recovered_at = False, now
+
+    def _record(
+        self,
+        ticket: Ticket,
+        kind: Kind,
+        now: float,
+        failure: Failure | None = None,
+        count: int = 1,
+        was_slow: bool = False,
+    ) -> Item:
+        shared, outcomes, view = self._shared, self.outcomes, self._standing.view
+        generation = ticket.generation if ticket.cluster in ("", shared.cluster) else 0
+        # Otherwise late calls between current ones would use up the items.
+        late = generation is not None and generation < (view.generation or 1)
+        if shared.alone or (late and not ticket.permit and not (failure and failure.retry_after_ms)):
+            item = outcomes.old
+        else:
+            item = outcomes.item_for(generation, ticket.permit, self._rule(failure) if failure else None, now)
+        item.add(kind, count, failure, was_slow)
+        if shared.alone and not shared.standalone:
+            shared.dropped += count
+        elif ticket.permit:
+            shared.agenda.hurry(self._key)
+        elif generation and generation == view.generation:
+            period = outcomes.period
+            period.add(kind, count, failure, was_slow)
+            period.began = min(period.began, now)
+            if period.summary.calls >= self._standing.report.every_calls:
+                shared.agenda.hurry(self._key, regular=True)
+        return item
+
+    def take(self, regular: bool, now: float) -> list[tuple[float, Json]]:
+        """Removes all items, for a report. Each comes with the time of its first outcome."""
+        standing = self._standing
+        self.settle(now)
+        if standing.hold:
+            standing.hold.sent = True
+        return self.outcomes.take(standing.report, standing.view.generation, regular)

@@ -1,0 +1,78 @@
+"""The options of a program that say how the calls of a circuit count."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from ._errors import log
+from ._failure import TIMEOUT, class_of, is_interruption, is_the_callers, members, text_of
+from ._outcomes import Kind
+from ._reason import Failure, describe
+from ._settings import Reasons
+
+Outcome = Literal["success", "failure", "ignored", "rejected"]
+Matcher = Callable[[Exception], bool]
+# Gives a reason or a class. None stands for the client's own.
+Namer = Callable[[Exception], str | None]
+Verdict = tuple[Kind, Failure | None]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Rules:
+    """See `Client` and `Client.circuit`. The methods raise nothing, whatever a function does."""
+
+    exclude: Matcher | None = None
+    ignore: Matcher | None = None
+    reason: Namer | None = None
+    classify: Namer | None = None
+    reasons: Reasons = "text"
+    timeout: float | None = None
+    drop_limit: float | None = None
+    on_call: Callable[[Any, Outcome, float], object] | None = None
+
+    def judge(self, error: BaseException, duration: float) -> Verdict:
+        """How a call counts that has raised `error` after `duration` seconds."""
+        if is_interruption(error) and not members(error):
+            return self.judge_abandoned(duration)
+        with suppress(Exception):
+            if is_the_callers(error):
+                return "ignored", None
+        if isinstance(error, Exception):
+            if _ask(self.ignore, error, "ignore"):
+                return "ignored", None
+            if _ask(self.exclude, error, "exclude"):
+                return "successes", None
+        if verdicts := [self.judge(member, duration) for member in members(error)]:
+            return min(verdicts, key=lambda verdict: ("failures", "successes", "ignored").index(verdict[0]))
+        return "failures", self._failure_of(error)
+
+    def judge_abandoned(self, duration: float) -> Verdict:
+        if self.drop_limit is None or duration < self.drop_limit:
+            return "ignored", None
+        return "failures", self.failure(f"abandoned after {duration:.3f} s", TIMEOUT)
+
+    def failure(self, text: str, error_class: str, retry_after: float | None = None) -> Failure:
+        """A failure that has no exception."""
+        return describe(text if self.reasons == "text" else error_class or "failure", error_class, retry_after)
+
+    def _failure_of(self, error: BaseException) -> Failure:
+        text = error_class = type(error).__name__
+        retry_after = None
+        with suppress(Exception):
+            error_class, retry_after = class_of(error)
+        if self.reasons == "text":
+            with suppress(Exception):
+                chosen = _ask(self.reason, error, "reason", instead=text)
+                text = text_of(error) if chosen is None else str(chosen)
+        with suppress(Exception):
+            error_class = str(_ask(self.classify, error, "classify") or error_class)
+        return describe(text, error_class, retry_after)
+
+
+def _ask(function: Callable[[Any], object] | None, error: object, name: str, instead: object = None) -> object:
+    try:
+        return function(error) if function else None
+    except Exception:
+        log.exception("the function `%s` of a circuit failed, so the call counts without it", name)
+        return instead

@@ -1,0 +1,75 @@
+"""What the circuits and the threads of a client share in one process."""
+
+import os
+import threading
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from random import Random
+from typing import Protocol
+
+from ._agenda import Agenda
+from ._clock import program_time, real_time
+from ._errors import log
+from ._json import Json
+from ._nodes import Nodes, jitter
+from ._settings import Settings
+from ._stalls import Ticker
+
+_WARNING_GAP = 10
+
+
+class Listener(Protocol):
+    """A subscription."""
+
+    def _offer(self, name: Json, previous: str, state: str, reason: str | None) -> None: ...
+
+    def close(self, timeout: float) -> None: ...
+
+
+class Shared:
+    def __init__(
+        self, settings: Settings, standalone: bool, on_down: Callable[[], None], on_pause: Callable[[], None]
+    ) -> None:
+        self.settings, self.standalone = settings, standalone
+        # Standalone, or closed.
+        self.alone = standalone
+        self.pid = os.getpid()
+        # Never held during I/O. Reentrant, because a finalizer or signal handler can end a call.
+        self.lock = threading.RLock()
+        self.now: Callable[[], float] = program_time if standalone else real_time
+        self.random: Callable[[], float] = Random().random
+        self.ticker = Ticker()
+        self.nodes = Nodes(settings.endpoints, on_down)
+        self.agenda = Agenda(self.lock, real_time() + jitter.random() * settings.report_interval)
+        self.listeners: set[Listener] = set()
+        # The previous session and the current one.
+        self.sessions = deque([os.urandom(16).hex()], maxlen=2)
+        # What the nodes have said.
+        self.cluster, self.pace, self.max_share = "", 0.0, 1.0
+        # What each timeout gets in addition. 0 unless the node is crowded.
+        self.patience = 0.0
+        self.dropped = 0
+        self.last_error: str | None = None
+        self._on_pause = on_pause
+        self._warned: dict[str, float] = {}
+
+    def report_interval(self) -> float:
+        return max(self.settings.report_interval, self.pace)
+
+    def wake_time(self) -> float:
+        """The time. What runs first after a suspension of the process handles it. Needs the lock."""
+        if self.now() >= self.ticker.trusted_until and self.ticker.take_pause():
+            self._on_pause()
+        return self.now()
+
+    def announce(self, name: Json, previous: str, state: str, reason: str | None) -> None:
+        """Without a cluster, the transitions of the local breakers are the events."""
+        for listener in tuple(self.listeners) if self.alone else ():
+            listener._offer(name, previous, state, reason)
+
+    def warn(self, message: str, *arguments: object) -> None:
+        """Logs a message at most every few seconds. Handlers can block, so hold no lock."""
+        if real_time() >= self._warned.get(message, -inf) + _WARNING_GAP:
+            self._warned[message] = real_time()
+            log.warning(message, *arguments)

@@ -1,0 +1,95 @@
+"""The state of one circuit in one process: its view, its hold, and its local breaker.
+
+All methods need the lock of the client.
+"""
+
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+
+from ._breaker import Breaker
+from ._json import Json
+from ._shared import Shared
+from ._ticket import Ticket
+from ._view import Reporting, View, seconds
+
+
+@dataclass(slots=True)
+class Run:
+    """Consecutive failures of this process that count for one rule."""
+
+    began: float
+    failures: int = 0
+    unpicked: int = 0
+
+
+@dataclass(slots=True)
+class Hold:
+    """Calls wait for the answer to a report. From `until` on, an open local breaker decides."""
+
+    until: float
+    reason: str
+    sent: bool = False
+
+
+class Standing:
+    def __init__(self, shared: Shared, name: Json, view: View) -> None:
+        self.view = view
+        self.report = Reporting({})
+        # Whether `report` comes from a stream.
+        self.streamed = False
+        # That of the ordinary calls of the current generation.
+        self.ticket = Ticket(None, "")
+        self.offline_at = -inf if shared.alone else inf
+        self.breaker: Breaker | None = None
+        self.runs: dict[str, Run] = {}
+        self.hold: Hold | None = None
+        self.suspended = False
+        self.last_suspension = 0
+        self._shared, self._name = shared, name
+
+    def is_current(self, ticket: Ticket) -> bool:
+        current = self.ticket
+        same = ticket.generation == current.generation and ticket.cluster == current.cluster
+        return same and not ticket.permit
+
+    def local_breaker(self, now: float) -> Breaker | None:
+        """The breaker of this process, if it decides now."""
+        view, hold = self.view, self.hold
+        offline = now >= self.offline_at and now >= view.mode_until
+        if not (offline or view.missing or self.suspended or (hold and now >= hold.until)):
+            self.breaker = None
+        elif not self.breaker:
+            self.breaker = Breaker(partial(self._shared.announce, self._name))
+            if hold:
+                self.breaker.enter("open", hold.reason, now + view.offline.open)
+            elif view.admit in ("none", "ask") and not view.mode_until:
+                self.breaker.enter("open", view.reason, view.retry_at if view.admit == "none" else now)
+        return self.breaker
+
+    def state(self, now: float) -> str:
+        breaker = self.local_breaker(now)
+        return breaker.state_at(now) if breaker else self.view.state
+
+    def end_hold(self) -> None:
+        self.hold = None
+        self.runs.clear()
+
+    def replace_view(self, view: View) -> bool:
+        """Returns whether the view begins another generation."""
+        ticket = Ticket(view.generation, "" if view.missing else self._shared.cluster)
+        if renewed := not self.is_current(ticket):
+            self.ticket = ticket
+        if renewed or view.mode_until:
+            self.end_hold()
+            self.breaker, self.suspended = None, False
+        self.view = view
+        return renewed
+
+    def obey(self, suspension: Json, now: float) -> None:
+        named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
+        if named and suspension["revision"] != self.last_suspension:
+            self.suspended, self.last_suspension = True, suspension["revision"]
+            if breaker := self.local_breaker(now):
+                until = now + seconds(suspension, "remaining_ms", inf)
+                breaker.enter("open", suspension.get("reason"), until)

@@ -1,0 +1,21 @@
+"""A view with `shedding`."""
+
+from math import inf
+
+from brama import Client, Rejected
+
+
+def test_a_share_of_the_calls_is_admitted_while_the_client_is_online(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+    gate, rejections = circuit._gate(), list[Rejected]()
+    view = {"admit": "all", "generation": 1, "ramp": {"min": 0.01, "total_ms": 10**9}}
+    gate.set_offline_at(inf)
+    gate.on_view(view | {"shedding": {"share": 0.25, "reason": "overloaded"}}, streamed=True)
+    call = circuit.with_fallback(rejections.append)(int)
+    for _ in range(2000):
+        call()
+    assert 1300 < len(rejections) == circuit.status().rejected < 1700
+    assert {(rejected.reason, rejected.retry_after) for rejected in rejections} == {("overloaded", 0.1)}
+
+    gate.set_offline_at(-inf)
+    assert [call() for _ in range(100)] == [0] * 100
