@@ -25,4 +25,6 @@ def totals(circuit: Circuit) -> tuple[int, int, int, int]:
 
 def run(program: str, *arguments: str) -> str:
     """The output of a Python program."""
-    return subprocess.check_output([sys.executable, "-c", program, *arguments], text=True, timeout=120).strip()
+    return subprocess.check_output(
+        [sys.executable, "-c", program, *arguments], text=True, timeout=120
+    ).strip()

@@ -70,7 +70,9 @@ def session_of(library: str, circuit: Circuit) -> Any:
 
 
 @pytest.mark.parametrize("library", ["requests", "httpx", "httpx2"])
-def test_a_late_body_counts_and_the_callers_mistakes_do_not(brama_client: Client, url: str, library: str) -> None:
+def test_a_late_body_counts_and_the_callers_mistakes_do_not(
+    brama_client: Client, url: str, library: str
+) -> None:
     def upload() -> Iterator[bytes]:
         yield b"begin"
         raise OSError("the disk is gone")

@@ -48,7 +48,10 @@ EVERY_OPTION = Policy(
 
 def test_the_cluster_knows_every_option(client: Client) -> None:
     status = client.circuit("a/b ?", EVERY_OPTION, metadata={"team": "pay"}).status().data
-    assert set(status["policy"]["own"]) == {field.name for field in fields(Policy)} - {"window_calls", "adaptive"}
+    assert set(status["policy"]["own"]) == {field.name for field in fields(Policy)} - {
+        "window_calls",
+        "adaptive",
+    }
     assert (status["policy"]["probe_timeout_ms"], status["metadata"]) == (9000, {"team": "pay"})
 
 

@@ -76,7 +76,9 @@ def test_a_blocked_loop_is_charged_only_to_the_call_that_blocks(client: Client) 
 
     async def main() -> None:
         calls = victim.call_async(asyncio.sleep, 60), culprit.call_async(block)
-        assert {type(error) for error in await asyncio.gather(*calls, return_exceptions=True)} == {CallTimeout}
+        assert {type(error) for error in await asyncio.gather(*calls, return_exceptions=True)} == {
+            CallTimeout
+        }
 
     until(lambda: asyncio.run(main()) or culprit.status().failures, 1)
     assert victim.status().failures == 0

@@ -114,7 +114,8 @@ class Attempt(Running):
         now = gate.shared.now()
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
-        self.ticket, self.waited, self.began = answer, now - self.began, now
+        self.waited = 0 if gate.shared.alone else now - self.began
+        self.ticket, self.began = answer, now
         if self.timeout or gate.standing.view.slow:
             self._start_timers()
         return None
@@ -133,7 +134,10 @@ class Attempt(Running):
         """Says that the current task makes the call."""
         self._is_async = True
         if loop := asyncio_loop():
-            self.loop, self.task = self.gate.shared.ticker.of_loop(loop), id(sys.modules["asyncio"].current_task())
+            self.loop, self.task = (
+                self.gate.shared.ticker.of_loop(loop),
+                id(sys.modules["asyncio"].current_task()),
+            )
 
     def enter(self) -> None:
         """Until `leave`, calls of the same circuit in this context share the permit of a probe."""
@@ -145,7 +149,7 @@ class Attempt(Running):
             _probes.set(tuple(probe for probe in _probes.get() if probe is not self))
 
     def limit(self, awaits: bool) -> AbstractContextManager[None]:
-        """Raises `CallTimeout` in its block when the call passes its `timeout`, if that is possible."""
+        """Ends its block with `CallTimeout` at the `timeout`, unless a thread runs the block."""
         if not self.timeout:
             return _UNLIMITED
         left = max(self.timeout - self.duration(), 0)

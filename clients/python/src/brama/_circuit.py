@@ -120,13 +120,14 @@ class Circuit:
                 with shared.lock:
                     now = shared.wake_time()
                     if (seconds := gate.awaits_view(patience, now) - now) <= 0:
+                        gate.check(now)
                         return gate.standing.state(now)
                 (runtime.inline.work if runtime.inline else wakeup.wait)(seconds)
 
     def register(self, timeout: float | None = None) -> None:
         """Registers the circuit now, also after somebody has unregistered it.
 
-        Raises `ClusterError` if the cluster refuses the policy, or has not answered within `timeout`
+        Raises `ClusterError` if the cluster refuses the policy, or has not answered in `timeout`
         seconds (default: that of the client). If the error is `temporary`, the client keeps trying.
         """
         _commands.register(self._runtime(), self._gate(), timeout)
@@ -216,7 +217,9 @@ class Call:
         if limit := self._limit:
             self._limit = None
             try:
-                limit.__exit__(None if error is None else type(error), error, getattr(error, "__traceback__", None))
+                limit.__exit__(
+                    None if error is None else type(error), error, getattr(error, "__traceback__", None)
+                )
             except BaseException as timeout:
                 attempt.raised(timeout)
                 raise

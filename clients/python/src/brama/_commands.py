@@ -40,7 +40,9 @@ def status(runtime: Runtime, gate: Gate) -> Json:
 def set_state(runtime: Runtime, gate: Gate, state: str, body: Json) -> None:
     shared, standing = runtime.shared, gate.standing
     if not shared.alone:
-        _request(runtime, gate, "/open" if state == "open" else "/reset", body | {"actor": shared.settings.service})
+        _request(
+            runtime, gate, "/open" if state == "open" else "/reset", body | {"actor": shared.settings.service}
+        )
         return
     with shared.lock:
         if breaker := standing.local_breaker(now := shared.now()):

@@ -34,6 +34,7 @@ _MISTAKES = {
 # How http.client and aiohttp refuse a header.
 _INVALID_HEADER = ("Invalid header ", "Newline or carriage return", "Forbidden control character")
 _TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
+_WRAPPING_PACKAGES = ("requests", "urllib", "urllib3", "aiohttp", "botocore")
 _RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
 
 
@@ -85,6 +86,9 @@ def class_of(error: BaseException) -> tuple[str, float | None]:
         status, retry_after = _http_response(cause)
         if isinstance(status, int) and 100 <= status < 600:
             return str(int(status)), parse_retry_after(retry_after)
+        # A policy can have a rule for the program's own type, whatever that wraps.
+        if _package(type(cause)) not in _WRAPPING_PACKAGES:
+            break
     return type(error).__name__, None
 
 

@@ -34,8 +34,8 @@ class Feed(ABC):
         self._changed.notify_all()
 
     def on_pause(self) -> None:
-        """After a suspension of the process, the cluster gets its time again."""
-        self._set_offline_at(real_time() + self._shared.settings.unreachable_after)
+        """After a suspension of the process, a working feed counts as lost just now."""
+        self._on_loss(real_time())
 
     def _set_offline_at(self, at: float) -> None:
         if at != self.offline_at and not self._shared.alone:

@@ -64,7 +64,7 @@ class Guard:
 
 
 def wrap_transports(client: Any, wrap: Callable[[Any], object]) -> None:
-    """httpx has no public way to reach the transports that it has made, such as those of proxies."""
+    """httpx has no public way to reach its own transports, such as those of proxies."""
     client._transport = wrap(client._transport)
     client._mounts = {pattern: mounted and wrap(mounted) for pattern, mounted in client._mounts.items()}
 

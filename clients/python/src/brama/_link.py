@@ -105,9 +105,13 @@ class Link:
             while True:
                 left = max(deadline - real_time(), 0.01)
                 try:
-                    return connection.request(path, body, min(left, self.attempt_seconds) if repeatable else left)
+                    return connection.request(
+                        path, body, min(left, self.attempt_seconds) if repeatable else left
+                    )
                 except ClusterError as error:
-                    self._retry(connection, error, deadline if repeatable or not error.maybe_applied else -inf)
+                    self._retry(
+                        connection, error, deadline if repeatable or not error.maybe_applied else -inf
+                    )
 
     def fetch_view(self, gate: Gate, deadline: float, register: bool = False) -> None:
         """Reads a view in the caller's thread. Raises `ClusterError`, also for a refused policy."""
@@ -115,7 +119,9 @@ class Link:
         with closing(self.connect()) as connection:
             while True:
                 try:
-                    response = self.sync(connection, {"circuits": [wanted]}, max(deadline - real_time(), 0.01))
+                    response = self.sync(
+                        connection, {"circuits": [wanted]}, max(deadline - real_time(), 0.01)
+                    )
                     break
                 except ClusterError as error:
                     self._retry(connection, error, deadline)

@@ -4,8 +4,8 @@ from collections import Counter
 from math import inf
 from typing import Literal
 
-from ._reason import Failure
 from ._json import Json
+from ._reason import Failure
 from ._view import Reporting
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]

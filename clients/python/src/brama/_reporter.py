@@ -84,7 +84,9 @@ class Reporter:
         elif agenda.due and now >= self._early_at:
             self._early_at = max(self._early_at, now - (_BURST - 1) * _GAP) + _GAP
         else:
-            return min(agenda.regular_at, self._early_at if agenda.due else inf, *agenda.checks.values()) - now
+            return (
+                min(agenda.regular_at, self._early_at if agenda.due else inf, *agenda.checks.values()) - now
+            )
         self._round = Round(agenda.due, can_wait, self._flushes)
         agenda.due, agenda.can_wait = {}, True
         return 0

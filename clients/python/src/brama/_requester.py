@@ -42,7 +42,9 @@ class Requester:
 
     def _fetch_views(self, connection: Connection, gates: list[Gate], timeout: float) -> None:
         try:
-            self._link.sync(connection, {"circuits": [gate.wanted() | {"tag": ""} for gate in gates]}, timeout)
+            self._link.sync(
+                connection, {"circuits": [gate.wanted() | {"tag": ""} for gate in gates]}, timeout
+            )
         except ClusterError as error:
             if error.temporary:
                 self._link.fail_over(connection, error)

@@ -54,7 +54,9 @@ class Rules:
 
     def failure(self, text: str, error_class: str, retry_after: float | None = None) -> Failure:
         """A failure that has no exception."""
-        return describe(text if self.reasons == "text" else error_class or "failure", error_class, retry_after)
+        return describe(
+            text if self.reasons == "text" else error_class or "failure", error_class, retry_after
+        )
 
     def _failure_of(self, error: BaseException) -> Failure:
         text = error_class = type(error).__name__
@@ -70,7 +72,9 @@ class Rules:
         return describe(text, error_class, retry_after)
 
 
-def _ask(function: Callable[[Any], object] | None, error: object, name: str, instead: object = None) -> object:
+def _ask(
+    function: Callable[[Any], object] | None, error: object, name: str, instead: object = None
+) -> object:
     try:
         return function(error) if function else None
     except Exception:

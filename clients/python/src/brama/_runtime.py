@@ -1,4 +1,4 @@
-"""All that a client has in one process: it starts, joins and ends the parts. A fork gets a new one."""
+"""Starts and ends the parts that a client has in one process. A fork gets a new runtime."""
 
 import _thread
 import os
@@ -23,7 +23,7 @@ from ._threads import Threads
 from ._watcher import Watcher
 
 _EXIT_SECONDS = 2
-# A worker that can be terminated waits for its reports: so many seconds, and this share of its time.
+# A worker that can be terminated waits for its reports: so many seconds, then this share of time.
 _REPORT_BUDGET, _REPORT_SHARE = 2, 0.1
 
 
@@ -195,7 +195,9 @@ class Runtime:
             dropped, number = shared.dropped, reporter.ask_for_flush()
             if not self.inline:
                 shared.agenda.reporter.wait_for(
-                    lambda: reporter.has_flushed(number) or shared.alone or (not patient and shared.nodes.down),
+                    lambda: (
+                        reporter.has_flushed(number) or shared.alone or (not patient and shared.nodes.down)
+                    ),
                     timeout,
                 )
         if inline := self.inline:
@@ -237,7 +239,11 @@ class Runtime:
     def release(self) -> None:
         """Closes the runtime of a client that is garbage. A finalizer must not wait for that."""
         shared = self.shared
-        if self._started_at is not None and shared.pid == os.getpid() and not (shared.alone or shared.listeners):
+        if (
+            self._started_at is not None
+            and shared.pid == os.getpid()
+            and not (shared.alone or shared.listeners)
+        ):
             with suppress(RuntimeError):
                 _thread.start_new_thread(self.close, (shared.settings.timeout, False))
 
@@ -245,6 +251,7 @@ class Runtime:
         """Ends the copy of a runtime in the child of a fork. A lost thread can own the lock."""
         shared = self.shared
         shared.pid, shared.alone, shared.lock = 0, True, threading.RLock()
+        shared.ticker.trusted_until = inf
         _process.not_at_exit(self._exit)
         for connection in self.link.connections():
             connection.disown()

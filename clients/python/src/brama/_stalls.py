@@ -3,7 +3,6 @@
 import _thread
 import sys
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 from math import inf
@@ -141,13 +140,9 @@ class Ticker:
                     ticks.blocker = id(sys.modules["asyncio"].current_task(loop))
 
 
-def _native(name: str) -> Callable[..., Any]:
+def _native(name: str) -> Any:
     """A function of `_thread` as it is without gevent and eventlet."""
-    module: Any = _thread
     if monkey := sys.modules.get("gevent.monkey"):
-        function: Callable[..., Any] = monkey.get_original("_thread", name)
-        return function
-    if patcher := sys.modules.get("eventlet.patcher"):
-        module = patcher.original("_thread")
-    function = getattr(module, name)
-    return function
+        return monkey.get_original("_thread", name)
+    patcher = sys.modules.get("eventlet.patcher")
+    return getattr(patcher.original("_thread") if patcher else _thread, name)

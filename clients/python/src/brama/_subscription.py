@@ -59,7 +59,9 @@ class Subscription:
         self._connection = None if runtime.shared.alone else runtime.link.connect()
         if self._connection and is_uwsgi_master():
             log.warning("a subscription in the master of uWSGI can make workers hang: use `postfork`")
-        self._thread = threading.Thread(target=Context().run, args=[self._run], name="brama-subscription", daemon=True)
+        self._thread = threading.Thread(
+            target=Context().run, args=[self._run], name="brama-subscription", daemon=True
+        )
         with self._shared.lock:
             self._thread.start()
             self._shared.listeners.add(self)

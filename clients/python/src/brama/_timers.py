@@ -1,4 +1,4 @@
-"""Counts the calls of one circuit that pass a limit while they run. Needs the lock of the client."""
+"""Counts the calls of one circuit that pass a limit while they run. Needs the lock."""
 
 from math import inf
 

@@ -121,7 +121,7 @@ class Connection:
     def disown(self) -> None:
         """`stop` for the child of a fork, whose parent goes on with the socket.
 
-        Greenlets survive a fork. So the descriptor gets a dead socket, which they can use and close.
+        Greenlets survive a fork. So the descriptor gets a dead socket, which they can close.
         """
         self.stopped = True
         if self._socket and (descriptor := self._socket.fileno()) >= 0:

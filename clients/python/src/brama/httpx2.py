@@ -20,7 +20,9 @@ class RequestRejected(Rejected, httpx2.TransportError):
     _request = None
 
 
-def guard(client: _Client, circuit: Circuits, *, is_failure: Callable[[int], bool] = is_failure_status) -> _Client:
+def guard(
+    client: _Client, circuit: Circuits, *, is_failure: Callable[[int], bool] = is_failure_status
+) -> _Client:
     """Puts a `Transport` around all transports of `client`, also of its proxies, and returns it."""
     kind = AsyncTransport if isinstance(client, httpx2.AsyncClient) else Transport
     wrap_transports(client, lambda transport: kind(circuit, transport, is_failure=is_failure))
