@@ -39,7 +39,7 @@ def with_async_httpx(circuit: Circuit, url: str) -> int:
 
 def with_httpx2(circuit: Circuit, url: str) -> int:
     with brama.httpx2.guard(httpx2.Client(timeout=60), circuit) as client:
-        return client.get(url).status_code
+        return int(client.get(url).status_code)
 
 
 @pytest.mark.parametrize("get", [with_httpx2, with_requests, with_httpx, with_async_httpx])

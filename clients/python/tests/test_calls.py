@@ -171,7 +171,7 @@ def test_methods_of_a_class_can_be_guarded(brama_client: Client) -> None:
 
 def test_a_used_function_can_be_pickled_and_copied(brama_client: Client) -> None:
     circuit = brama_client.circuit("pay", exclude=KeyError)
-    double = circuit(lambda number: 2 * number)
+    double: Any = circuit(lambda number: 2 * number)
     assert (double(1), pickle.loads(cloudpickle.dumps(double))(2)) == (2, 4)
     assert copy.deepcopy([circuit]) == [circuit]
 

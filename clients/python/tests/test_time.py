@@ -139,3 +139,25 @@ except gevent.Timeout:
 
 def test_the_timeouts_of_gevent_count() -> None:
     assert run(GEVENT) == "open"
+
+
+BLOCKED_HUB = """
+from gevent import monkey; monkey.patch_all()
+import brama, gevent
+circuit = brama.Client(acquire_timeout=60, unreachable_after=60).circuit("blocked hub")
+circuit.register()
+circuit.call(int)
+def call():
+    with circuit.guard(), gevent.Timeout(0.5):
+        gevent.spawn(monkey.get_original("time", "sleep"), 1)
+        gevent.sleep(60)
+try:
+    call()
+except gevent.Timeout:
+    print(circuit.status().ignored)
+"""
+
+
+@pytest.mark.usefixtures("client")
+def test_a_timeout_is_ignored_after_another_greenlet_has_blocked() -> None:
+    assert run(BLOCKED_HUB) == "1"

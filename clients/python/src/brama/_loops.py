@@ -23,14 +23,15 @@ def trio_token() -> Any:
     return None
 
 
-def gevent_hub() -> Any:
-    """The hub of gevent if the threads of this program are greenlets, or None."""
+def gevent_loop() -> Any:
+    """The loop of gevent if the threads of this program are greenlets, or None."""
     monkey = sys.modules.get("gevent.monkey")
-    return sys.modules["gevent"].get_hub() if monkey and monkey.is_module_patched("threading") else None
+    patched = monkey and monkey.is_module_patched("threading")
+    return sys.modules["gevent"].get_hub().loop if patched else None
 
 
 def in_event_loop() -> bool:
-    return bool(asyncio_loop() or trio_token() or gevent_hub())
+    return bool(asyncio_loop() or trio_token() or gevent_loop())
 
 
 def visible_deadline() -> float:
@@ -111,7 +112,7 @@ def cancel_after(seconds: float, error: CallTimeout) -> Iterator[None]:
 @contextmanager
 def interrupt_after(seconds: float, error: CallTimeout) -> Iterator[None]:
     """With gevent, raises `error` in the block after `seconds`. Nothing can interrupt a thread."""
-    if not gevent_hub():
+    if not gevent_loop():
         yield
         return
     with sys.modules["gevent"].Timeout(seconds) as timeout:

@@ -10,7 +10,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from ._clock import real_time
-from ._loops import gevent_hub
+from ._loops import gevent_loop
 
 _TICK = 0.25
 # A tick that is this late shows a stall. From `_PAUSE` on, it shows a suspension of the process.
@@ -79,10 +79,10 @@ class Ticker:
         start_thread(run, ())
         self._stop, self._done = stop, done
         self._tick()
-        if hub := gevent_hub():
+        if loop := gevent_loop():
             # With this priority, the tick comes before the timeouts that a stall has made due.
             self._hub = Ticks(real_time() + _TICK)
-            self._hub_timer = hub.loop.timer(_TICK, _TICK, ref=False, priority=2)
+            self._hub_timer = loop.timer(_TICK, _TICK, ref=False, priority=2)
             self._hub_timer.start(self._hub.tick)
 
     def stop(self, timeout: float) -> None:

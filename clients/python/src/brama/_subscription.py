@@ -7,7 +7,6 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import closing
-from contextvars import Context
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
@@ -15,6 +14,7 @@ from ._errors import ClusterError, log
 from ._json import Json, encode, key_of
 from ._process import is_uwsgi_master
 from ._runtime import Runtime
+from ._threads import new_thread
 from ._transport import Connection
 
 _SILENCE_SECONDS = 7
@@ -59,9 +59,7 @@ class Subscription:
         self._connection = None if runtime.shared.alone else runtime.link.connect()
         if self._connection and is_uwsgi_master():
             log.warning("a subscription in the master of uWSGI can make workers hang: use `postfork`")
-        self._thread = threading.Thread(
-            target=Context().run, args=[self._run], name="brama-subscription", daemon=True
-        )
+        self._thread = new_thread("subscription", self._run)
         with self._shared.lock:
             self._thread.start()
             self._shared.listeners.add(self)

@@ -11,6 +11,17 @@ from ._link import Link
 from ._transport import Connection
 
 
+def new_thread(name: str, work: Callable[[], None]) -> threading.Thread:
+    def run() -> None:
+        # The work belongs to no request, so it gets none of the caller's context variables.
+        Context().run(work)
+        # With gevent, this can be the child of a fork. There, `threading` has forgotten the
+        # thread, and would print an error at its end. This call makes it known again.
+        threading.current_thread()
+
+    return threading.Thread(target=run, name=f"brama-{name}", daemon=True)
+
+
 class Threads:
     def __init__(self, link: Link) -> None:
         self._link = link
@@ -18,8 +29,7 @@ class Threads:
 
     def start(self, name: str, work: Callable[[], None]) -> None:
         """Raises `RuntimeError` if the process can start no thread."""
-        # The work belongs to no request, so it gets none of the caller's context variables.
-        thread = threading.Thread(target=Context().run, args=[work], name=f"brama-{name}", daemon=True)
+        thread = new_thread(name, work)
         with self._link.shared.lock:
             Context().run(thread.start)
             self._threads = [*(other for other in self._threads if other.is_alive()), thread]

@@ -140,7 +140,11 @@ class Connection:
         if sock := self._socket:
             with suppress(OSError):
                 # SSLSocket.shutdown would take the TLS state from the thread that reads.
-                socket.socket.shutdown(sock, socket.SHUT_RDWR)
+                # The class of eventlet has no such method, but its sockets have.
+                if hasattr(socket.socket, "shutdown"):
+                    socket.socket.shutdown(sock, socket.SHUT_RDWR)
+                else:
+                    sock.shutdown(socket.SHUT_RDWR)
 
     def _reload_token(self) -> bool:
         previous = self._token
