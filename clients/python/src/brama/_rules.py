@@ -63,10 +63,11 @@ class Rules:
         retry_after = None
         with suppress(Exception):
             error_class, retry_after = class_of(error)
-        if self.reasons == "text":
-            with suppress(Exception):
-                chosen = _ask(self.reason, error, "reason", instead=text)
-                text = text_of(error) if chosen is None else str(chosen)
+        with suppress(Exception):
+            if (chosen := _ask(self.reason, error, "reason", instead=text)) is not None:
+                text = str(chosen)
+            elif self.reasons == "text":
+                text = text_of(error)
         with suppress(Exception):
             error_class = str(_ask(self.classify, error, "classify") or error_class)
         return describe(text, error_class, retry_after)
