@@ -72,10 +72,10 @@ class Driver:
 
     def register(self, name: Json, policy: Json) -> None:
         circuit = self._circuit(name, brama.Policy(**in_seconds(policy)))
-        deadline = time.monotonic() + min(self._patience, 5)
+        deadline = time.monotonic() + min(self._patience, 10)
         while time.monotonic() < deadline:
             try:
-                return circuit.register(timeout=min(self._patience, 1))
+                return circuit.register(timeout=min(self._patience, 2))
             except brama.ClusterError as error:
                 if not error.temporary:
                     raise
