@@ -74,12 +74,6 @@ def _guard(begin: Callable[[], Attempt], function: Function, fallback: Function 
     # The type of its last result.
     returned: type | None = None
 
-    def call(attempt: Attempt, args: Any, kwargs: Any) -> Any:
-        nonlocal returned
-        result = run(attempt, function, args, kwargs)
-        returned = type(result)
-        return result
-
     async def call_after_wait(attempt: Attempt, args: Any, kwargs: Any) -> Any:
         try:
             await attempt.wait_async()
@@ -87,9 +81,10 @@ def _guard(begin: Callable[[], Attempt], function: Function, fallback: Function 
             if fallback is None:
                 raise
             return fallback(rejected, *args, **kwargs)
-        return call(attempt, args, kwargs)
+        return run(attempt, function, args, kwargs)
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
+        nonlocal returned
         attempt = begin()
         try:
             if not attempt.admit_at_once():
@@ -108,7 +103,9 @@ def _guard(begin: Callable[[], Attempt], function: Function, fallback: Function 
             else:
                 awaited = _in_task() and (hides_async or _belongs_to_async_client(function))
             return Deferred(partial(_ready, value)) if awaited and not is_awaitable(value) else value
-        return call(attempt, args, kwargs)
+        result = run(attempt, function, args, kwargs)
+        returned = type(result)
+        return result
 
     return guarded
 

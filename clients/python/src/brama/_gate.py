@@ -126,15 +126,15 @@ class Gate:
         shared = self.shared
         draw = shared.random()
         with shared.lock:
-            in_time = call.slow_at == call.fail_at == inf or shared.now() < min(call.slow_at, call.fail_at)
+            timed = call.timed
             if (
-                in_time
-                and not (call.counted or call.was_slow)
+                not (timed and call.has_passed_a_limit(shared.now()))
                 and call.began >= shared.ticker.resumed_at
                 and self.recorder.count_quietly(call.ticket, draw)
             ):
                 call.counted = "successes"
-                self.timers.remove(call)
+                if timed:
+                    self.timers.remove(call)
             else:
                 self.end(call, "successes", None, draw)
 

@@ -32,12 +32,15 @@ class Running:
     began = waited = 0.0
     # When it becomes slow, and when it fails although it has not ended.
     slow_at = fail_at = inf
-    was_slow = False
+    timed = was_slow = False
     # How it has counted. It counts once.
     counted: Kind | None = None
     # Its event loop, and the id of its task.
     loop: Ticks | None = None
     task = 0
+
+    def has_passed_a_limit(self, now: float) -> bool:
+        return bool(self.counted) or self.was_slow or now >= min(self.slow_at, self.fail_at)
 
     def stalled(self, ticker: Ticker, now: float) -> float:
         return ticker.stalled(self.began, now, self.loop, self.task)

@@ -21,7 +21,7 @@ class Timers:
         self._calls: dict[Running, None] = {}
 
     def add(self, call: Running) -> None:
-        self._calls[call] = None
+        self._calls[call], call.timed = None, True
         if (at := min(call.slow_at, call.fail_at)) < self.next_at:
             self.next_at = at
             self._shared.agenda.check(self._key, at)
