@@ -2,7 +2,14 @@ defmodule Brama.ConformanceDriver do
   @moduledoc false
   # The driver for tests/conformance, whose README has the commands.
 
-  @durations [:report_interval, :acquire_timeout, :unreachable_after]
+  @durations [:report_interval, :acquire_timeout, :unreachable_after, :drop_limit]
+  @outcomes [:success, :failure, :ignored, :rejected]
+  @options %{
+    "max_attempts" => :max_attempts,
+    "expiry_ms" => :expiry,
+    "initial_expiry_ms" => :initial_expiry,
+    "max_expiry_ms" => :max_expiry
+  }
 
   @spec main() :: no_return()
   def main do
@@ -21,6 +28,13 @@ defmodule Brama.ConformanceDriver do
 
     System.halt()
   end
+
+  @spec hook([atom()], map(), map(), nil) :: term()
+  def hook(_event, _measurements, %{outcome: outcome}, nil),
+    do: :ets.update_counter(__MODULE__, outcome, 1, {outcome, 0})
+
+  def hook(_event, _measurements, %{online: online}, nil),
+    do: :ets.insert(__MODULE__, {{:online, System.unique_integer([:monotonic])}, online})
 
   defp answer(:ok), do: %{}
   defp answer({:ok, _}), do: %{}
@@ -66,7 +80,16 @@ defmodule Brama.ConformanceDriver do
 
   defp handle(op, command, state), do: {run(op, command), state}
 
-  defp run("features", _), do: %{features: [:http, :standalone, :never_fails, :ages_outcomes]}
+  defp run("features", _),
+    do: %{features: [:http, :standalone, :never_fails, :ages_outcomes, :v2]}
+
+  defp run("health", _), do: Brama.health()
+
+  defp run("hooks", _) do
+    counts = Map.new(@outcomes, &{&1, :ets.update_counter(__MODULE__, &1, 0, {&1, 0})})
+    Map.put(counts, :connectivity, List.flatten(:ets.match(__MODULE__, {{:online, :_}, :"$1"})))
+  end
+
   defp run("flush", _), do: Brama.flush(30_000)
 
   defp run("subscribe", command),
@@ -79,19 +102,17 @@ defmodule Brama.ConformanceDriver do
     durations = for key <- @durations, ms = command["#{key}_ms"], do: {key, ms}
     choice = String.to_atom(command["on_unreachable"] || "local")
 
-    Application.put_all_env(
-      brama: [standalone: command["standalone"] == true, on_unreachable: choice] ++ durations
-    )
-
+    config = [standalone: command["standalone"], on_unreachable: choice]
+    Application.put_all_env(brama: config ++ durations)
+    :ets.new(__MODULE__, [:named_table, :public, :ordered_set])
+    events = [[:brama, :call, :stop], [:brama, :cluster, :connectivity]]
+    :telemetry.attach_many(__MODULE__, events, &__MODULE__.hook/4, nil)
     Application.ensure_all_started(:brama)
   end
 
   defp run("register", %{"policy" => policy} = command) do
-    opts =
-      Enum.filter(
-        [max_attempts: policy["max_attempts"], expiry: policy["expiry_ms"]],
-        &elem(&1, 1)
-      )
+    {named, further} = Map.split(policy, Map.keys(@options))
+    opts = [policy: further] ++ for({name, value} <- named, do: {@options[name], value})
 
     with {:error, :already_registered} <-
            Brama.register(identifier(command), opts ++ scope(command)),
@@ -104,17 +125,26 @@ defmodule Brama.ConformanceDriver do
   end
 
   defp run("calls", command) do
-    opts = [fallback: fn _ -> :rejected end] ++ scope(command)
-    results = %{?s => {:ok, nil}, ?f => {:error, command["error"] || "failed"}}
-    letters = to_charlist(command["outcomes"])
+    counts = :counters.new(2, [])
+    for <<letter <- command["outcomes"]>>, do: call(command, letter, command["nested"], counts)
+    %{admitted: :counters.get(counts, 1), rejected: :counters.get(counts, 2)}
+  end
 
-    rejected =
-      Enum.count(
-        letters,
-        &(Brama.call(identifier(command), fn -> results[&1] end, opts) == :rejected)
-      )
+  defp call(command, letter, nested?, counts) do
+    work = fn ->
+      if ms = command["takes_ms"], do: Process.sleep(ms)
 
-    %{admitted: length(letters) - rejected, rejected: rejected}
+      cond do
+        nested? && call(command, letter, false, counts) == :rejected -> {:error, "rejected"}
+        letter == ?s -> {:ok, nil}
+        true -> {:error, command["error"] || "failed"}
+      end
+    end
+
+    opts = [fallback: fn _ -> :rejected end, timeout: command["timeout_ms"]] ++ scope(command)
+    result = Brama.call(identifier(command), work, opts)
+    :counters.add(counts, if(result == :rejected, do: 2, else: 1), 1)
+    result
   end
 
   defp identifier(command), do: command["name"]["identifier"]

@@ -10,7 +10,7 @@ defmodule Brama do
       {:open, "Maintenance"}
 
   Each function that takes an identifier also takes the option `:scope`. Durations are in
-  milliseconds. Unknown options are ignored. The README lists settings and options.
+  milliseconds. The README lists settings and options.
 
   Trouble with the cluster fails no guarded call. Functions that need the role `operate` return
   `{:error, %Brama.Error{}}` if the cluster refuses them or does not answer.
@@ -24,9 +24,13 @@ defmodule Brama do
   @doc """
   Registers a circuit in this VM, and in the cluster unless it exists there.
 
-  Takes `:metadata` and the options of `Brama.Policy`. A circuit that exists in the cluster keeps
-  its state and policy. Waits for the cluster for at most `acquire_timeout`, and succeeds without
-  it. `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
+  Takes `:metadata`, the options of `Brama.Policy`, and `:timeout`, `:drop_limit`, `:classify` and
+  `:reason` for the calls of this VM (see `call/3`). A circuit that exists in the cluster keeps its
+  state and policy. Waits for the cluster for at most `acquire_timeout`, and succeeds without it.
+  `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
+
+  An invalid or misspelt option is an error, and registers nothing. If the cluster refuses the name
+  or the policy, that is an error too, and this VM guards the calls alone until the next `register`.
   """
   @spec register(id(), keyword()) ::
           {:ok, Status.t()} | {:error, :already_registered | Brama.Error.t()}
@@ -44,6 +48,15 @@ defmodule Brama do
       `Brama.Decorator.default_error_handler/1`.
     * `:fallback` gets the status if the call is rejected, and gives the result. Without it, the
       result is `{:error, status}`.
+    * `:timeout` runs `fun` in a task, and kills that at the deadline. The result is then
+      `{:error, :timeout}`, a failure of the class `timeout`. The time begins at the admission.
+    * `:drop_limit`: if the calling process is killed or shut down after at least this time, the
+      call is a failure of the class `timeout`. Otherwise it is ignored.
+    * `:classify` maps the exception or the reason of a failure to its class, `:ignore`, or `nil` for
+      the default.
+    * `:reason` maps it to the text that the fleet sees, or `nil` for the default.
+
+  Inside a probe, further calls of that circuit are admitted, also those of the caller's tasks.
 
   Exceptions, throws and exits count as failures, and reach the caller unchanged.
   """
@@ -53,10 +66,11 @@ defmodule Brama do
   @doc """
   Asks for admission of a call that `release/2` ends. Registers the circuit like `call/3`.
 
-  A process can have many permits. If it exits, their calls count as ignored.
+  A process can have many permits. If it exits, their calls count as ignored, except after
+  `:drop_limit`.
   """
   @spec acquire(id(), keyword()) :: {:ok, Permit.t()} | {:error, Status.t()}
-  def acquire(identifier, opts \\ []), do: Call.acquire(identifier, opts, :always)
+  def acquire(identifier, opts \\ []), do: Call.acquire(identifier, opts, :acquire)
 
   @doc "Reports the outcome of the call of a permit, from any process. Only the first one counts."
   @spec release(Permit.t(), Outcome.verdict()) :: :ok
@@ -139,12 +153,21 @@ defmodule Brama do
   @doc """
   Returns unused probes, flushes and disconnects. Later calls are decided offline.
 
-  The application does this when it stops. Scripts end without that, so they call it themselves.
+  The application does this when it stops. What is left counts as `dropped` in `health/0`.
   """
   @spec close(non_neg_integer()) :: :ok | {:error, :timeout}
-  def close(timeout \\ 5_000) do
-    result = Commands.flush(:close, timeout)
-    if Supervisor.terminate_child(Brama.Supervisor, Cluster) == :ok, do: Cluster.set_offline(true)
-    result
-  end
+  def close(timeout \\ 5_000), do: Commands.close(timeout)
+
+  @doc """
+  How this VM is connected, without a request.
+
+  `dropped` counts the outcomes that it has given up. `last_error` is the latest trouble with the
+  cluster, with the node's own explanation. It stays after the trouble has passed.
+  """
+  @spec health() :: %{
+          connected: boolean(),
+          dropped: non_neg_integer(),
+          last_error: String.t() | nil
+        }
+  defdelegate health, to: Cluster
 end

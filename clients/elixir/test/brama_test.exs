@@ -111,6 +111,23 @@ defmodule BramaTest do
     assert status.backoff_factor == 3
   end
 
+  test "register refuses an invalid policy, and can be repeated with a valid one" do
+    for {opts, text} <- [
+          {[policy: %{failure_rate_treshold: 0.5}], "did you mean failure_rate_threshold"},
+          {[max_atempts: 1], "did you mean max_attempts"},
+          {[failure_rate_threshold: 0.5], "did you mean policy:"},
+          {[drop_limit: "1s"], "drop_limit must"},
+          {[policy: %{failure_rate_threshold: 50}], "failure_rate_threshold"},
+          {[initial_expiry: 5_000, max_expiry: 1_000], "expiry"}
+        ] do
+      assert {:error, %Brama.Error{message: message}} = Brama.register("pay", opts)
+      assert message =~ text
+      assert Brama.call(text, fn -> :done end, opts) == :done
+    end
+
+    assert {:ok, %{max_attempts: 2}} = Brama.register("pay", max_attempts: 2, type: :http)
+  end
+
   test "defaults come from the application and from configure/1", %{mode: mode} do
     restart_client(mode, max_attempts: 7, expiry: 1_234)
     assert {:ok, %{max_attempts: 7, expiry: 1_234}} = Brama.register("a")
@@ -121,7 +138,10 @@ defmodule BramaTest do
   end
 
   test "subscribers and telemetry get an event for each step" do
-    Process.register(self(), :telemetry_handler)
+    types =
+      ~w(registration success failure circuit_opened circuit_closed circuit_reset connection_unregistered)a
+
+    forward_telemetry(for type <- types, do: [:brama, :connection, type])
     Brama.subscribe()
     Brama.register("pay", max_attempts: 2)
     Brama.success("pay")

@@ -89,9 +89,9 @@ defmodule Brama.ClusterTest do
     {_, 0} = brama(["token", "create", id, "--role", "report", "--out", path(id)])
     restart_client(:cluster, token_file: path(id))
     assert Brama.configure(max_attempts: 1) == :ok
-    Brama.call(id, fn -> {:error, :timeout} end)
+    Brama.call(id, fn -> {:error, :closed} end)
     assert {:ok, %{state: :open}} = Brama.status(id)
-    assert stored(id)["last_classes"] == %{"timeout" => 1}
+    assert stored(id)["last_classes"] == %{"closed" => 1}
 
     for function <- ~w(configure open_circuit! close_circuit! reset_circuit! unregister)a,
         do:
@@ -125,6 +125,105 @@ defmodule Brama.ClusterTest do
     assert Brama.call(id, fn -> {:error, :down} end) == {:error, :down}
     assert {:ok, %{state: :open}} = Brama.status(id)
     assert Brama.close(10) == {:error, :timeout}
+  end
+
+  test "the fields of a policy are those of the node's schema" do
+    headers = [
+      {~c"authorization", ~c"Bearer #{String.trim(File.read!(settings()[:token_file]))}"}
+    ]
+
+    tls = [
+      ssl: [verify: :verify_peer, cacertfile: settings()[:ca], server_name_indication: :disable]
+    ]
+
+    url = ~c"https://#{settings()[:endpoints]}/openapi.json"
+    {:ok, {_, _, body}} = :httpc.request(:get, {url, headers}, tls, body_format: :binary)
+    fields = Map.keys(JSON.decode!(body)["components"]["schemas"]["Policy"]["properties"])
+    assert {fields -- Brama.Policy.fields(), Brama.Policy.fields() -- fields} == {[], []}
+  end
+
+  test "a crowd that reads the status shares a few connections", %{id: id} do
+    Brama.register(id)
+    before = length(Port.list())
+    readers = for _ <- 1..200, do: Task.async(fn -> {Brama.status(id), length(Port.list())} end)
+
+    for {status, ports} <- Task.await_many(readers, :infinity) do
+      assert {:ok, %{state: :closed}} = status
+      assert ports < before + 20
+    end
+  end
+
+  test "TLS checks the name of an endpoint, not its address", %{id: id} do
+    [_, port] = String.split(settings()[:endpoints], ":")
+
+    node = %{
+      scheme: "https",
+      host: "other.invalid",
+      port: String.to_integer(port),
+      address: {127, 0, 0, 1}
+    }
+
+    until = Brama.Clock.deadline(30_000)
+    assert {:error, {:tls_alert, _}} = Brama.Cluster.Socket.connect(node, until)
+    restart_client(:cluster, endpoints: "localhost:#{port}")
+    Brama.register(id, max_attempts: 8)
+    assert stored(id)["policy"]["max_attempts"] == 8
+  end
+
+  test "a task does not wait long for the first view, and its failures still count" do
+    {:ok, silent} = :gen_tcp.listen(0, ip: :loopback)
+    {:ok, port} = :inet.port(silent)
+    restart_client(:cluster, endpoints: "127.0.0.1:#{port}", acquire_timeout: 2_000)
+    call = fn opts -> Brama.call("pay", fn -> {:error, :down} end, [max_attempts: 2] ++ opts) end
+    assert Task.await(Task.async(fn -> call.([]) end), :infinity) == {:error, :down}
+    assert call.(timeout: 3_000) == {:error, :down}
+    assert {:error, %{identifier: "pay"}} = call.(timeout: 3_000)
+    Brama.close(1)
+  end
+
+  test "offline, classes keep their rules", %{id: id} do
+    rules = %{"429" => %{max_attempts: 4_294_967_295}, "busy" => %{max_attempts: 2}}
+    {:ok, _} = Brama.register(id, policy: %{classes: %{rules: rules}})
+    Brama.close(30_000)
+    for class <- List.duplicate(429, 8) ++ [:busy], do: Brama.failure(id, class: class)
+    assert Brama.available?(id)
+    Brama.failure(id, class: :busy)
+    refute Brama.available?(id)
+  end
+
+  test "the probe of the offline breaker counts in the totals only", %{id: id} do
+    {:ok, _} = Brama.register(id, max_attempts: 1, expiry: 1)
+    Brama.close(30_000)
+    Brama.failure(id)
+    eventually(fn -> Brama.available?(id) end)
+    Brama.failure(id)
+    circuit = :sys.get_state(Brama.ConnectionManager.whereis({nil, id}))
+    assert [%{generation: 0, summary: %{failures: 1}} | _] = circuit.reports.outbox.items
+  end
+
+  test "shedding admits its share instead of that of the ramp, but not offline", %{id: id} do
+    Brama.register(id)
+    Brama.close(30_000)
+    ramp = %{"total_ms" => 600_000, "elapsed_ms" => 0, "min" => 0.0}
+    shedding = %{"share" => 0.5, "reason" => "overload"}
+
+    view = %{
+      "admit" => "all",
+      "generation" => 9,
+      "revision" => 2 ** 40,
+      "ramp" => ramp,
+      "shedding" => shedding
+    }
+
+    circuit = Brama.ConnectionManager.whereis({nil, id})
+    Brama.Cluster.set_offline(false)
+    send(circuit, {:view, Brama.Cluster.get(:id), view, :watch})
+    :sys.get_state(circuit)
+    rejected = for _ <- 1..400, {:error, status} <- [Brama.call(id, fn -> :ok end)], do: status
+    assert length(rejected) in 120..280
+    assert %{reason: "overload", retry_after: 100} = hd(rejected)
+    Brama.Cluster.set_offline(true)
+    for _ <- 1..50, do: assert(Brama.call(id, fn -> :ok end) == :ok)
   end
 
   test "more circuits than fit into one stream are all watched", %{id: id} do

@@ -36,6 +36,41 @@ defmodule Brama.DecoratorTest do
     end
   end
 
+  defmodule Base do
+    defmacro __using__(_) do
+      quote do
+        def request(x), do: send(self(), {:base, x}) && {:error, x}
+        defoverridable request: 1
+      end
+    end
+  end
+
+  defmodule Derived do
+    use Brama.Decorator
+    use Base
+    use GenServer
+
+    @decorate circuit_breaker(identifier: "derived")
+    def request(x), do: super(x * 100)
+
+    @impl true
+    def init(state), do: {:ok, state}
+
+    @impl true
+    @decorate circuit_breaker(identifier: "derived")
+    def handle_call(:ping, _from, state), do: {:reply, :pong, state}
+
+    alias Map, as: Store
+    @decorate circuit_breaker(identifier: "derived")
+    def early, do: private()
+
+    @decorate circuit_breaker(identifier: "derived")
+    defp private(entries \\ []), do: Store.new(entries)
+
+    alias MapSet, as: Store
+    def late, do: Store.new()
+  end
+
   setup do
     {:ok, _} = Brama.TestNode.restart_client(:standalone)
     :ok
@@ -55,6 +90,18 @@ defmodule Brama.DecoratorTest do
     assert catch_exit(Service.clauses(fn -> exit(:gone) end)) == :gone
     assert_raise RuntimeError, fn -> Service.clauses(fn -> raise "boom" end) end
     assert {:ok, %{failure_count: 3, reason: "boom"}} = Brama.status("first")
+  end
+
+  test "super, overridden defaults and aliases mean what they do without the decorator" do
+    assert Derived.request(1) == {:error, 100}
+    assert Process.info(self(), :messages) == {:messages, [base: 100]}
+    {:ok, server} = GenServer.start_link(Derived, nil)
+    assert GenServer.call(server, :ping, :infinity) == :pong
+    assert {Derived.early(), Derived.late()} == {%{}, MapSet.new()}
+    assert {:ok, %{failure_count: 1}} = Brama.status("derived")
+    Brama.open_circuit!("derived")
+    assert {:error, %{state: :open}} = Derived.early()
+    assert {:error, %{state: :open}} = Derived.handle_call(:ping, nil, nil)
   end
 
   test "options can use the arguments" do

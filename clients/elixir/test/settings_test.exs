@@ -20,12 +20,37 @@ defmodule Brama.SettingsTest do
           {[endpoints: "localhost"], "HOST:PORT"},
           {[timeout: "soon"], "timeout must"},
           {[on_unreachable: :panic], "on_unreachable must"},
+          {[standalone: "true"], "standalone must"},
+          {[reasons: :none], "reasons must"},
+          {[classify: :all], "classify must"},
+          {[endpoints: settings()[:endpoints], token: {:system, "VAR"}], "token must"},
+          {[endpoints: settings()[:endpoints], token: ~c"t"], "token must"},
           {[max_attempts: 0], "max_attempts must"},
           {[endpoints: settings()[:endpoints], ca: path("missing")], "cannot read ca"}
         ] do
       assert {:error, cause} = restart_client(:unset, config)
       assert inspect(cause) =~ text
     end
+  end
+
+  test "a time has the syntax of the command line" do
+    for {text, ms} <- [{"250", 250}, {"1.5s", 1_500}, {"1m 30s", 90_000}, {"2 seconds", 2_000}] do
+      restart_client(:standalone, timeout: text)
+      assert Brama.Settings.get().timeout == ms
+    end
+  end
+
+  test "alone, it warns once of each option that needs a cluster" do
+    restart_client(:standalone)
+    opts = [adaptive: true, policy: %{half_open_successes: 2}]
+    log = capture_log(fn -> for id <- ["a", "b"], do: {:ok, _} = Brama.register(id, opts) end)
+    for name <- ["adaptive", "half_open_successes"], do: assert([_, _] = String.split(log, name))
+  end
+
+  test "with reasons: :type, only the type of an error leaves the caller" do
+    restart_client(:standalone, reasons: :type, max_attempts: 1)
+    catch_error(Brama.call("pay", fn -> raise ArgumentError, "SECRET" end))
+    assert {:error, %{reason: "ArgumentError"}} = Brama.call("pay", &flunk/0)
   end
 
   test "a token leaves this machine only with TLS" do

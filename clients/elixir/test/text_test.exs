@@ -3,24 +3,22 @@ defmodule Brama.TextTest do
 
   alias Brama.Text
 
-  test "secrets are removed" do
-    for {term, expected} <- [
-          {"(https://bank/x?key=SECRET): timed out", "(https://bank/x): timed out"},
-          {"https://bank/x?to=a@b&key=SECRET", "https://bank/x"},
-          {"https://u:SECRET@bank/x?to=a@b&key=SECRET", "https://bank/x"},
-          {"http://[::1]:80/a?to=a@b&key=SECRET", "http://[::1]:80/a"},
-          {"http://me:SECRET@bank:80/x#SECRET", "http://bank:80/x"},
-          {"redis://:SE/CR#ET?@cache:6379/0", "redis://cache:6379/0"},
-          {"http://a/x;session=SECRET", "http://a/x"},
-          {"[http://u:SECRET@a,http://u:SECRET@b/y]", "[http://a,http://b/y]"},
-          {~S("http:\/\/u:SECRET@a\/b?k=SECRET"), ~S("http:\/\/a\/b")},
-          {"https%3A%2F%2Fu%3ASECRET%40a%2Fb%3Fk%3DSECRET ż", "https%3A%2F%2Fa%2Fb ż"},
-          {"GET /charge?key=SECRET: 500", "GET /charge: 500"},
-          {[{"authorization", "Bearer SECRET"}], ~S([{"authorization", ""}])},
-          {%{password: "SECRET"}, ~S(%{password: ""})},
-          {"refused: http://me:#{String.duplicate("x", 9_000)}@bank", "refused: "}
+  test "each text of the shared vectors gives its reason" do
+    vectors = JSON.decode!(File.read!("../../tests/conformance/reasons.json"))
+
+    for %{"text" => text, "reason" => reason} <- vectors,
+        do: assert(Text.redacted(text) == reason)
+  end
+
+  test "terms lose their secrets" do
+    for term <- [
+          [auth: {:bearer, "SECRET"}],
+          [{~c"authorization", ~c"Basic SECRET"}],
+          %{secret_access_key: "SECRET"},
+          URI.parse("https://me:SECRET@bank/x?key=SECRET"),
+          "password=SECRET " <> <<255>>
         ],
-        do: assert(Text.redacted(term) == expected)
+        do: refute(Text.redacted(term) =~ "SECRET")
   end
 
   test "other texts stay" do

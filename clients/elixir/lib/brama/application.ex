@@ -2,34 +2,65 @@ defmodule Brama.Application do
   @moduledoc false
   use Application
 
-  alias Brama.{Cluster, Settings}
+  alias Brama.{Callers, Circuit, Cluster, Commands, Settings, Stalls, Subscription, Telemetry}
 
   @close_timeout 2_000
+  @max_restarts 100
 
+  # The tables belong to the application, so they outlast each of its processes.
   @impl true
   def start(_type, _args) do
     Settings.load!()
     Brama.Log.create_table()
     Cluster.create_table()
-    Brama.EventDispatcher.find_telemetry()
+    Callers.create_table()
+    Circuit.Gate.create_table()
+    Circuit.Backup.create_table()
+    Stalls.create()
+    Telemetry.find()
+
+    registry = %{id: Registry, start: {Subscription, :start_registry, [100]}, type: :supervisor}
 
     local = [
-      {Registry, keys: :duplicate, name: Brama.Subscribers},
-      {DynamicSupervisor, name: Brama.Subscriptions},
-      {Registry, keys: :unique, name: Brama.Gates},
-      {DynamicSupervisor, name: Brama.Circuits, max_restarts: 100},
-      Brama.ConnectionManager
+      Stalls,
+      Telemetry,
+      Callers,
+      group(:subscriptions, [registry, {DynamicSupervisor, name: Brama.Subscriptions}]),
+      group(:circuits, [{DynamicSupervisor, name: Brama.Circuits}, Brama.ConnectionManager])
     ]
 
     children = if Settings.get().standalone, do: local, else: local ++ [Cluster]
-    Supervisor.start_link(children, strategy: :rest_for_one, name: Brama.Supervisor)
+    flush_at_exit()
+
+    Supervisor.start_link(children,
+      strategy: :one_for_one,
+      max_restarts: @max_restarts,
+      name: Brama.Supervisor
+    )
   end
 
   @impl true
   def prep_stop(state) do
-    if Process.whereis(Cluster) && Brama.close(@close_timeout) != :ok,
-      do: Brama.Log.warning("stopping with outcomes that the cluster has not confirmed")
-
+    if Process.whereis(Cluster), do: Brama.close(@close_timeout)
     state
+  end
+
+  defp group(id, children) do
+    options = [strategy: :rest_for_one, max_restarts: @max_restarts]
+    %{id: id, start: {Supervisor, :start_link, [children, options]}, type: :supervisor}
+  end
+
+  # A script halts without stopping applications. Other hooks can still make calls after this one.
+  defp flush_at_exit do
+    unless :persistent_term.get(__MODULE__, false) do
+      :persistent_term.put(__MODULE__, true)
+
+      System.at_exit(fn _status ->
+        if Process.whereis(Cluster) && Commands.flush(:exit, @close_timeout) != :ok do
+          Brama.Log.warning("the script ends with outcomes that the cluster has not confirmed")
+          Logger.flush()
+        end
+      end)
+    end
   end
 end

@@ -3,17 +3,24 @@ defmodule Brama.Call do
   # The part of a guarded call that runs in the calling process. Successes of a closed circuit and
   # rejections of an open one need only the gate. All else asks the circuit's process.
 
-  alias Brama.{Circuit, Clock, ConnectionManager, EventDispatcher, Name, Outcome, Permit, Status}
+  alias Brama.{CallOptions, Callers, Circuit, Clock, ConnectionManager, Deadline, Decorator}
+  alias Brama.{EventDispatcher, Name, Outcome, Permit, Stalls, Status, Telemetry}
   alias Brama.Circuit.Gate
 
-  @typedoc "Whether the circuit monitors the caller and times the call. It does for each probe."
-  @type tracking :: :always | :if_timed | :never
+  @typedoc "The function of `Brama` that asks for admission."
+  @type via :: :call | :acquire | :available
+
+  @typedoc """
+  What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
+  it is a task.
+  """
+  @type request :: %{via: via(), permit: Permit.t(), lineage: [pid()], starter: pid() | nil}
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
   def run(identifier, fun, opts) do
-    case acquire(identifier, opts, :if_timed) do
+    case acquire(identifier, opts, :call) do
       {:ok, permit} ->
-        guard(permit, fun, opts[:error_handler] || (&Brama.Decorator.default_error_handler/1))
+        guard(permit, fun, opts[:error_handler] || (&Decorator.default_error_handler/1))
 
       {:error, status} ->
         if fallback = opts[:fallback], do: fallback.(status), else: {:error, status}
@@ -21,33 +28,66 @@ defmodule Brama.Call do
   end
 
   defp guard(permit, fun, error_handler) do
-    result = fun.()
-    release(permit, error_handler.(result))
-    result
-  catch
-    kind, cause ->
-      error = Exception.normalize(kind, cause, __STACKTRACE__)
-      reason = if is_exception(error), do: Exception.message(error), else: {kind, error}
-      release(permit, {:failure, reason, class: Outcome.class(error)})
-      :erlang.raise(kind, cause, __STACKTRACE__)
+    outer = Callers.enter(permit)
+
+    try do
+      case Deadline.run(fun, permit.options[:timeout]) do
+        {:ok, result} ->
+          {result, Outcome.new(judge(result, error_handler, permit), permit.options)}
+
+        :timeout ->
+          {{:error, :timeout}, Outcome.new({:failure, :timeout, class: :timeout})}
+      end
+    catch
+      kind, cause ->
+        Callers.leave(outer)
+        finish(permit, Outcome.raised(kind, cause, __STACKTRACE__, permit.options))
+        :erlang.raise(kind, cause, __STACKTRACE__)
+    else
+      {result, outcome} ->
+        Callers.leave(outer)
+        finish(permit, outcome)
+        result
+    end
   end
 
-  @spec acquire(Brama.id(), keyword(), tracking()) :: {:ok, Permit.t()} | {:error, Status.t()}
-  def acquire(identifier, opts, tracking) do
+  # The default handler ignores results that it does not know. If it did so for a probe, a healthy
+  # dependency would never close its circuit.
+  defp judge(result, handler, permit) do
+    verdict = handler.(result)
+
+    if verdict == :ignore and permit.expires != nil and
+         handler == (&Decorator.default_error_handler/1) and not error?(result),
+       do: :success,
+       else: verdict
+  end
+
+  defp error?(result) when tuple_size(result) > 0, do: elem(result, 0) in [:error, :exit, :EXIT]
+  defp error?(result), do: result in [:error, :timeout, :ignore] or is_exception(result)
+
+  @spec acquire(Brama.id(), keyword(), via()) :: {:ok, Permit.t()} | {:error, Status.t()}
+  def acquire(identifier, opts, via),
+    do: acquire(identifier, opts, via, System.monotonic_time())
+
+  defp acquire(identifier, opts, via, asked) do
     name = Name.new(identifier, opts)
 
     if gate = Gate.lookup(name) do
-      admit(gate, take_permit(name), tracking)
+      admit(permit(gate, opts, asked), take_permit(name), via)
     else
-      with {:error, error} <- ConnectionManager.start_circuit(identifier, opts), do: raise(error)
-      acquire(identifier, opts, tracking)
+      with {:error, error} <- ConnectionManager.start_circuit(identifier, opts, :call),
+           do: raise(error)
+
+      with {:ok, permit} <- acquire(identifier, opts, via, asked),
+           do: {:ok, %{permit | started: System.monotonic_time()}}
     end
   end
 
   @spec available?(Name.t()) :: boolean()
   def available?(name) do
     with %Gate{} = gate <- Gate.lookup(name),
-         {:ok, permit} <- admit(gate, take_permit(name), :never) do
+         {:ok, permit} <-
+           admit(permit(gate, [], System.monotonic_time()), take_permit(name), :available) do
       Process.put({__MODULE__, name}, permit)
       true
     else
@@ -59,21 +99,49 @@ defmodule Brama.Call do
   @spec report(Name.t(), Outcome.verdict()) :: :ok | {:error, :not_found}
   def report(name, verdict) do
     case {Gate.lookup(name), take_permit(name)} do
-      {nil, _} -> {:error, :not_found}
-      {%Gate{pid: pid}, %Permit{gate: %Gate{pid: pid}} = permit} -> release(permit, verdict)
-      {gate, _} -> release(%Permit{gate: gate}, verdict)
+      {nil, _} ->
+        {:error, :not_found}
+
+      {%Gate{pid: pid} = gate, %Permit{gate: %Gate{pid: pid}} = permit} ->
+        release(renew(permit, gate), verdict)
+
+      {gate, _} ->
+        release(%Permit{gate: gate, options: gate.options}, verdict)
     end
   end
 
-  @spec release(Permit.t(), Outcome.verdict()) :: :ok
-  def release(%Permit{gate: gate} = permit, verdict) do
-    plain? = permit.monitor == nil and gate.admit == :all and not Clock.passed?(permit.slow_at)
+  # Programs call `available?/1` without a report, so an old permit can belong to another call. That
+  # must not keep this one from counting in a circuit that is closed again.
+  defp renew(%Permit{monitor: nil, nested: false} = permit, %Gate{admit: :all} = gate)
+       when permit.epoch != gate.epoch,
+       do: %{permit | gate: gate, epoch: gate.epoch, slow_at: nil}
 
-    cond do
-      plain? and verdict == :success and Gate.count_success(gate) -> announce_success(gate)
-      plain? and verdict == :ignore -> Gate.count(gate, :ignored)
-      true -> Circuit.call(gate.pid, {:release, permit, Outcome.new(verdict)}, :ok)
-    end
+  defp renew(permit, _gate), do: permit
+
+  @spec release(Permit.t(), Outcome.verdict()) :: :ok
+  def release(permit, verdict), do: finish(permit, Outcome.new(verdict, permit.options))
+
+  defp finish(%Permit{gate: gate} = permit, outcome) do
+    plain? =
+      permit.monitor == nil and gate.admit == :all and not permit.nested and
+        outcome.metadata == %{} and not Clock.passed?(permit.slow_at)
+
+    Telemetry.execute(
+      cond do
+        plain? and outcome.kind == :successes and Gate.count_success(gate) ->
+          status = %{gate.status | failure_count: 0, last_success_time: Gate.last_success(gate)}
+
+          EventDispatcher.publish(:success, status, status.state) ++
+            [Telemetry.call(status, :success, permit.started)]
+
+        plain? and outcome.kind == :ignored ->
+          Gate.count(gate, :ignored)
+          [Telemetry.call(gate.status, :ignored, permit.started)]
+
+        true ->
+          Circuit.call(gate.pid, {:release, %{permit | gate: nil}, outcome}, [])
+      end
+    )
   end
 
   @doc "Drops what `available?/1` has left in this process."
@@ -87,34 +155,56 @@ defmodule Brama.Call do
 
   defp cancel(_), do: :ok
 
+  defp permit(gate, opts, asked) do
+    now = :erlang.convert_time_unit(asked, :native, :millisecond)
+
+    %Permit{
+      gate: gate,
+      epoch: gate.epoch,
+      asked_at: now,
+      started: asked,
+      slow_at: gate.slow_ms && now + gate.slow_ms,
+      options: CallOptions.merge(gate.options, opts)
+    }
+  end
+
   # A process that has a probe and asks again keeps it.
-  defp admit(gate, %Permit{expires: expires} = probe, tracking) when expires != nil do
+  defp admit(%{gate: gate} = permit, %Permit{expires: expires} = probe, via)
+       when expires != nil do
     if {probe.gate.pid, probe.epoch} == {gate.pid, gate.epoch} and gate.admit != :none and
          not Clock.passed?(expires) do
-      {:ok, probe}
+      Circuit.call(gate.pid, {:adopt, probe.monitor, request(permit, via)}, :ok)
+      {:ok, %{probe | options: permit.options}}
     else
       cancel(probe)
-      admit(gate, nil, tracking)
+      admit(permit, nil, via)
     end
   end
 
-  defp admit(gate, _held, tracking) do
-    permit = %Permit{gate: gate, epoch: gate.epoch, slow_at: Clock.deadline(gate.slow_ms)}
+  defp admit(%{gate: gate} = permit, _held, via) do
+    with {:error, status} <- decide(gate, permit, via) do
+      Telemetry.execute([Telemetry.call(status, :rejected, nil)])
+      {:error, status}
+    end
+  end
+
+  defp decide(gate, permit, via) do
+    final? = not gate.probing and gate.pause == Stalls.last_pause(permit.asked_at)
 
     cond do
-      gate.admit == :all and not Gate.tracks?(gate, tracking) ->
+      final? and gate.admit == :all and not Gate.tracks?(gate, via) ->
         {:ok, permit}
 
-      gate.admit == :none and not Clock.passed?(gate.retry_at) ->
+      final? and gate.admit == :none and not Clock.passed?(gate.retry_at) ->
         Gate.reject(gate, Clock.left(gate.retry_at))
 
       true ->
-        Circuit.call(gate.pid, {:admit, tracking}, {:ok, permit})
+        Circuit.call(gate.pid, {:admit, request(permit, via)}, {:ok, permit})
     end
   end
 
-  defp announce_success(%Gate{status: status} = gate) do
-    status = %{status | failure_count: 0, last_success_time: Gate.last_success(gate)}
-    EventDispatcher.announce(:success, status, status.state)
+  defp request(permit, via) do
+    lineage = [self() | Process.get(:"$callers", [])]
+    %{via: via, permit: %{permit | gate: nil}, lineage: lineage, starter: Callers.starter()}
   end
 end

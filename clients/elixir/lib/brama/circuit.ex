@@ -1,19 +1,19 @@
 defmodule Brama.Circuit do
   @moduledoc false
-  # The process of one circuit. It never waits for a socket or for another process of the client.
+  # The process of one circuit. It never waits for a socket or for another process of the client,
+  # and runs none of the program's code. `Brama.ConnectionManager` restarts it.
   #
   # Before each message it collects the counters of its gate, and before each reply it publishes the
   # gate. So a caller's outcomes stay in order, and its next call sees their effect.
-  use GenServer, restart: :transient
+  use GenServer, restart: :temporary
 
-  alias Brama.{Clock, EventDispatcher, Name, Policy, Status}
-  alias Brama.Circuit.{Admission, Breaker, Gate, Reports, State}
+  alias Brama.{Clock, Cluster, EventDispatcher, Settings, Status}
+  alias Brama.Circuit.{Admission, Backup, Breaker, Gate, Reports, Running, State}
 
   @max_sleep 3_600_000
 
-  @spec start_link({Name.t(), Status.t(), Policy.t()}) :: GenServer.on_start()
-  def start_link({name, _status, _policy} = args),
-    do: GenServer.start_link(__MODULE__, args, name: {:via, Registry, {Brama.Gates, name}})
+  @spec start_link(Backup.t()) :: GenServer.on_start()
+  def start_link(backup), do: GenServer.start_link(__MODULE__, backup)
 
   @doc "Returns `default` if the circuit is gone. Requests that wait have their own deadlines."
   @spec call(pid() | nil, term(), term()) :: term()
@@ -27,14 +27,17 @@ defmodule Brama.Circuit do
   def broadcast(message), do: Enum.each(Gate.circuits(), fn {_, pid} -> send(pid, message) end)
 
   @impl true
-  def init({name, status, policy}) do
-    Brama.Cluster.Watcher.refresh()
-    {:ok, Reports.publish(State.new(name, status, policy)), {:continue, status}}
+  def init(backup) do
+    restarted? = Backup.get(backup.name) != nil
+    Backup.put(backup)
+    circuit = Reports.publish(State.new(backup))
+    Cluster.Watcher.refresh()
+    {:ok, circuit, {:continue, restarted?}}
   end
 
   @impl true
-  def handle_continue(status, circuit) do
-    EventDispatcher.announce(:registration, status, status.state)
+  def handle_continue(restarted?, %{status: status} = circuit) do
+    if not restarted?, do: EventDispatcher.announce(:registration, status, status.state)
     settle(circuit)
   end
 
@@ -44,35 +47,46 @@ defmodule Brama.Circuit do
     {:stop, :normal, :ok, circuit}
   end
 
-  def handle_call(request, from, circuit) do
-    case request(request, from, prepare(circuit)) do
+  def handle_call(request, from, before) do
+    case request(request, from, prepare(before)) do
       {:reply, reply, circuit} ->
-        {:noreply, circuit, timeout} = settle(circuit)
+        {:noreply, circuit, timeout} = settle(back_up(circuit, before))
         {:reply, reply, circuit, timeout}
 
       circuit ->
-        settle(circuit)
+        settle(back_up(circuit, before))
     end
   end
 
   @impl true
-  def handle_info({:cleanup, threshold}, circuit) do
-    circuit = prepare(circuit)
+  def handle_info({:cleanup, threshold}, before) do
+    circuit = prepare(before)
 
     if Clock.passed?(circuit.active_at + threshold) and removable?(circuit) do
       remove(circuit, :connection_removed)
       {:stop, :normal, circuit}
     else
-      settle(circuit)
+      settle(back_up(circuit, before))
     end
   end
 
-  def handle_info(message, circuit), do: message |> info(prepare(circuit)) |> settle()
+  def handle_info(message, circuit),
+    do: message |> info(prepare(circuit)) |> back_up(circuit) |> settle()
 
-  defp request({:admit, tracking}, from, circuit), do: Admission.enqueue(circuit, from, tracking)
+  defp request({:admit, request}, from, circuit), do: Admission.enqueue(circuit, from, request)
 
-  defp request({:release, permit, outcome}, _, circuit),
-    do: {:reply, :ok, Admission.release(circuit, permit, outcome)}
+  defp request({:adopt, monitor, request}, _, circuit),
+    do: {:reply, :ok, Running.adopt(circuit, monitor, request)}
+
+  defp request({:release, permit, outcome}, _, circuit) do
+    {events, circuit} = Running.release(circuit, permit, outcome)
+    {:reply, events, circuit}
+  end
+
+  defp request(:give_up, _, circuit) do
+    {count, circuit} = Reports.give_up(circuit)
+    {:reply, count, circuit}
+  end
 
   defp request(:wanted, _, circuit), do: {:reply, State.wanted(circuit, :watch), circuit}
   defp request(:cutoff, _, circuit), do: {:reply, Reports.cutoff(circuit), circuit}
@@ -85,15 +99,19 @@ defmodule Brama.Circuit do
     {:reply, part, circuit}
   end
 
-  defp request({:declare, status, policy}, _, circuit) do
-    if circuit.view.admit == :missing and circuit.seen > 0 do
+  defp request({:declare, %{status: status} = backup}, _, circuit) do
+    if circuit.view.admit == :missing and (circuit.seen > 0 or circuit.refusal != nil) do
       EventDispatcher.announce(:registration, status, status.state)
-      {:reply, :ok, State.declare(%{circuit | declared: true}, status, policy)}
+      {:reply, :ok, State.declare(circuit, backup)}
     else
-      {:reply, :already_registered, %{circuit | declared: true}}
+      # A guarded call that has come first has no options for the circuit.
+      options = if circuit.declared, do: circuit.options, else: backup.options
+      {:reply, :already_registered, %{circuit | declared: true, options: options}}
     end
   end
 
+  defp request(:registered, from, %{refusal: nil} = circuit), do: request(:status, from, circuit)
+  defp request(:registered, _, circuit), do: {:reply, {:error, circuit.refusal}, circuit}
   defp request(:status, _, circuit), do: {:reply, {:ok, State.status(circuit)}, circuit}
 
   defp request({:status, wire}, _, circuit),
@@ -103,7 +121,7 @@ defmodule Brama.Circuit do
   defp request(:shared?, _, circuit),
     do: {:reply, circuit.seen > 0 and circuit.refused_until == nil, circuit}
 
-  defp request({:switch, event, reason, expiry}, _, %{breaker: breaker} = circuit) do
+  defp request({:switch, event, {text, reason}, expiry}, _, %{breaker: breaker} = circuit) do
     breaker =
       case event do
         :circuit_opened -> Breaker.open(breaker, expiry)
@@ -111,22 +129,27 @@ defmodule Brama.Circuit do
         :circuit_reset -> Breaker.reset(breaker)
       end
 
-    circuit = State.put_reason(%{circuit | active_at: Clock.now()}, reason, nil)
+    circuit = State.put_reason(%{circuit | active_at: Clock.now()}, reason, text)
     {:reply, :ok, State.put_breaker(circuit, breaker, event)}
   end
 
   defp request({:expect, event, reason}, _, circuit) do
     # Under a mode, a command changes only the state underneath.
     shadowed? = circuit.view.mode != nil and event != :connection_unregistered
-    silent? = shadowed? or circuit.view.admit == :missing
+    silent? = shadowed? or circuit.view.admit == :missing or not Settings.get().stream
     {:reply, :ok, State.remember(%{circuit | expected: if(not silent?, do: event)}, reason)}
   end
 
   defp request({:await, :close, until}, from, circuit),
-    do: request({:await, :flush, until}, from, Admission.cancel_probes(circuit))
+    do:
+      request(
+        {:await, :exit, until},
+        from,
+        circuit |> Running.cancel_probes() |> Admission.return_permit()
+      )
 
   defp request({:await, condition, until}, from, circuit) do
-    circuit = if condition in [:flush, :synced], do: Reports.flush(circuit), else: circuit
+    circuit = if condition in [:flush, :exit, :synced], do: Reports.flush(circuit), else: circuit
     parked = %{from: from, condition: condition, mark: circuit.reports.recorded, until: until}
     %{circuit | parked: [parked | circuit.parked]}
   end
@@ -138,8 +161,12 @@ defmodule Brama.Circuit do
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Reports.answered(circuit, mark, count)
   defp info({:permit, result}, circuit), do: Admission.answer(circuit, result)
-  defp info({:slow, monitor}, circuit), do: Admission.slow(circuit, monitor)
-  defp info({:DOWN, monitor, :process, _, _}, circuit), do: Admission.cancel(circuit, monitor)
+  defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
+  defp info({:waited, key}, circuit), do: Admission.waited(circuit, key)
+  defp info({:abandoned, permit, cause}, circuit), do: Running.abandon(circuit, permit, cause)
+
+  defp info({:DOWN, monitor, :process, _, reason}, circuit),
+    do: Running.down(circuit, monitor, reason)
 
   defp info({:event, type, wire}, circuit) do
     status = circuit.status |> Status.after_event(wire) |> State.own_reason(circuit)
@@ -147,27 +174,46 @@ defmodule Brama.Circuit do
     if type == circuit.expected, do: %{circuit | expected: nil}, else: circuit
   end
 
-  # `:collect` and `:timeout` only wake the process.
+  # `:collect`, `:down` and `:timeout` only wake the process.
   defp info(_message, circuit), do: circuit
 
-  defp prepare(circuit), do: circuit |> Reports.collect() |> State.advance()
+  defp prepare(circuit),
+    do: circuit |> Reports.collect() |> State.notice_pause() |> State.advance()
+
+  defp back_up(circuit, before) do
+    changed? = circuit.local == :standalone and circuit.breaker != before.breaker
+
+    if changed? or circuit.policy != before.policy or circuit.declared != before.declared,
+      do: Backup.put(State.backup(circuit))
+
+    circuit
+  end
 
   defp settle(circuit) do
     circuit = circuit |> State.advance() |> Reports.publish() |> Admission.serve()
-
-    {done, parked} =
-      Enum.split_with(circuit.parked, &(met?(&1, circuit) or Clock.passed?(&1.until)))
+    circuit = if circuit.running.probers == %{}, do: circuit, else: Reports.publish(circuit)
+    {done, parked} = Enum.split_with(circuit.parked, &(met?(&1, circuit) or in_vain?(&1)))
 
     Enum.each(done, &GenServer.reply(&1.from, met?(&1, circuit)))
 
     # A number is smaller than `nil`.
-    next = Enum.min(State.deadlines(circuit) ++ Enum.map(parked, & &1.until))
+    next =
+      Enum.min(
+        [circuit.admission.granted[:until] | State.deadlines(circuit)] ++
+          Enum.map(parked, & &1.until)
+      )
 
     {:noreply, %{circuit | parked: parked},
      if(next, do: min(Clock.left(next), @max_sleep), else: :infinity)}
   end
 
-  defp met?(%{condition: :flush, mark: mark}, circuit), do: circuit.reports.answered >= mark
+  # Only the program's own flush waits for nodes that refuse connections.
+  defp in_vain?(parked),
+    do: Clock.passed?(parked.until) or (parked.condition != :flush and Cluster.get(:down))
+
+  defp met?(%{condition: condition, mark: mark}, circuit) when condition in [:flush, :exit],
+    do: circuit.reports.answered >= mark
+
   defp met?(_parked, %{offline: true}), do: true
   defp met?(%{condition: :announced}, circuit), do: circuit.expected == nil
 
@@ -177,13 +223,14 @@ defmodule Brama.Circuit do
   # With a cluster, a declared circuit stays: its next call registers it again.
   defp removable?(circuit) do
     match?(%{state: :closed, failure_count: 0}, State.status(circuit)) and
-      circuit.admission.calls == %{} and circuit.reports.answered == circuit.reports.recorded and
+      circuit.running.calls == %{} and circuit.reports.answered == circuit.reports.recorded and
       (circuit.local == :standalone or not circuit.declared)
   end
 
   defp remove(circuit, event) do
-    Registry.unregister(Brama.Gates, circuit.name)
-    Brama.Cluster.Watcher.refresh()
+    Backup.delete(circuit.name)
+    Gate.delete(circuit.name)
+    Cluster.Watcher.refresh()
     status = State.status(circuit)
     if circuit.local == :standalone, do: EventDispatcher.announce(event, status, status.state)
   end

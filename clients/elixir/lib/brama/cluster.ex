@@ -5,9 +5,12 @@ defmodule Brama.Cluster do
   use Supervisor
 
   alias Brama.{Circuit, Clock, Error, Log, Name, Settings}
-  alias Brama.Cluster.{EventFeed, HTTP, Pool, Reporter, Watcher}
+  alias Brama.Cluster.{EventFeed, HTTP, Nodes, Pool, Reporter, Turns, Watcher}
 
   @type result :: {:ok, map()} | {:error, Error.t()}
+
+  @typedoc "What has brought a view: the answer to a report, a stream, or its replacement."
+  @type source :: :sync | :watch | :poll
 
   @attempt_timeout 2_000
   # From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies.
@@ -19,12 +22,14 @@ defmodule Brama.Cluster do
   def start_link(_), do: Supervisor.start_link(__MODULE__, nil, name: __MODULE__)
 
   @impl true
-  def init(nil),
-    do:
-      Supervisor.init([Pool, Reporter, Watcher, EventFeed],
-        strategy: :one_for_one,
-        max_restarts: 100
-      )
+  def init(nil) do
+    feed = if Settings.get().stream, do: [EventFeed], else: []
+
+    Supervisor.init([Nodes, Turns, Pool, Reporter, Watcher | feed],
+      strategy: :one_for_one,
+      max_restarts: 100
+    )
+  end
 
   # Shared facts
 
@@ -35,6 +40,11 @@ defmodule Brama.Cluster do
     # `patience` is what each timeout gets in addition; it is 0 unless the node is crowded. After
     # the loss of such a node, reports that can wait do so until `reconnect_at`.
     put(patience: 0, reconnect_at: Clock.now(), stream_node: nil, dropped: 0)
+
+    # `in_flight` counts the outcomes of the batch that is on its way. `streaming` is `nil` without
+    # circuits. The nodes are `down` if each is among those whose last attempt has `failed`.
+    put(in_flight: 0, streaming: nil, feed_live: false, last_error: nil, defaults: nil)
+    put(nodes: nil, failed: [], down: false)
   end
 
   @spec put(keyword()) :: true
@@ -57,6 +67,30 @@ defmodule Brama.Cluster do
   @spec count_dropped(non_neg_integer()) :: integer()
   def count_dropped(count), do: :ets.update_counter(__MODULE__, :dropped, count)
 
+  @doc "Counts and logs the batch in flight and so many further outcomes as dropped."
+  @spec give_up(non_neg_integer(), String.t()) :: term()
+  def give_up(further, why) do
+    count = further + get(:in_flight)
+    put(in_flight: 0)
+    count_dropped(count)
+    if count > 0, do: Log.warning("dropped #{count} outcomes: #{why}")
+  end
+
+  @spec health() :: %{
+          connected: boolean(),
+          dropped: non_neg_integer(),
+          last_error: String.t() | nil
+        }
+  def health do
+    live? = with nil <- get(:streaming), do: get(:feed_live)
+
+    %{
+      connected: live? and not get(:offline),
+      dropped: get(:dropped),
+      last_error: get(:last_error)
+    }
+  end
+
   @spec set_offline(boolean()) :: :ok
   def set_offline(offline) do
     put(offline: offline)
@@ -64,7 +98,7 @@ defmodule Brama.Cluster do
   end
 
   @doc "Hands the views of a `SyncResponse` to the circuits, which are given by their wire names."
-  @spec deliver(map(), %{map() => pid()}, :sync | :watch) :: :ok
+  @spec deliver(map(), %{map() => pid()}, source()) :: :ok
   def deliver(
         %{"has_quorum" => true, "header" => %{"cluster_id" => id}} = reply,
         circuits,
@@ -86,11 +120,6 @@ defmodule Brama.Cluster do
   @spec random_id() :: String.t()
   def random_id, do: Base.encode16(:crypto.strong_rand_bytes(16), case: :lower)
 
-  @doc "Nodes are numbered without end: after the last endpoint comes the first."
-  @spec endpoint(non_neg_integer()) :: URI.t()
-  def endpoint(node),
-    do: Enum.at(Settings.get().endpoints, rem(node, length(Settings.get().endpoints)))
-
   @doc "A `SyncRequest` with these fields."
   @spec envelope(map()) :: map()
   def envelope(fields) do
@@ -99,10 +128,13 @@ defmodule Brama.Cluster do
     common |> Map.put(:timeout_ms, attempt_timeout() - 100) |> Map.merge(fields)
   end
 
-  @spec sync(map(), integer()) :: result()
-  def sync(fields, until) do
+  @spec sync(map(), integer(), Turns.lane()) :: result()
+  def sync(fields, until, lane \\ :commands) do
     timeout = ceil(0.9 * min(Clock.left(until) + 1, attempt_timeout()))
-    log_warning(request("POST", @sync, envelope(Map.put(fields, :timeout_ms, timeout)), until))
+
+    log_warning(
+      request("POST", @sync, envelope(Map.put(fields, :timeout_ms, timeout)), until, lane)
+    )
   end
 
   @spec sync_once(map()) :: result()
@@ -120,7 +152,7 @@ defmodule Brama.Cluster do
   @spec acquire(Name.t(), String.t(), integer()) ::
           {:probe | :admitted | :refused, integer()} | :unknown
   def acquire(name, id, until) do
-    case sync(%{acquire: [%{name: Name.to_wire(name), permit_id: id}]}, until) do
+    case sync(%{acquire: [%{name: Name.to_wire(name), permit_id: id}]}, until, :permits) do
       {:ok, %{"permits" => [%{"answer" => %{"admitted" => true} = answer}]}} ->
         {if(answer["permit_id"] in [nil, ""], do: :admitted, else: :probe), answer["generation"]}
 
@@ -138,24 +170,30 @@ defmodule Brama.Cluster do
   end
 
   @doc "Tries the nodes in turn until the deadline. The request must be safe to repeat."
-  @spec request(String.t(), String.t(), map() | nil, integer()) :: result()
-  def request(method, path, body, until),
-    do:
-      retry(
-        fn -> attempt(method, path, body, min(until, Clock.deadline(attempt_timeout()))) end,
-        until,
-        1,
-        false
-      )
+  @spec request(String.t(), String.t(), map() | nil, integer(), Turns.lane()) :: result()
+  def request(method, path, body, until, lane \\ :commands) do
+    attempt = fn -> attempt(method, path, body, min(until, Clock.deadline(attempt_timeout()))) end
 
-  defp retry(attempt, until, number, maybe_applied) do
+    in_turn = fn ->
+      with :no_turn <- Turns.run(lane, until, attempt) do
+        message = "the client is closed, or its other requests have left no time for this one"
+        {:error, %Error{reason: "UNREACHABLE", message: message}}
+      end
+    end
+
+    retry(in_turn, {until, lane}, 1, false)
+  end
+
+  defp retry(attempt, {until, lane} = limits, number, maybe_applied) do
     with {:error, error} <- attempt.() do
       error = %{error | maybe_applied: error.maybe_applied or maybe_applied}
       pause = pause(error, number)
+      # A call does not wait for a permit while all nodes refuse connections.
+      hopeless? = lane == :permits and get(:down)
 
-      if transient?(error) and pause < Clock.left(until) do
+      if transient?(error) and pause < Clock.left(until) and not hopeless? do
         Process.sleep(pause)
-        retry(attempt, until, number + 1, error.maybe_applied)
+        retry(attempt, limits, number + 1, error.maybe_applied)
       else
         {:error, error}
       end
@@ -165,8 +203,9 @@ defmodule Brama.Cluster do
   defp attempt(method, path, body, until) do
     node = get(:node)
     short? = Clock.left(until) < @attempt_timeout
+    result = HTTP.request(Nodes.at(node, until), method, path, body, until)
 
-    with {:error, error} <- HTTP.request(endpoint(node), method, path, body, until) do
+    with {:error, error} <- complete(result, body) do
       # An election, or the end of a short deadline, says nothing against a crowded node. If all
       # its clients left it, they would overload the next one.
       excused? = error.reason == "NO_LEADER" or (short? and Clock.passed?(until))
@@ -179,12 +218,26 @@ defmodule Brama.Cluster do
     end
   end
 
+  defp complete({:ok, reply} = result, %{client: _} = request) do
+    answered? = &(length(List.wrap(reply[&1])) == length(request[&2] || []))
+
+    if answered?.("results", :items) and answered?.("permits", :acquire) do
+      result
+    else
+      message = "an answer of the cluster lacks its results"
+      {:error, %Error{reason: "UNREACHABLE", message: message, maybe_applied: true}}
+    end
+  end
+
+  defp complete(result, _request), do: result
+
   @spec transient?(Error.t()) :: boolean()
   def transient?(%Error{status: status}), do: status in [nil, 408, 429] or status >= 500
 
   @doc "Waits after so many failed attempts in a row, and logs what is unlikely to pass by itself."
   @spec back_off(Error.t(), pos_integer()) :: :ok
   def back_off(error, failures) do
+    put(last_error: error.message)
     if failures > @quiet_failures or not transient?(error), do: Log.warning(error.message)
     Process.sleep(pause(error, failures))
   end
@@ -192,7 +245,7 @@ defmodule Brama.Cluster do
   defp pause(%Error{status: status}, _failures) when status in [400, 401, 403], do: 1_000
 
   defp pause(_error, failures) do
-    nodes = length(Settings.get().endpoints)
+    nodes = Nodes.count()
     longest = min(10 * 2 ** min(div(failures, nodes), 6), 500)
     # The jitter leaves the caller's `:rand` state alone.
     if rem(failures, nodes) == 0,

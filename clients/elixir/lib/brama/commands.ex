@@ -8,7 +8,7 @@ defmodule Brama.Commands do
   alias Brama.{Call, Circuit, Clock, Cluster, ConnectionManager, Error, Log, Name, Policy}
   alias Brama.{Settings, Status, Text}
   alias Brama.Circuit.Gate
-  alias Brama.Cluster.EventFeed
+  alias Brama.Cluster.{EventFeed, Nodes}
 
   @not_found {:error, :not_found}
   @switches %{
@@ -20,11 +20,11 @@ defmodule Brama.Commands do
   @spec register(Brama.id(), keyword()) ::
           {:ok, Status.t()} | {:error, :already_registered | Error.t()}
   def register(identifier, opts) do
-    with {how, pid, status, policy} <- ConnectionManager.start_circuit(identifier, opts) do
-      if Circuit.call(pid, {:declare, status, policy}, :ok) == :ok or how == :started do
+    with {how, pid, backup} <- ConnectionManager.start_circuit(identifier, opts, :register) do
+      if how == :started or Circuit.call(pid, {:declare, backup}, :ok) == :ok do
         await(pid, :synced, Clock.deadline(Settings.get().acquire_timeout))
         EventFeed.await_start()
-        Circuit.call(pid, :status, {:ok, status})
+        Circuit.call(pid, :registered, {:ok, backup.status})
       else
         {:error, :already_registered}
       end
@@ -48,6 +48,8 @@ defmodule Brama.Commands do
     pid = ConnectionManager.whereis(name)
 
     with {:ok, changes} <- Policy.parse(opts),
+         :ok <- Policy.check(opts, changes),
+         :ok <- Policy.warn_if_ignored(changes),
          :ok <-
            change(name, pid, {"PATCH", "/policy", %{policy: Policy.to_wire(changes)}}, nil, nil),
          do:
@@ -67,7 +69,7 @@ defmodule Brama.Commands do
       body = Map.put(Policy.to_wire(policy), "reason", Text.redacted(reason))
 
       if standalone?(),
-        do: Circuit.call(pid, {:switch, event, reason, expiry}, @not_found),
+        do: Circuit.call(pid, {:switch, event, {body["reason"], reason}, expiry}, @not_found),
         else: change(name, pid, {"POST", "/#{action}", body}, event, {body["reason"], reason})
     end
   end
@@ -104,8 +106,24 @@ defmodule Brama.Commands do
   defp behind?(%Gate{epoch: {_, generation, _}, status: status}, wire),
     do: generation != wire["generation"] or status.state != Status.state(wire["state"])
 
-  @spec flush(:flush | :close, non_neg_integer()) :: :ok | {:error, :timeout}
+  @doc "Returns unused probes, flushes and disconnects. Counts and logs what is left."
+  @spec close(non_neg_integer()) :: :ok | {:error, :timeout}
+  def close(timeout) do
+    result = flush(:close, timeout)
+
+    if Supervisor.terminate_child(Brama.Supervisor, Cluster) == :ok do
+      Cluster.set_offline(true)
+      waiting = for {_, pid} <- Gate.circuits(), do: Circuit.call(pid, :give_up, 0)
+      Cluster.give_up(Enum.sum(waiting), "the client has closed")
+    end
+
+    result
+  end
+
+  @doc "With `:close` and `:exit`, it ends when all nodes have refused once more."
+  @spec flush(:flush | :close | :exit, non_neg_integer()) :: :ok | {:error, :timeout}
   def flush(kind, timeout) do
+    if kind != :flush and Process.whereis(Cluster), do: Nodes.retry()
     until = Clock.deadline(timeout)
     # All circuits are asked first, so that they share batches.
     requests =

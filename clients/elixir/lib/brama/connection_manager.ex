@@ -1,12 +1,13 @@
 defmodule Brama.ConnectionManager do
   @moduledoc """
-  Has the defaults of this VM, starts its circuits and removes idle ones.
+  Has the defaults of this VM, starts and restarts its circuits, and removes idle ones.
 
   Its public functions are those of `Brama`.
   """
   use GenServer
 
-  alias Brama.{Circuit, Name, Policy, Status}
+  alias Brama.{CallOptions, Circuit, Cluster, Log, Name, Policy, Settings, Status}
+  alias Brama.Circuit.{Backup, Gate}
 
   @cleanup %{cleanup_interval: 10_000, inactive_threshold: 86_400_000}
 
@@ -26,12 +27,34 @@ defmodule Brama.ConnectionManager do
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: __MODULE__)
 
   @doc false
-  @spec start_circuit(Brama.id(), keyword()) ::
-          {:started | :running, pid(), Status.t(), Policy.t()} | {:error, Brama.Error.t()}
-  def start_circuit(identifier, opts) do
-    with {:ok, policy} <- Policy.parse(opts) do
-      call({:start, Name.new(identifier, opts), identifier, policy, opts[:metadata] || %{}})
+  @spec start_circuit(Brama.id(), keyword(), :register | :call) ::
+          {:started | :running, pid(), Backup.t()} | {:error, Brama.Error.t()}
+  def start_circuit(identifier, opts, by) do
+    {scope, _} = name = Name.new(identifier, opts)
+
+    with {:ok, own} <- Policy.parse(opts), :ok <- check(name, opts, own, by) do
+      policy = call(:defaults) |> Map.drop(Map.keys(@cleanup)) |> Map.merge(own)
+      Policy.warn_if_ignored(policy)
+
+      backup = %Backup{
+        name: name,
+        status: Status.new(identifier, scope, policy, opts[:metadata] || %{}),
+        policy: policy,
+        options:
+          CallOptions.merge(Settings.get().call_options, if(by == :register, do: opts, else: [])),
+        declared: by == :register
+      }
+
+      {how, pid} = call({:start, backup})
+      {how, pid, backup}
     end
+  end
+
+  # A guarded call does not fail for what this finds.
+  defp check(name, opts, policy, by) do
+    result = with :ok <- Policy.check(opts, policy), do: CallOptions.check(opts)
+    with {:error, error} <- result, do: Log.warning("#{Name.describe(name)}: #{error.message}")
+    if by == :register, do: result, else: :ok
   end
 
   # Unlike a look at the gate, this comes after starts and cleanups that have begun.
@@ -42,7 +65,9 @@ defmodule Brama.ConnectionManager do
   @doc false
   @spec put_defaults(keyword()) :: :ok | {:error, Brama.Error.t()}
   def put_defaults(opts) do
-    with {:ok, changes} <- Policy.parse(opts, Map.keys(@cleanup)), do: call({:merge, changes})
+    with {:ok, changes} <- Policy.parse(opts, Map.keys(@cleanup)),
+         :ok <- Policy.check(opts, changes),
+         do: call({:merge, changes})
   end
 
   @doc false
@@ -52,33 +77,57 @@ defmodule Brama.ConnectionManager do
   defp call(request), do: GenServer.call(__MODULE__, request, :infinity)
 
   @impl true
-  def init(nil), do: {:ok, schedule(%{config: configured!(), timer: nil})}
-
-  @impl true
-  def handle_call({:start, {scope, _} = name, identifier, policy, metadata}, _from, state) do
-    policy = state.config |> Map.drop(Map.keys(@cleanup)) |> Map.merge(policy)
-    status = Status.new(identifier, scope, policy, metadata)
-
-    case DynamicSupervisor.start_child(Brama.Circuits, {Circuit, {name, status, policy}}) do
-      {:ok, pid} -> {:reply, {:started, pid, status, policy}, state}
-      {:error, {:already_started, pid}} -> {:reply, {:running, pid, status, policy}, state}
-    end
+  def init(nil) do
+    for {name, pid} <- Gate.circuits(), do: monitor(name, pid)
+    {:ok, schedule(%{config: Cluster.get(:defaults) || configured!(), timer: nil})}
   end
 
-  def handle_call({:whereis, name}, _from, state),
-    do: {:reply, GenServer.whereis({:via, Registry, {Brama.Gates, name}}), state}
+  @impl true
+  def handle_call(:defaults, _from, state), do: {:reply, state.config, state}
+  def handle_call({:whereis, name}, _from, state), do: {:reply, running(name), state}
+
+  def handle_call({:start, backup}, _from, state) do
+    pid = running(backup.name)
+    {:reply, if(pid, do: {:running, pid}, else: {:started, start(backup)}), state}
+  end
 
   def handle_call({:merge, changes}, from, state),
     do: handle_call({:replace, Map.merge(state.config, changes)}, from, state)
 
-  def handle_call({:replace, config}, _from, state),
-    do: {:reply, :ok, schedule(%{state | config: config})}
+  def handle_call({:replace, config}, _from, state) do
+    Cluster.put(defaults: config)
+    {:reply, :ok, schedule(%{state | config: config})}
+  end
 
   @impl true
   def handle_info(:cleanup, state) do
     Circuit.broadcast({:cleanup, state.config.inactive_threshold})
     {:noreply, schedule(state)}
   end
+
+  def handle_info({{:down, name}, _, :process, _, _}, state) do
+    running(name)
+    {:noreply, state}
+  end
+
+  # The gate of a circuit that has crashed stays, so callers keep its last decision meanwhile.
+  defp running(name) do
+    with %Gate{pid: pid} <- Gate.lookup(name) do
+      cond do
+        Process.alive?(pid) -> pid
+        backup = Backup.get(name) -> start(backup)
+        true -> Gate.delete(name) && nil
+      end
+    end
+  end
+
+  defp start(backup) do
+    {:ok, pid} = DynamicSupervisor.start_child(Brama.Circuits, {Circuit, backup})
+    monitor(backup.name, pid)
+    pid
+  end
+
+  defp monitor(name, pid), do: :erlang.monitor(:process, pid, tag: {:down, name})
 
   defp schedule(state) do
     if state.timer, do: Process.cancel_timer(state.timer)

@@ -12,7 +12,7 @@ defmodule Brama.Decorator do
   `@decorate_all` applies to all functions after it.
 
   The package `decorator` is not needed. In a module that also uses decorators of that package, it
-  applies this one, too.
+  applies this one, too, and its limits hold: see the migration page.
   """
 
   defmacro __using__(_opts) do
@@ -39,9 +39,14 @@ defmodule Brama.Decorator do
     end
   end
 
-  @doc "`{:ok, _}` is a success and `{:error, reason}` a failure. Other results are ignored."
+  @doc """
+  `:ok` and `{:ok, ..}` are successes, and `{:error, reason}` is a failure.
+
+  Other results are ignored. In a probe, a guarded call takes them as successes, unless they look
+  like errors: `:error`, `:timeout`, `:ignore`, an exception, or a tuple of `:error` or `:exit`.
+  """
   @spec default_error_handler(term()) :: Brama.Outcome.verdict()
-  def default_error_handler({:ok, _}), do: :success
+  def default_error_handler(result) when result == :ok when elem(result, 0) == :ok, do: :success
   def default_error_handler({:error, reason}), do: {:failure, reason}
   def default_error_handler(_), do: :ignore
 
@@ -55,44 +60,58 @@ defmodule Brama.Decorator do
   @doc false
   @spec __on_definition__(Macro.Env.t(), atom(), atom(), list(), list(), keyword() | nil) ::
           term()
-  def __on_definition__(%{module: module} = env, kind, name, args, guards, body) do
+  def __on_definition__(%{module: module} = env, _kind, name, args, guards, body) do
     if not List.keymember?(Module.get_attribute(module, :on_definition), Decorator.Decorate, 0) do
       decorators =
         Module.delete_attribute(module, :decorate) ++ Module.get_attribute(module, :decorate_all)
 
       options = Enum.map(decorators, fn {__MODULE__, :circuit_breaker, [opts]} -> opts end)
       code = inline_attributes([options, args, guards, body], module)
-      Module.put_attribute(module, :brama_clauses, {{kind, name, length(args)}, {env.line, code}})
+      Module.put_attribute(module, :brama_clauses, {{name, length(args)}, {env, code}})
     end
   end
 
-  defmacro __before_compile__(env) do
-    clauses = env.module |> Module.delete_attribute(:brama_clauses) |> Enum.reverse()
+  # Replaces the clauses of each decorated function. Each new clause is compiled with the aliases
+  # and imports of the old one, and `super` keeps its meaning. The functions for default arguments
+  # stay, and call the new clauses.
+  defmacro __before_compile__(%{module: module}) do
+    recorded = module |> Module.delete_attribute(:brama_clauses) |> Enum.reverse()
 
-    for {{_kind, name, arity} = function, clauses} <-
-          Enum.group_by(clauses, &elem(&1, 0), &elem(&1, 1)),
-        Enum.any?(clauses, fn {_, [options | _]} -> options != [] end) do
-      [{_, [inherited, args | _]} | _] = clauses
-      required = Enum.count(args, &(not match?({:\\, _, _}, &1)))
+    for {function, recorded} <- Enum.group_by(recorded, &elem(&1, 0), &elem(&1, 1)),
+        Enum.any?(recorded, &decorated?/1),
+        {:v1, kind, _, defined} <- [Module.get_definition(module, function)],
+        clauses = last_clauses(Enum.reverse(recorded), length(defined), []),
+        Enum.any?(clauses, &decorated?/1) do
+      [{_, [inherited | _]} | _] = clauses
+      Module.delete_definition(module, function)
 
-      quote do
-        defoverridable unquote(for arity <- required..arity, do: {name, arity})
-        unquote_splicing(Enum.map(clauses, &redefine(function, &1, inherited)))
+      for {env, [_, _, _, body]} = clause <- clauses, body != nil do
+        definition = redefine(kind, elem(function, 0), clause, inherited)
+        Code.eval_quoted(definition, [], %{env | function: nil})
       end
     end
+
+    nil
   end
 
-  defp redefine({kind, name, _}, {line, [_, args, _, nil]}, _inherited),
-    do: {kind, [line: line], [{name, [line: line], args}]}
+  defp decorated?({_env, [options | _]}), do: options != []
 
-  defp redefine({kind, name, _}, {line, [options, args, guards, body]}, inherited) do
+  # The clauses in effect, with their head. Earlier ones were overridden, as those of `use GenServer`.
+  defp last_clauses([{_, [_, _, _, body]} = clause | earlier], count, found)
+       when count > 0 or body == nil,
+       do: last_clauses(earlier, if(body, do: count - 1, else: count), [clause | found])
+
+  defp last_clauses(_earlier, _count, found), do: found
+
+  defp redefine(kind, name, {%{line: line}, [options, args, guards, body]}, inherited) do
+    args = Enum.map(args, &with({:\\, _, [pattern, _default]} <- &1, do: pattern))
     options = Enum.reverse(if options == [], do: inherited, else: options)
 
     head =
       Enum.reduce(Enum.reverse([{name, [line: line], args} | guards]), &{:when, [], [&1, &2]})
 
     guarded = Enum.reduce(options, body[:do], &circuit_breaker(&1, &2, nil))
-    {kind, [line: line], [head, Keyword.replace!(body, :do, guarded)]}
+    {{:., [], [Kernel, kind]}, [line: line], [head, Keyword.replace!(body, :do, guarded)]}
   end
 
   # Clauses are defined again at the end of the module, where attributes can have other values.

@@ -3,10 +3,11 @@ defmodule Brama.EventDispatcher do
   Sends events to subscribers, and to `:telemetry` if the application has it.
 
   A telemetry event is named `[:brama, :connection, type]`. It has the measurement `system_time`,
-  and the metadata `connection`, `scope` and `data`.
+  and the metadata `connection`, `scope` and `data`. Handlers of `:success` and `:failure` run in the
+  caller. All others run in one process, for which no call and no report waits.
   """
 
-  alias Brama.{Clock, Status, Subscription}
+  alias Brama.{Status, Subscription, Telemetry}
 
   @typedoc """
   `data` is the status with `previous_state` and `new_state`. `timestamp` is this VM's monotonic
@@ -48,29 +49,25 @@ defmodule Brama.EventDispatcher do
 
   @doc "Sends an event to the subscribers and the telemetry handlers of this VM."
   @spec dispatch(atom(), Brama.id(), String.t() | nil, map()) :: :ok
-  def dispatch(type, connection, scope, data) do
-    about = %{connection: connection, scope: scope, data: data}
-    notify(type, about, :own)
-    emit(type, about)
-
-    if type != :state_change and data[:previous_state] != data[:new_state],
-      do: emit(:state_change, about)
-
-    :ok
-  end
+  def dispatch(type, connection, scope, data),
+    do: Telemetry.execute(notify(type, %{connection: connection, scope: scope, data: data}))
 
   @doc false
   @spec announce(atom(), map(), Status.state(), map()) :: :ok
   def announce(type, status, previous, metadata \\ %{}),
-    do: dispatch(type, status.identifier, status.scope, data(type, status, previous, metadata))
+    do: Telemetry.defer(publish(type, status, previous, metadata))
+
+  # Sends an event to the subscribers, and returns what is left for telemetry.
+  @doc false
+  @spec publish(atom(), map(), Status.state(), map()) :: [Telemetry.event()]
+  def publish(type, status, previous, metadata \\ %{}),
+    do: notify(type, about(type, status, previous, metadata))
 
   # For a circuit that this VM has not registered.
   @doc false
   @spec announce_foreign(atom(), map(), Status.state()) :: :ok
-  def announce_foreign(type, status, previous) do
-    data = data(type, status, previous, %{})
-    notify(type, %{connection: status.identifier, scope: status.scope, data: data}, :foreign)
-  end
+  def announce_foreign(type, status, previous),
+    do: Subscription.notify(type, about(type, status, previous, %{}), :foreign)
 
   @doc false
   @spec transition(Status.state()) :: atom()
@@ -78,38 +75,24 @@ defmodule Brama.EventDispatcher do
   def transition(:half_open), do: :circuit_half_opened
   def transition(:closed), do: :circuit_closed
 
-  # Telemetry is no dependency, so nothing else orders its start before the first event.
-  @doc false
-  @spec find_telemetry() :: :ok
-  def find_telemetry do
-    _ = Application.ensure_all_started(:telemetry)
-    :persistent_term.put(__MODULE__, if(Code.ensure_loaded?(:telemetry), do: :telemetry))
-  end
-
-  defp data(type, status, previous, metadata) do
+  defp about(type, status, previous, metadata) do
     metadata =
       if type in @with_reason, do: Map.put(metadata, :reason, status.reason), else: metadata
 
     metadata =
       if is_map(status.metadata), do: Map.merge(status.metadata, metadata), else: metadata
 
-    Map.merge(status, %{metadata: metadata, previous_state: previous, new_state: status.state})
+    data =
+      Map.merge(status, %{metadata: metadata, previous_state: previous, new_state: status.state})
+
+    %{connection: status.identifier, scope: status.scope, data: data}
   end
 
-  defp notify(type, about, origin) do
-    for {pid, _} <- Registry.lookup(Brama.Subscribers, Subscription.topic(type)),
-        do: send(pid, {origin, Map.merge(about, %{event: type, timestamp: Clock.now()})})
+  defp notify(type, %{data: data} = about) do
+    Subscription.notify(type, about, :own)
+    changed? = type != :state_change and data[:previous_state] != data[:new_state]
 
-    :ok
-  end
-
-  defp emit(type, about) do
-    if telemetry = :persistent_term.get(__MODULE__),
-      do:
-        telemetry.execute(
-          [:brama, :connection, type],
-          %{system_time: System.system_time()},
-          about
-        )
+    for type <- if(changed?, do: [type, :state_change], else: [type]),
+        do: {[:brama, :connection, type], %{system_time: System.system_time()}, about}
   end
 end

@@ -9,6 +9,11 @@ defmodule Brama.Log do
   @spec create_table() :: :ets.table()
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public])
 
+  @doc "For texts of which there are few."
+  @spec warning_once(String.t()) :: :ok
+  def warning_once(text),
+    do: if(:ets.insert_new(__MODULE__, {text}), do: Logger.warning("Brama: " <> text), else: :ok)
+
   @spec warning(String.t()) :: :ok
   def warning(text) do
     slot = :erlang.phash2(text, @slots)

@@ -10,7 +10,12 @@ defmodule Brama.Name do
   def new(identifier, opts), do: {part(Keyword.get(opts, :scope)), part(identifier) || "nil"}
 
   @spec part(term()) :: String.t() | nil
-  def part(term) when is_binary(term) or is_nil(term), do: term
+  def part(nil), do: nil
+
+  # The cluster's events have the valid text.
+  def part(text) when is_binary(text),
+    do: if(is_binary(:unicode.characters_to_binary(text)), do: text, else: Text.of(text))
+
   def part(term) when is_atom(term), do: Atom.to_string(term)
   def part(term), do: inspect(term, limit: :infinity)
 

@@ -1,13 +1,14 @@
 defmodule Brama.Outcome do
   @moduledoc "How a call has ended."
 
-  alias Brama.Text
+  alias Brama.{CallOptions, Failure, Log, Settings, Text}
 
   @typedoc """
   The options are those of `Brama.success/2` and `Brama.failure/2`.
 
-  Without `:class`, a failure has the class of its reason: an atom itself, or the `status` or the
-  atom `reason` of a map.
+  Without `:class`, a failure has the class of its reason: `timeout`, an HTTP status, the name of a
+  gRPC code, or an atom. It is then ignored if the reason is a rejection by a circuit, a
+  cancellation, or a mistake of the caller such as an invalid header.
   """
   @type verdict ::
           :success
@@ -29,32 +30,73 @@ defmodule Brama.Outcome do
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
 
+  # This and `raised/4` run the program's code, so they are for the calling process.
   @doc false
-  @spec new(verdict()) :: t()
-  def new(:success), do: %__MODULE__{kind: :successes}
-  def new(:ignore), do: %__MODULE__{kind: :ignored}
-  def new(:failure), do: new({:failure, :error, []})
-  def new({:success, opts}), do: Enum.reduce(opts, new(:success), &option/2)
-  def new({:failure, reason}), do: new({:failure, reason, []})
+  @spec new(verdict(), CallOptions.t()) :: t()
+  def new(verdict, options \\ %{})
+  def new(:success, _), do: %__MODULE__{kind: :successes}
+  def new(:ignore, _), do: %__MODULE__{kind: :ignored}
+  def new(:failure, options), do: new({:failure, :error, []}, options)
+  def new({:success, opts}, _), do: Enum.reduce(opts, new(:success), &option/2)
+  def new({:failure, reason}, options), do: new({:failure, reason, []}, options)
 
-  def new({:failure, reason, opts}) do
-    class = opts[:class] || class(reason)
-    details = if reason == nil, do: %{}, else: %{reason: Text.redacted(reason)}
-    outcome = %__MODULE__{kind: :failures, reason: reason, details: details}
-    Enum.reduce(opts, %{outcome | class: class && Text.of(class, 64)}, &option/2)
-  end
+  def new({:failure, reason, opts}, options),
+    do: Enum.reduce(opts, failure(reason, reason, opts[:class], options), &option/2)
 
-  def new(other) do
+  def new(other, _) do
     raise ArgumentError,
           "expected :success, :ignore, :failure or {:failure, reason}, got #{inspect(other)}"
   end
 
   @doc false
-  @spec class(term()) :: atom() | integer()
-  def class(%{status: status}) when is_integer(status), do: status
-  def class(%{reason: reason}) when is_atom(reason), do: reason
-  def class({:timeout, _call}), do: :timeout
-  def class(reason), do: if(is_atom(reason) and not is_boolean(reason), do: reason)
+  @spec raised(:error | :exit | :throw, term(), Exception.stacktrace(), CallOptions.t()) :: t()
+  def raised(kind, cause, stacktrace, options) do
+    error = Exception.normalize(kind, cause, stacktrace)
+    reason = if is_exception(error), do: Text.describe(error), else: {kind, error}
+    failure(error, reason, nil, options)
+  end
+
+  # The outcome of a call whose process has exited, for a cause of `Brama.Failure.of_exit/3`.
+  @doc false
+  @spec abandoned(term()) :: t()
+  def abandoned(:cancelled), do: new(:ignore)
+  def abandoned(:timeout), do: failure(:timeout, :timeout, :timeout, %{})
+
+  def abandoned({:crashed, error}) do
+    class = Failure.class(error)
+    text = "the calling process has crashed: " <> Failure.type(error, class && Text.of(class))
+    if Failure.blameless?(error), do: new(:ignore), else: failure(text, text, class, %{})
+  end
+
+  defp failure(error, reason, class, options) do
+    class = class || choose(options, :classify, error)
+
+    if class == :ignore or (class == nil and Failure.blameless?(error)) do
+      new(:ignore)
+    else
+      class =
+        with class when class != nil <- class || Failure.class(error), do: Text.of(class, 64)
+
+      type = if Settings.get().reasons == :type, do: Failure.type(error, class)
+      text = choose(options, :reason, error) || type || reason
+      details = if text == nil, do: %{}, else: %{reason: Text.redacted(text)}
+      %__MODULE__{kind: :failures, reason: reason, class: class, details: details}
+    end
+  end
+
+  defp choose(options, key, error) when is_map_key(options, key) do
+    options[key].(error) || nil
+  catch
+    kind, cause ->
+      Log.warning(
+        "the function of the option #{key} has failed: #{kind} #{Failure.type(cause, nil)}"
+      )
+
+      # The program does not want the error's own text to be sent.
+      if key == :reason, do: Failure.type(error, nil)
+  end
+
+  defp choose(_options, _key, _error), do: nil
 
   defp option({:retry_after, ms}, outcome) when is_number(ms) and ms > 0,
     do: put_in(outcome.details[:retry_after_ms], min(ceil(ms), @max_retry_after))

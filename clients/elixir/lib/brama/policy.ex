@@ -11,18 +11,40 @@ defmodule Brama.Policy do
   | `:max_expiry` | 10 x `expiry` | the longest one |
   | `:backoff_factor` | 2.0 | the factor between them: 1 to 100 |
   | `:probe_timeout` | 30,000 | when a probe without an outcome is given up |
+  | `:adaptive` | `false` | sheds load by the results of the whole fleet, instead of opening for all; needs a cluster |
   | `:policy` | | a map with further fields of the HTTP API's policy; needs a cluster |
+
+  A misspelt option, or an unknown field in `:policy`, is an error.
   """
 
-  alias Brama.Error
+  alias Brama.{Error, Log, Settings}
 
   @type t :: %{optional(atom()) => term()}
 
   @off 4_294_967_295
   @max_duration 30 * 86_400_000
   @durations [:initial_expiry, :max_expiry, :probe_timeout]
-  @options [:max_attempts, :expiry, :expiry_strategy, :backoff_factor, :policy | @durations]
+  @options [
+    :max_attempts,
+    :expiry,
+    :expiry_strategy,
+    :backoff_factor,
+    :adaptive,
+    :policy | @durations
+  ]
+  @shares ~w(failure_rate_threshold slow_call_rate_threshold ramp_min expiry_jitter)
+  @fields ~w(max_attempts expiry expiry_strategy initial_expiry_ms max_expiry_ms backoff_factor
+             half_open_max_probes half_open_successes probe_timeout_ms window minimum_calls
+             failure_count_threshold slow_call_duration_ms slow_as_failure min_reporters classes
+             half_open_failures half_open_timeout_ms half_open_timeout_to ramp_duration_ms
+             honor_retry_after adaptive) ++ @shares
+  # What else functions take beside a policy.
+  @others ~w(identifier scope metadata error_handler fallback timeout drop_limit reason classify
+             cleanup_interval inactive_threshold)a
+  # The Jaro similarity from which an unknown option is a misspelt one.
+  @similar 0.88
   @built_in %{
+    adaptive: false,
     max_attempts: 5,
     expiry: 60_000,
     expiry_strategy: :fixed,
@@ -38,7 +60,7 @@ defmodule Brama.Policy do
     policy = Map.take(given, further_durations ++ @options)
 
     Enum.find_value(policy, {:ok, policy}, fn {key, value} ->
-      {valid?, expected} = check(key, value)
+      {valid?, expected} = check_value(key, value)
 
       if not valid?,
         do: {:error, Error.invalid("#{key} must be #{expected}, got #{inspect(value)}")}
@@ -49,22 +71,117 @@ defmodule Brama.Policy do
   defp normalize({:max_attempts, :infinity}), do: {:max_attempts, nil}
   defp normalize(option), do: option
 
-  defp check(:max_attempts, n), do: {n == nil or n in 1..@off, "a positive integer or nil"}
+  defp check_value(:max_attempts, n), do: {n == nil or n in 1..@off, "a positive integer or nil"}
 
-  defp check(:expiry, ms),
+  defp check_value(:expiry, ms),
     do: {ms == :never or ms in 1..@max_duration, "1 ms to 30 days or :never"}
 
-  defp check(:expiry_strategy, s), do: {s in [:fixed, :progressive], ":fixed or :progressive"}
-  defp check(:backoff_factor, f), do: {is_number(f) and f >= 1 and f <= 100, "1 to 100"}
-  defp check(:policy, fields), do: {is_map(fields) and json?(fields), "a map of JSON values"}
-  defp check(:inactive_threshold, ms), do: {is_integer(ms) and ms > 0, "a positive integer"}
-  defp check(_duration, ms), do: {ms in 1..@max_duration, "1 ms to 30 days"}
+  defp check_value(:expiry_strategy, s),
+    do: {s in [:fixed, :progressive], ":fixed or :progressive"}
+
+  defp check_value(:backoff_factor, f), do: {is_number(f) and f >= 1 and f <= 100, "1 to 100"}
+  defp check_value(:adaptive, flag), do: {is_boolean(flag), "true or false"}
+
+  defp check_value(:policy, fields),
+    do: {is_map(fields) and json?(fields), "a map of JSON values"}
+
+  defp check_value(:inactive_threshold, ms), do: {is_integer(ms) and ms > 0, "a positive integer"}
+  defp check_value(_duration, ms), do: {ms in 1..@max_duration, "1 ms to 30 days"}
 
   defp json?(map) when is_map(map) and not is_struct(map),
     do: Enum.all?(map, fn {key, value} -> not is_map(key) and json?(key) and json?(value) end)
 
   defp json?(text) when is_binary(text), do: String.valid?(text)
   defp json?(value), do: is_number(value) or is_atom(value)
+
+  # The fields of the HTTP API's policy.
+  @doc false
+  @spec fields() :: [String.t()]
+  def fields, do: @fields
+
+  # Finds misspelt options. Without a cluster, it also makes the cluster's commonest refusals.
+  @doc false
+  @spec check(Enumerable.t(), t()) :: :ok | {:error, Error.t()}
+  def check(opts, policy) do
+    wire = to_wire(Map.take(policy, @options))
+
+    problem =
+      Enum.find_value(opts, fn {key, _} -> key not in (@options ++ @others) && misspelt(key) end) ||
+        Enum.find_value(
+          Map.keys(wire) -- @fields,
+          &"policy has no field #{&1}; did you mean #{nearest(&1, @fields)}?"
+        ) ||
+        (Settings.get().standalone && out_of_range(wire))
+
+    if problem, do: {:error, Error.invalid(problem)}, else: :ok
+  end
+
+  # The library ignores unknown options, and its examples have some.
+  defp misspelt(key) do
+    name = Brama.Text.of(key)
+    option = nearest(name, Enum.map(@options ++ @others, &Atom.to_string/1))
+    field = nearest(name, @fields)
+
+    cond do
+      String.jaro_distance(name, option) >= @similar ->
+        "unknown option #{name}; did you mean #{option}?"
+
+      String.jaro_distance(name, field) >= @similar ->
+        "unknown option #{name}; did you mean policy: %{#{field}: ..}?"
+
+      true ->
+        Log.warning("the unknown option #{name} is ignored") && nil
+    end
+  end
+
+  defp nearest(name, names), do: Enum.max_by(names, &String.jaro_distance(name, &1))
+
+  defp out_of_range(wire) do
+    {first, longest} = {wire["initial_expiry_ms"], wire["max_expiry_ms"]}
+
+    cond do
+      name = Enum.find(@shares, &(wire[&1] != nil and not share?(wire[&1]))) ->
+        "#{name} must be a share from 0 to 1, got #{inspect(wire[name])}"
+
+      first && longest && first > longest ->
+        "initial_expiry must not be above max_expiry"
+
+      true ->
+        nil
+    end
+  end
+
+  defp share?(value), do: is_number(value) and value >= 0 and value <= 1
+
+  @doc false
+  @spec warn_if_ignored(t()) :: :ok
+  def warn_if_ignored(policy) do
+    if Settings.get().standalone do
+      for {name, _} <- to_wire(Map.take(policy, [:adaptive, :policy])),
+          do: Log.warning_once("the option #{name} needs a cluster, so this VM ignores it")
+    end
+
+    :ok
+  end
+
+  # The rate rule of the offline breaker, for a circuit of which the cluster has sent no policy.
+  @doc false
+  @spec rate(t(), map()) :: map()
+  def rate(policy, defaults) do
+    wire = to_wire(policy)
+    window = if is_map(wire["window"]), do: wire["window"][:ms] || wire["window"]["ms"]
+    rate = wire["failure_rate_threshold"]
+
+    if share?(rate) and rate > 0 do
+      %{
+        rate: rate,
+        min_calls: Enum.find([wire["minimum_calls"], defaults[:min_calls]], 20, &(&1 in 1..@off)),
+        window: Enum.find([window, defaults[:window]], 10_000, &(&1 in 1..@max_duration))
+      }
+    else
+      %{}
+    end
+  end
 
   @doc false
   @spec effective(t()) :: t()
@@ -94,6 +211,7 @@ defmodule Brama.Policy do
     Enum.into(
       @durations,
       %{
+        adaptive: wire["adaptive"] == true,
         max_attempts: if(wire["max_attempts"] != @off, do: wire["max_attempts"]),
         expiry: wire["expiry"]["ms"] || :never,
         expiry_strategy:

@@ -5,7 +5,15 @@ defmodule Brama.Settings do
   require Logger
 
   @version Mix.Project.config()[:version]
-  @units %{"" => 1, "ms" => 1, "s" => 1_000, "m" => 60_000}
+  @units Map.new(
+           for {ms, names} <- [
+                 {1, ~w(ms msec millis)},
+                 {1_000, ~w(s sec secs second seconds)},
+                 {60_000, ~w(m min mins minute minutes)}
+               ],
+               name <- names,
+               do: {name, ms}
+         )
 
   @spec get() :: map()
   def get, do: :persistent_term.get(__MODULE__)
@@ -13,7 +21,7 @@ defmodule Brama.Settings do
   @doc "Raises `Brama.Error` if a setting is invalid."
   @spec load!() :: :ok
   def load! do
-    standalone = config(:standalone, false)
+    standalone = flag(:standalone, false)
     addresses = if standalone, do: [], else: addresses(setting(:endpoints))
 
     if addresses == [] and not standalone do
@@ -25,6 +33,9 @@ defmodule Brama.Settings do
 
     settings = %{
       standalone: addresses == [],
+      stream: flag(:stream, true),
+      reasons: reasons(setting(:reasons)),
+      call_options: call_options(),
       timeout: duration(:timeout, setting(:timeout) || 5_000),
       acquire_timeout: duration(:acquire_timeout, config(:acquire_timeout, 1_000)),
       report_interval: duration(:report_interval, config(:report_interval, 1_000)),
@@ -38,9 +49,10 @@ defmodule Brama.Settings do
   defp connection([]), do: %{}
 
   defp connection(addresses) do
-    files = [cacertfile: file(:ca), certfile: file(:cert), keyfile: file(:key)]
+    # One file can have both the certificate and its key.
+    files = [cacertfile: file(:ca), certfile: file(:cert), keyfile: file(:key) || file(:cert)]
     files = for {option, path} <- files, path, do: {option, to_charlist(path)}
-    if !files[:certfile] != !files[:keyfile], do: invalid!("set both cert and key, or neither")
+    if files[:keyfile] && !files[:certfile], do: invalid!("key needs cert")
     endpoints = Enum.map(addresses, &endpoint(&1, files != []))
     token = token()
 
@@ -59,6 +71,9 @@ defmodule Brama.Settings do
   defp addresses(text) when is_binary(text), do: String.split(text, [",", " "], trim: true)
   defp addresses(list), do: List.wrap(list)
 
+  defp endpoint(address, _tls?) when not is_binary(address),
+    do: invalid!("endpoints must be texts, got #{inspect(address)}")
+
   defp endpoint(address, tls?) do
     case URI.new(if address =~ "://", do: address, else: "//" <> address) do
       {:ok, %URI{scheme: scheme, host: <<_, _::binary>>, port: port, path: path} = uri}
@@ -75,11 +90,13 @@ defmodule Brama.Settings do
   # A function, so that a rotated file is read again and no crash report shows the token.
   defp token do
     path = if config(:token, nil) == nil, do: file(:token_file)
+    text = setting(:token)
 
     cond do
       path -> fn -> File.read(path) end
-      text = setting(:token) -> fn -> {:ok, text} end
-      true -> nil
+      text == nil -> nil
+      is_binary(text) -> fn -> {:ok, text} end
+      true -> invalid!("token must be a string")
     end
   end
 
@@ -95,14 +112,18 @@ defmodule Brama.Settings do
 
     %{
       instance: Brama.Cluster.random_id(),
-      service: to_string(setting(:service) || System.get_env("RELEASE_NAME", "elixir")),
+      service: Brama.Text.of(service() || System.get_env("RELEASE_NAME", "elixir")),
       host: to_string(host),
       version: "elixir/" <> @version
     }
   end
 
+  defp service, do: with(name when is_list(name) <- setting(:service), do: to_string(name))
+
   defp file(key) do
     with path when path != nil <- setting(key) do
+      if not (is_binary(path) or is_list(path)), do: invalid!("#{key} must be a path")
+
       case File.read(path) do
         {:ok, _} -> Path.expand(path)
         {:error, cause} -> invalid!("cannot read #{key} #{path}: #{:file.format_error(cause)}")
@@ -113,18 +134,52 @@ defmodule Brama.Settings do
   defp duration(_key, ms) when is_integer(ms) and ms > 0, do: ms
 
   defp duration(key, value) do
-    case is_binary(value) and Float.parse(value) do
-      {number, unit} when number > 0 and is_map_key(@units, unit) -> ceil(number * @units[unit])
+    case is_binary(value) and sum_parts(String.trim(value)) do
+      ms when is_number(ms) and ms > 0 -> ceil(ms)
       _ -> invalid!(~s(#{key} must be milliseconds or a text like "5s", got #{inspect(value)}))
     end
+  end
+
+  # Reads texts like "1m 30s". A number without a unit is milliseconds.
+  defp sum_parts(""), do: 0
+
+  defp sum_parts(text) do
+    with {number, rest} when number >= 0 <- Float.parse(text),
+         [_, unit, rest] = Regex.run(~r/^ *([a-z]*) *(.*)$/s, rest),
+         ms when ms != nil <- if(unit <> rest == "", do: 1, else: @units[unit]),
+         others when is_number(others) <- sum_parts(rest),
+         do: number * ms + others
+  end
+
+  defp flag(key, default) do
+    case {config(key, nil), variable(key)} do
+      {flag, _} when is_boolean(flag) -> flag
+      {nil, text} when text in ["1", "true"] -> true
+      {nil, text} when text in ["0", "false"] -> false
+      {nil, _} -> default
+      {other, _} -> invalid!("#{key} must be true or false, got #{inspect(other)}")
+    end
+  end
+
+  defp reasons(choice) when choice in [nil, :text, "text"], do: :text
+  defp reasons(choice) when choice in [:type, "type"], do: :type
+  defp reasons(other), do: invalid!("reasons must be :text or :type, got #{inspect(other)}")
+
+  # Here `timeout` is that of requests.
+  defp call_options do
+    opts = Keyword.take(Application.get_all_env(:brama), Brama.CallOptions.names() -- [:timeout])
+    with {:error, error} <- Brama.CallOptions.check(opts), do: raise(error)
+    Brama.CallOptions.merge(%{}, opts)
   end
 
   defp on_unreachable(choice) when choice in [:local, :allow, :reject], do: choice
   defp on_unreachable(_), do: invalid!("on_unreachable must be :local, :allow or :reject")
 
   defp setting(key) do
-    with "" <- config(key, nil) || System.get_env(String.upcase("brama_#{key}")), do: nil
+    with "" <- config(key, nil) || variable(key), do: nil
   end
+
+  defp variable(key), do: System.get_env(String.upcase("brama_#{key}"))
 
   defp config(key, default), do: Application.get_env(:brama, key, default)
 

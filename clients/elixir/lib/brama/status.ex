@@ -8,7 +8,8 @@ defmodule Brama.Status do
   @typedoc """
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
   opening. Times are Unix milliseconds. For a rejected call, `retry_after` is the milliseconds after
-  which to try again, if they are known.
+  which to try again, if they are known, and `reason` is a text without secrets or an atom. While
+  the fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -50,6 +51,7 @@ defmodule Brama.Status do
       metadata: if(status.metadata == %{}, do: wire["metadata"] || %{}, else: status.metadata)
     })
     |> opening(time(wire["opened_at"]), time(wire["expires_at"]))
+    |> shedding(wire["shedding"])
   end
 
   @doc false
@@ -66,6 +68,17 @@ defmodule Brama.Status do
   def state("open"), do: :open
   def state("half_open"), do: :half_open
   def state(_), do: :closed
+
+  defp shedding(status, nil), do: Map.delete(status, :shedding)
+
+  defp shedding(status, wire),
+    do:
+      Map.put(status, :shedding, %{
+        share: wire["share"],
+        cause: wire["cause"],
+        reason: wire["reason"],
+        since: time(wire["since"])
+      })
 
   defp opening(status, nil, _until), do: status
   defp opening(status, since, nil), do: Map.put(status, :opened_at, since)

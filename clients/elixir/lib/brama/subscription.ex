@@ -1,66 +1,116 @@
 defmodule Brama.Subscription do
   @moduledoc false
-  # One subscription. It runs the subscriber's filter, which so cannot delay or fail a call.
+  # One subscription. Its process runs the subscriber's filter, which so cannot delay or fail a call.
+  #
+  # The registry has it under the circuits and the kinds of events that it wants, so an event costs
+  # nothing for the subscribers of others. Without a filter, events go straight to the subscriber.
   use GenServer, restart: :temporary
 
-  alias Brama.Name
+  alias Brama.{Backlog, Name}
 
   @aliases %{
     registration: :connection_registered,
     circuit_half_opened: :expiry,
     connection_removed: :cleanup
   }
+  @last_events_timeout 100
 
   @spec start_link({pid(), map()}) :: GenServer.on_start()
   def start_link(args), do: GenServer.start_link(__MODULE__, args)
 
-  @doc "Delivers the events so far, and stops."
-  @spec stop(pid()) :: :ok
-  def stop(pid) do
-    if Registry.keys(Brama.Subscribers, pid) == [], do: :ok, else: GenServer.stop(pid)
-  catch
-    :exit, _ -> :ok
+  # The partition of a registry that was killed keeps its name for a moment.
+  @spec start_registry(non_neg_integer()) :: Supervisor.on_start()
+  def start_registry(retries) do
+    with {:error, _} when retries > 0 <-
+           Registry.start_link(keys: :duplicate, name: Brama.Subscribers) do
+      Process.sleep(5)
+      start_registry(retries - 1)
+    end
   end
 
-  @doc "Outcomes are frequent, so only subscriptions that want them get a message."
-  @spec topic(atom()) :: atom()
-  def topic(type), do: if(type in [:success, :failure], do: type, else: :other)
+  @doc "Stops the subscription. Its filter has a short time for the events so far."
+  @spec stop(pid()) :: :ok
+  def stop(pid) do
+    if Registry.keys(Brama.Subscribers, pid) == [],
+      do: :ok,
+      else: GenServer.stop(pid, :normal, @last_events_timeout)
+  catch
+    :exit, _ ->
+      _ = DynamicSupervisor.terminate_child(Brama.Subscriptions, pid)
+      :ok
+  end
+
+  @doc "Sends an event. That of a `:foreign` circuit goes only to those that name it or its scope."
+  @spec notify(atom(), map(), :own | :foreign) :: :ok
+  def notify(type, about, origin) do
+    scopes = if about.scope == nil, do: [nil], else: [nil, Name.part(about.scope)]
+
+    for connection <- [nil, Name.part(about.connection) || "nil"],
+        scope <- scopes,
+        origin == :own or connection != nil or scope != nil,
+        {_, {owner, wanted, backlog}} <- lookup({topic(type), connection, scope}),
+        name = name(type, about.data, wanted) do
+      event = Map.merge(about, %{event: name, timestamp: Brama.Clock.now()})
+
+      if backlog,
+        do: Backlog.push(backlog, {:event, event}, "the filter of a subscription"),
+        else: send(owner, {:brama_event, event})
+    end
+
+    :ok
+  end
+
+  defp lookup(key) do
+    Registry.lookup(Brama.Subscribers, key)
+  rescue
+    # The registry is restarting.
+    ArgumentError -> []
+  end
+
+  # Outcomes are frequent, so they have topics of their own.
+  defp topic(type), do: if(type in [:success, :failure], do: type, else: :other)
 
   @impl true
   def init({owner, opts}) do
     Process.monitor(owner)
     {:ok, _} = Registry.register(Brama.Subscribers, owner, opts)
+    backlog = opts[:filter] && Backlog.new()
     topics = MapSet.new(List.wrap(opts[:events] || [:success, :failure, :other]), &topic/1)
-    Enum.each(topics, &Registry.register(Brama.Subscribers, &1, nil))
-    {:ok, {owner, opts}}
+
+    for topic <- topics do
+      key = {topic, Name.part(opts[:connection]), Name.part(opts[:scope])}
+      Registry.register(Brama.Subscribers, key, {owner, opts[:events], backlog})
+    end
+
+    {:ok, %{owner: owner, filter: opts[:filter], backlog: backlog}}
   end
 
   @impl true
-  def handle_info({:DOWN, _, :process, owner, _}, {owner, _} = state), do: {:stop, :normal, state}
+  def handle_info({:DOWN, _, :process, owner, _}, %{owner: owner} = state),
+    do: {:stop, :normal, state}
 
-  def handle_info({origin, %{event: _} = event}, {owner, opts} = state) do
-    event = %{event | event: name(event, opts[:events])}
-    named = Enum.filter([:connection, :scope], &opts[&1])
-
-    if event.event && (origin == :own or named != []) &&
-         Enum.all?(named, &(Name.part(opts[&1]) == Name.part(event[&1]))) &&
-         passes?(opts[:filter], event),
-       do: send(owner, {:brama_event, event})
-
+  def handle_info({:event, event}, state) do
+    Backlog.done(state.backlog)
+    if passes?(state.filter, event), do: send(state.owner, {:brama_event, event})
     {:noreply, state}
   end
 
   def handle_info(_message, state), do: {:noreply, state}
 
-  # An event has the name by which the subscriber has asked for it.
-  defp name(event, nil), do: event.event
+  # The registry would notice the exit only after `stop/1` has returned.
+  @impl true
+  def terminate(_reason, _state) do
+    for key <- Registry.keys(Brama.Subscribers, self()),
+        do: Registry.unregister(Brama.Subscribers, key)
+  end
 
-  defp name(%{event: type, data: data}, wanted) do
+  # An event has the name by which the subscriber has asked for it.
+  defp name(type, _data, nil), do: type
+
+  defp name(type, data, wanted) do
     change = if data[:previous_state] != data[:new_state], do: :state_change
     Enum.find([type, @aliases[type], change], &(&1 in List.wrap(wanted)))
   end
-
-  defp passes?(nil, _event), do: true
 
   defp passes?(filter, event) do
     filter.(event)

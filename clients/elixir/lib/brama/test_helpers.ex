@@ -3,7 +3,7 @@ defmodule Brama.TestHelpers do
   Puts circuits into the state that a test needs.
 
   With a cluster, these functions change the circuits of the whole fleet, and `set_state/3` and
-  `reset/0` need the role `operate`.
+  `reset` need the role `operate`.
   """
 
   @doc "Sets the state of a registered circuit."
@@ -40,7 +40,15 @@ defmodule Brama.TestHelpers do
   @spec simulate_recovery(Brama.id(), keyword()) :: :ok | {:error, :not_found}
   defdelegate simulate_recovery(identifier, opts \\ []), to: Brama, as: :success
 
-  @doc "Unregisters all circuits of this VM, and undoes `Brama.configure/1`."
+  @doc "Unregisters one circuit. Unlike `reset/0`, this leaves tests with `async: true` alone."
+  @spec reset(Brama.id(), keyword()) :: :ok | Brama.error()
+  defdelegate reset(identifier, opts \\ []), to: Brama, as: :unregister
+
+  @doc """
+  Unregisters all circuits of this VM, and undoes `Brama.configure/1`.
+
+  That includes the circuits of tests that are running, so it is only for `async: false`.
+  """
   @spec reset() :: :ok | Brama.error()
   def reset do
     Brama.ConnectionManager.reset_defaults()

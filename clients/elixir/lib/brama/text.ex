@@ -3,7 +3,7 @@ defmodule Brama.Text do
   # Makes texts for the cluster from terms. The whole fleet can read them.
 
   @max_bytes 1_024
-  @max_scanned_bytes 4_096
+  @max_line_bytes 2_048
 
   @doc "Valid UTF-8 of at most `limit` bytes."
   @spec of(term(), pos_integer()) :: String.t()
@@ -20,8 +20,24 @@ defmodule Brama.Text do
   end
 
   def of(atom, limit) when is_atom(atom), do: atom |> Atom.to_string() |> of(limit)
-  def of(error, limit) when is_exception(error), do: error |> Exception.message() |> of(limit)
-  def of(term, limit), do: term |> inspect() |> of(limit)
+  def of(term, limit), do: term |> describe() |> of(limit)
+
+  @doc "The message of an exception, or the inspected term. Their code cannot make this fail."
+  @spec describe(term()) :: binary()
+  def describe(text) when is_binary(text), do: text
+  def describe(atom) when is_atom(atom), do: Atom.to_string(atom)
+
+  def describe(term) do
+    if is_exception(term),
+      do: Exception.message(term),
+      else: inspect(term, inspect_fun: &inspect_part/2)
+  catch
+    _kind, _cause -> Brama.Failure.type(term, nil)
+  end
+
+  # This field repeats the credentials, under a name that looks harmless.
+  defp inspect_part(%URI{} = uri, opts), do: Inspect.inspect(Map.put(uri, :authority, nil), opts)
+  defp inspect_part(term, opts), do: Inspect.Opts.default_inspect_fun().(term, opts)
 
   @doc "Metadata within the limits of the cluster."
   @spec metadata(term()) :: %{String.t() => String.t()}
@@ -33,45 +49,29 @@ defmodule Brama.Text do
     end
   end
 
-  @doc "The text without credentials and queries of URLs, and without fields that name a secret."
+  @doc "The first line without secrets: see \"Reasons\" in docs/protocol.md."
   @spec redacted(term()) :: String.t()
   def redacted(term) do
-    text = of(term, @max_scanned_bytes)
+    [line | _] =
+      term
+      |> describe()
+      |> skip_blanks()
+      |> binary_slice(0, 2 * @max_line_bytes)
+      |> :binary.split(["\r", "\n"])
 
-    if suspect?(text) do
-      patterns() |> Enum.reduce(whole_words(text), &Regex.replace(&1, &2, "")) |> of()
-    else
-      of(text)
-    end
+    long? = byte_size(line) > @max_line_bytes
+    line = for <<char::utf8 <- of(line, @max_line_bytes)>>, into: "", do: printable(char)
+    line = if long?, do: whole_words(line), else: line
+    line |> Brama.Secrets.remove() |> of() |> String.trim_trailing(" ")
   end
 
-  defp suspect?(<<byte, rest::binary>>), do: byte in ~c(:%=") or suspect?(rest)
-  defp suspect?(<<>>), do: false
+  defp skip_blanks(<<byte, rest::binary>>) when byte in ~c" \t\r\n", do: skip_blanks(rest)
+  defp skip_blanks(text), do: text
+
+  defp printable(char) when char < 0x20 or char in 0x7F..0x9F, do: " "
+  defp printable(char), do: <<char::utf8>>
 
   # Only the missing end of a word can show that its beginning is a password.
-  defp whole_words(text) when byte_size(text) < @max_scanned_bytes - 3, do: text
-  defp whole_words(text), do: String.replace(text, ~r/(?<!\S)\S++$/u, "")
-
-  # Each matches a secret. A URL can be percent-encoded several times, or escaped for JSON.
-  defp patterns do
-    with nil <- :persistent_term.get(__MODULE__, nil) do
-      url = ~S"(?::|%(?:25)*3A)(?:\\?/|%(?:25)*2F){2}"
-      port = ~S"(?:(?::|%(?:25)*3A)\d++)?"
-      host = ~S"(?:[\w.-]++|\[[^\]\s]*+\])" <> port <> ~S"(?!:\S|@|%(?!(?:25)*(?:2F|3F|23)))"
-      up_to_punctuation = ~S"\S*[^\s)\]}>.,;:!?'\x22`\\]"
-      field = ~S"(?:authorization|cookie|password|secret|token|api[-_]?key|userinfo|query)"
-
-      patterns = [
-        ~r/#{url}\K[^\s\/?#]*@/iu,
-        # A password can have a `/`, `?` or `#`. Then what precedes it is no valid host.
-        ~r/#{url}\K(?!#{host})\S*?(?:@|%(?:25)*40)(?=#{host})/iu,
-        ~r/#{url}\S*?\K(?:[?#;]|%(?:25)*(?:3F|23|3B))#{up_to_punctuation}/iu,
-        ~r/\/[^\s?\/]*+\K\?(?=\S*=)#{up_to_punctuation}/u,
-        ~r/#{field}"?(?::|,| =>) ?\[?"\K(?:[^"\\]|\\.)++/iu
-      ]
-
-      :persistent_term.put(__MODULE__, patterns)
-      patterns
-    end
-  end
+  defp whole_words(line),
+    do: line |> String.split(" ") |> Enum.drop(-1) |> Enum.map_join(&(&1 <> " "))
 end

@@ -10,7 +10,7 @@ defmodule Brama.TestNode do
   def start do
     dir = Path.join(System.tmp_dir!(), "brama-elixir-" <> Brama.Cluster.random_id())
     # Below the ports that the system gives to outgoing connections.
-    port = Enum.find(Enum.shuffle(10_000..19_000), &(free?(&1) and free?(&1 + 10)))
+    port = Enum.find(Enum.shuffle(10_000..19_000), &(reserve(&1) and reserve(&1 + 10)))
     {_, 0} = System.cmd(program(), ["init", dir, "--host", "127.0.0.1", "--port", "#{port}"])
     Port.open({:spawn_executable, "/bin/sh"}, args: ["-c", @serve, program(), dir])
 
@@ -54,6 +54,31 @@ defmodule Brama.TestNode do
     Application.ensure_all_started(:brama)
   end
 
+  @doc "A port that refuses connections while the calling process lives."
+  @spec refusing_port() :: :inet.port_number()
+  def refusing_port do
+    {:ok, socket} = :socket.open(:inet, :stream)
+    :ok = :socket.bind(socket, %{family: :inet, addr: :loopback, port: 0})
+    {:ok, %{port: port}} = :socket.sockname(socket)
+    port
+  end
+
+  @doc "Attaches a telemetry handler until the end of the test."
+  @spec attach([[atom()]], function()) :: :ok
+  def attach(events, handler) do
+    :telemetry.attach_many(handler, events, handler, nil)
+    ExUnit.Callbacks.on_exit(fn -> :telemetry.detach(handler) end)
+  end
+
+  @spec forward_telemetry([[atom()]]) :: :ok
+  def forward_telemetry(events) do
+    test = self()
+
+    attach(events, fn event, measurements, metadata, _ ->
+      send(test, {event, measurements, metadata})
+    end)
+  end
+
   @spec eventually((-> term()), integer()) :: term()
   def eventually(condition, until \\ Brama.Clock.deadline(@patience)) do
     with result when result in [nil, false] <- condition.() do
@@ -65,9 +90,12 @@ defmodule Brama.TestNode do
 
   defp program, do: System.fetch_env!("BRAMA_BIN")
 
-  defp free?(port) do
-    case :gen_tcp.listen(port, ip: :loopback) do
-      {:ok, socket} -> :gen_tcp.close(socket) == :ok
+  # A UDP socket marks the port for other test runs, as in tests/conformance.
+  defp reserve(port) do
+    with {:ok, _mark} <- :gen_udp.open(port, ip: :loopback),
+         {:ok, trial} <- :gen_tcp.listen(port, ip: :loopback) do
+      :gen_tcp.close(trial) == :ok
+    else
       {:error, _} -> false
     end
   end

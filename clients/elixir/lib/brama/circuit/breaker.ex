@@ -2,16 +2,17 @@ defmodule Brama.Circuit.Breaker do
   @moduledoc false
   # The breaker that decides without a cluster: consecutive failures, one rate and one probe.
   #
-  # `rules` are an effective policy. Offline, they also have `rate`, `min_calls` and `window`.
+  # `rules` are an effective policy. Offline, they also have `rate`, `min_calls`, `window`,
+  # and in `classes` the limits of the classes that have counts of their own. These are in `runs`.
 
-  alias Brama.Clock
+  alias Brama.{Clock, Outcome}
+  alias Brama.Circuit.Window
 
   defstruct [:rules, :generation, :since, :expiry, :probe_until] ++
-              [state: :closed, failures: 0, openings: 0, buckets: %{}]
+              [state: :closed, failures: 0, openings: 0, runs: %{}, window: %{}]
 
   @type t :: %__MODULE__{}
 
-  @buckets 10
   # A larger exponent overflows a float.
   @max_exponent 600
 
@@ -52,41 +53,41 @@ defmodule Brama.Circuit.Breaker do
 
   def period(breaker), do: breaker.expiry || breaker.rules.expiry
 
-  @spec record(t(), atom(), pos_integer()) :: t()
-  def record(%{state: :half_open} = breaker, :successes, _), do: reset(breaker)
+  @spec record(t(), Outcome.t()) :: t()
+  def record(%{state: :half_open} = breaker, %{kind: :successes}), do: reset(breaker)
 
-  def record(%{state: :half_open} = breaker, :failures, 1),
+  def record(%{state: :half_open} = breaker, %{kind: :failures}),
     do: open(%{breaker | failures: breaker.failures + 1})
 
-  def record(%{state: :closed} = breaker, :successes, count),
-    do: rate(%{breaker | failures: 0}, count, 0)
+  def record(%{state: :closed} = breaker, %{kind: :successes} = outcome),
+    do: rate(%{breaker | failures: 0, runs: %{}}, outcome)
 
-  def record(%{state: :closed, rules: %{max_attempts: limit}} = breaker, :failures, 1) do
+  def record(%{state: :closed} = breaker, %{kind: :failures, rule: nil} = outcome) do
     breaker = %{breaker | failures: breaker.failures + 1}
-    if limit && breaker.failures >= limit, do: open(breaker), else: rate(breaker, 1, 1)
+    limit = breaker.rules.max_attempts
+    if limit && breaker.failures >= limit, do: open(breaker), else: rate(breaker, outcome)
   end
 
-  def record(breaker, _kind, _count), do: breaker
-
-  defp rate(%{rules: %{rate: limit} = rules} = breaker, calls, failures) when limit != nil do
-    current = div((Clock.now() - breaker.since) * @buckets, rules.window)
-
-    buckets =
-      breaker.buckets
-      |> Map.filter(fn {index, _} -> index > current - @buckets end)
-      |> Map.update(current, {calls, failures}, &sum(&1, {calls, failures}))
-
-    {calls, failures} = buckets |> Map.values() |> Enum.reduce(&sum/2)
-    reached? = calls >= rules.min_calls and failures / calls >= limit
-    if reached?, do: open(breaker), else: %{breaker | buckets: buckets}
+  def record(%{state: :closed} = breaker, %{kind: :failures, rule: class} = outcome) do
+    breaker = %{breaker | runs: Map.update(breaker.runs, class, 1, &(&1 + 1))}
+    limit = breaker.rules[:classes][class]
+    if limit && breaker.runs[class] >= limit, do: open(breaker), else: rate(breaker, outcome)
   end
 
-  defp rate(breaker, _calls, _failures), do: breaker
+  def record(breaker, _outcome), do: breaker
 
-  defp sum({a, b}, {c, d}), do: {a + c, b + d}
+  defp rate(%{rules: %{rate: limit} = rules} = breaker, outcome) when limit != nil do
+    window = Window.add(breaker.window, rules, outcome.kind, outcome.count)
+
+    if Window.missing_calls(window, rules) == 0,
+      do: open(breaker),
+      else: %{breaker | window: window}
+  end
+
+  defp rate(breaker, _outcome), do: breaker
 
   defp enter(breaker, state) do
-    breaker = %{breaker | probe_until: nil, buckets: %{}}
+    breaker = %{breaker | probe_until: nil, runs: %{}, window: %{}}
     %{breaker | state: state, generation: System.unique_integer(), since: Clock.now()}
   end
 end

@@ -4,10 +4,14 @@ defmodule Brama.Circuit.Gate do
   #
   # `successes` belongs to one epoch. The circuit retires it by making it negative, so each success
   # is either collected with its epoch or refused. `shared` lasts as long as the circuit.
+  #
+  # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
+  # call copies the gate, so it holds no error terms.
 
   alias Brama.{Name, Status}
 
-  defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared]
+  defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
+              [:pause, probing: false, options: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -20,22 +24,30 @@ defmodule Brama.Circuit.Gate do
   def new,
     do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(4, [])}
 
+  @spec create_table() :: :ets.table()
+  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+
   @spec lookup(Name.t()) :: t() | nil
   def lookup(name) do
-    case Registry.lookup(Brama.Gates, name) do
-      [{_pid, gate}] -> gate
+    case :ets.lookup(__MODULE__, name) do
+      [{_name, gate}] -> gate
       [] -> nil
     end
   end
 
+  @spec delete(Name.t()) :: true
+  def delete(name), do: :ets.delete(__MODULE__, name)
+
   @spec circuits() :: [{Name.t(), pid()}]
-  def circuits, do: Registry.select(Brama.Gates, [{{:"$1", :"$2", :_}, [], [{{:"$1", :"$2"}}]}])
+  def circuits, do: :ets.select(__MODULE__, [{{:"$1", %{pid: :"$2"}}, [], [{{:"$1", :"$2"}}]}])
+
+  @spec size() :: non_neg_integer()
+  def size, do: :ets.info(__MODULE__, :size)
 
   @doc "The limits that circuits have for the interval of regular reports."
   @spec intervals() :: [pos_integer()]
   def intervals,
-    do:
-      Registry.select(Brama.Gates, [{{:_, :_, %{every_ms: :"$1"}}, [is_integer: :"$1"], [:"$1"]}])
+    do: :ets.select(__MODULE__, [{{:_, %{every_ms: :"$1"}}, [is_integer: :"$1"], [:"$1"]}])
 
   @doc "Replaces the gate if callers see a difference. Only rejected ones read the failure count."
   @spec publish(t(), t(), Name.t()) :: term()
@@ -45,12 +57,12 @@ defmodule Brama.Circuit.Gate do
         do: put_in(old.status.failure_count, gate.status.failure_count),
         else: old
 
-    if gate != old, do: Registry.update_value(Brama.Gates, name, fn _ -> gate end)
+    if gate != old, do: :ets.insert(__MODULE__, {name, gate})
   end
 
-  @spec tracks?(t(), Brama.Call.tracking()) :: boolean()
-  def tracks?(gate, tracking),
-    do: tracking == :always or (tracking == :if_timed and gate.slow_ms != nil)
+  @doc "Whether the circuit monitors the caller and times the call. It does for each probe."
+  @spec tracks?(t(), Brama.Call.via()) :: boolean()
+  def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
   @doc "False if the epoch of the gate is over."
   @spec count_success(t()) :: boolean()

@@ -16,8 +16,17 @@ defmodule Brama.Circuit.Outbox do
   @max_items 128
   @crowded 64
   @max_classes 16
+  @max_count 1_000_000_000
 
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
+  def add(outbox, %{count: count} = outcome, view, cutoff) when count > @max_count do
+    picked = min(outcome.picked, @max_count)
+
+    outbox
+    |> add(%{outcome | count: @max_count, picked: picked}, view, cutoff)
+    |> add(%{outcome | count: count - @max_count, picked: outcome.picked - picked}, view, cutoff)
+  end
+
   def add(outbox, outcome, view, cutoff) do
     count = length(outbox.items)
     periodic? = view.report["rates"] || view.report["every_calls"]
@@ -25,13 +34,14 @@ defmodule Brama.Circuit.Outbox do
     other? = &(&1.generation != outcome.generation or &1.permit_id != nil)
     {newer, older} = Enum.split_while(outbox.items, other?)
     last = if outcome.permit_id == nil, do: List.first(older)
+    last = if last && last.count + outcome.count <= @max_count, do: last
 
     cond do
       last && (count >= @crowded or (last.began > cutoff and continues?(last, outcome, view))) ->
-        %{outbox | items: newer ++ [put(last, outcome) | tl(older)]}
+        %{outbox | items: newer ++ [append(last, outcome) | tl(older)]}
 
       count < @max_items ->
-        %{outbox | items: [put(item(outcome), outcome) | outbox.items]}
+        %{outbox | items: [append(item(outcome), outcome) | outbox.items]}
 
       true ->
         %{outbox | dropped: outbox.dropped + outcome.count}
@@ -41,6 +51,13 @@ defmodule Brama.Circuit.Outbox do
   @doc "The calls since the last regular report."
   @spec calls(t()) :: non_neg_integer()
   def calls(outbox), do: sample(outbox.period[:summary]).calls
+
+  @doc "The outcomes in these items, whether they wait here or are on their way."
+  @spec outcomes([map()]) :: non_neg_integer()
+  def outcomes(items) do
+    kinds = [:successes, :failures, :slow, :ignored, :rejected]
+    Enum.sum(for item <- items, kind <- kinds, do: item.summary[kind] || 0)
+  end
 
   @doc "Takes all items in order, each with the time at which it began."
   @spec take(t(), View.t(), boolean(), stamp()) :: {[{stamp(), map()}], t()}
@@ -76,8 +93,10 @@ defmodule Brama.Circuit.Outbox do
     [:summary, :classes, :results, :result_classes, :consecutive, :details]
     |> Map.from_keys(%{})
     |> Map.merge(%{generation: generation, permit_id: id, began: Clock.stamp()})
-    |> Map.merge(%{rule: :any, slow: false, period: nil})
+    |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0})
   end
+
+  defp append(item, outcome), do: put(%{item | count: item.count + outcome.count}, outcome)
 
   defp put(item, %{kind: kind} = outcome) when kind in [:successes, :failures] do
     in_time = if outcome.was_slow, do: 0, else: outcome.count

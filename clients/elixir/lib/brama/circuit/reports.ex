@@ -2,8 +2,8 @@ defmodule Brama.Circuit.Reports do
   @moduledoc false
   # Counts the outcomes of a circuit, and decides when they are reported and when calls are held.
 
-  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings}
-  alias Brama.Circuit.{Breaker, Gate, Outbox, State, View}
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings, Telemetry}
+  alias Brama.Circuit.{Breaker, Gate, Outbox, State, View, Window}
   alias Brama.Cluster.Reporter
 
   defstruct [
@@ -13,7 +13,11 @@ defmodule Brama.Circuit.Reports do
     :due,
     # Outcomes from before this time count in the totals only.
     :outdated,
+    # Until when a high rate causes no further report.
+    :rate_reported_until,
     outbox: %Outbox{},
+    # The calls of this VM in the current generation, for a policy with a rate.
+    window: %{},
     # Consecutive failures by rule: how many, since when, and how many of them were not picked.
     runs: %{},
     # The share of picked successes, and how many precede the next pick.
@@ -26,6 +30,8 @@ defmodule Brama.Circuit.Reports do
   ]
 
   @type t :: %__MODULE__{}
+
+  @rate_report_gap 100
 
   @spec new() :: t()
   def new, do: %__MODULE__{outdated: Clock.stamp()}
@@ -56,7 +62,10 @@ defmodule Brama.Circuit.Reports do
       gate = %{
         old
         | admit: State.decision(circuit),
-          status: State.status(circuit),
+          status: State.public_status(circuit),
+          pause: circuit.pause,
+          probing: circuit.running.probers != %{},
+          options: circuit.options,
           retry_at: State.retry_at(circuit)
       }
 
@@ -78,26 +87,32 @@ defmodule Brama.Circuit.Reports do
     # A number is smaller than `nil`.
     Enum.min([
       if(reports.next_success || timed?, do: 1),
+      with(0 <- missing_calls(circuit), do: nil),
       if(report["share"] && !reports.due, do: elem(reports.picking, 1) + 1),
       if(every && !reports.regular, do: max(every - Outbox.calls(reports.outbox), 1))
     ])
   end
 
-  @doc "Records the end of one call, and sends its event."
-  @spec finish(State.t(), Outcome.t(), tuple()) :: State.t()
-  def finish(circuit, outcome, epoch) do
+  @doc "Records the end of one call, and tells subscribers. Returns its events for telemetry."
+  @spec finish(State.t(), Outcome.t(), tuple(), integer() | nil) ::
+          {[Telemetry.event()], State.t()}
+  def finish(circuit, outcome, epoch, started) do
     rule = circuit.view.classes[outcome.class]
     kind = if rule["ignored"], do: :ignored, else: outcome.kind
     outcome = %{outcome | kind: kind, rule: rule && outcome.class}
+    name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
 
-    if outcome.was_slow and (kind == :ignored or outcome.permit_id != nil) do
-      circuit
-    else
-      circuit
-      |> note(outcome, System.system_time(:millisecond))
-      |> record(outcome, epoch)
-      |> announce(outcome, circuit)
-    end
+    {events, circuit} =
+      if outcome.was_slow and (kind == :ignored or outcome.permit_id != nil) do
+        {[], circuit}
+      else
+        circuit
+        |> note(outcome, System.system_time(:millisecond))
+        |> record(outcome, epoch)
+        |> announce(name, outcome, circuit)
+      end
+
+    {events ++ [Telemetry.call(circuit.status, name, started)], circuit}
   end
 
   defp note(circuit, %{kind: :successes}, time),
@@ -115,55 +130,126 @@ defmodule Brama.Circuit.Reports do
 
   # An outcome that changes the state has only the event of the transition. With a cluster, the end
   # of the hold shows whether it has.
-  defp announce(circuit, %{kind: kind} = outcome, before) when kind in [:successes, :failures] do
-    type = if kind == :successes, do: :success, else: :failure
+  defp announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
+
+  defp announce(circuit, type, outcome, before) do
     status = %{State.status(circuit) | reason: outcome.reason}
-    event = fn -> EventDispatcher.announce(type, status, status.state, outcome.metadata) end
+    event = fn -> EventDispatcher.publish(type, status, status.state, outcome.metadata) end
 
     cond do
-      circuit.local == :standalone and circuit.breaker.state != before.breaker.state -> circuit
-      circuit.reports.hold && !before.reports.hold -> put_in(circuit.reports.hold.event, event)
-      true -> tap(circuit, fn _ -> event.() end)
+      circuit.local == :standalone and circuit.breaker.state != before.breaker.state ->
+        {[], circuit}
+
+      circuit.reports.hold && !before.reports.hold ->
+        {[], put_in(circuit.reports.hold.event, event)}
+
+      true ->
+        {event.(), circuit}
     end
   end
-
-  defp announce(circuit, _outcome, _before), do: circuit
 
   @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
   def record(circuit, outcome, {cluster_id, generation, local_generation}) do
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
+    outcome = %{outcome | generation: generation, picked: outcome.count}
+    circuit = %{circuit | active_at: Clock.now()}
 
-    %{circuit | active_at: Clock.now()}
-    |> enqueue(%{outcome | generation: generation, picked: outcome.count})
+    local_probe? =
+      match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and
+        outcome.kind in [:successes, :failures]
+
+    cond do
+      circuit.local == :standalone ->
+        circuit
+
+      # The node answers the failed probe of a suspended client with the next pause.
+      local_probe? and circuit.local == :suspended ->
+        circuit |> store(outcome) |> request(:urgent)
+
+      local_probe? ->
+        enqueue(circuit, %{outcome | generation: 0})
+
+      true ->
+        enqueue(circuit, outcome)
+    end
     |> feed_breaker(outcome, local_generation)
   end
 
   defp feed_breaker(%{breaker: %{} = breaker} = circuit, outcome, generation)
        when generation == breaker.generation or (generation == nil and breaker.state == :closed),
-       do: State.put_breaker(circuit, Breaker.record(breaker, outcome.kind, outcome.count))
+       do: State.put_breaker(circuit, Breaker.record(breaker, outcome))
+
+  # Calls that could not wait for the first view count for the breaker that may follow.
+  defp feed_breaker(%{breaker: nil, view: %{admit: :missing}} = circuit, %{kind: kind}, nil)
+       when kind in [:successes, :failures],
+       do: update_in(circuit.status.failure_count, &if(kind == :failures, do: &1 + 1, else: 0))
 
   defp feed_breaker(circuit, _outcome, _generation), do: circuit
 
-  defp enqueue(%{local: :standalone} = circuit, _outcome), do: circuit
-
   defp enqueue(%{view: view} = circuit, outcome) do
-    circuit = update_in(circuit.reports.recorded, &(&1 + 1))
     current? = outcome.generation == view.generation
     probe? = outcome.permit_id != nil or outcome.kind in [:successes, :failures]
 
     {circuit, outcome} =
       cond do
-        current? and view.admit == :ask and probe? -> {hold(circuit), outcome}
-        outcome.permit_id -> {request(circuit, :urgent), outcome}
-        current? and view.admit == :all -> circuit |> pick(outcome) |> judge()
-        true -> {circuit, outcome}
+        current? and view.admit == :ask and probe? ->
+          {hold(circuit), outcome}
+
+        outcome.permit_id ->
+          {request(circuit, :urgent), outcome}
+
+        current? and view.admit == :all ->
+          circuit |> watch_rate(outcome) |> pick(outcome) |> judge()
+
+        true ->
+          {circuit, outcome}
       end
 
-    circuit = update_in(circuit.reports.outbox, &Outbox.add(&1, outcome, view, cutoff(circuit)))
+    store(circuit, outcome)
+  end
+
+  defp store(%{reports: reports, view: view} = circuit, outcome) do
+    outbox = Outbox.add(reports.outbox, outcome, view, cutoff(circuit))
+
+    if outbox.dropped > 0 do
+      Log.warning("#{Name.describe(circuit.name)} drops outcomes: too many wait for the cluster")
+      Cluster.count_dropped(outbox.dropped)
+    end
+
+    circuit = %{
+      circuit
+      | reports: %{reports | outbox: %{outbox | dropped: 0}, recorded: reports.recorded + 1}
+    }
+
     every = view.report["every_calls"]
     full? = every && Outbox.calls(circuit.reports.outbox) >= every
     if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
   end
+
+  defp watch_rate(
+         %{view: %{report: %{"rates" => true}, offline: %{rate: rate} = rules}} = circuit,
+         outcome
+       )
+       when rate != nil and outcome.kind in [:successes, :failures] do
+    circuit =
+      update_in(circuit.reports.window, &Window.add(&1, rules, outcome.kind, outcome.count))
+
+    if missing_calls(circuit) == 0 and Clock.left(circuit.reports.rate_reported_until) in [nil, 0] do
+      until = Clock.deadline(@rate_report_gap)
+
+      request(
+        %{circuit | reports: %{circuit.reports | regular: true, rate_reported_until: until}},
+        :urgent
+      )
+    else
+      circuit
+    end
+  end
+
+  defp watch_rate(circuit, _outcome), do: circuit
+
+  defp missing_calls(%{view: %{offline: rules}} = circuit),
+    do: rules[:rate] && Window.missing_calls(circuit.reports.window, rules)
 
   defp pick(%{view: %{report: %{"share" => share}}} = circuit, outcome)
        when share != nil and outcome.kind in [:successes, :failures] do
@@ -238,13 +324,24 @@ defmodule Brama.Circuit.Reports do
 
   defp hold(circuit) do
     %{on_unreachable: setting, acquire_timeout: timeout} = Settings.get()
-    hold = %{mark: circuit.reports.recorded, until: Clock.deadline(timeout), event: nil}
+    # The outcome that begins the hold is stored next.
+    hold = %{mark: circuit.reports.recorded + 1, until: Clock.deadline(timeout), event: nil}
     needless? = circuit.breaker || circuit.reports.hold || circuit.view.mode || setting == :allow
     request(if(needless?, do: circuit, else: put_in(circuit.reports.hold, hold)), :urgent)
   end
 
   @spec end_hold(State.t()) :: State.t()
   def end_hold(circuit), do: %{circuit | reports: %{circuit.reports | hold: nil, runs: %{}}}
+
+  @doc "Forgets the calls of the last generation."
+  @spec restart(State.t()) :: State.t()
+  def restart(circuit),
+    do: end_hold(%{circuit | reports: %{circuit.reports | window: %{}, rate_reported_until: nil}})
+
+  @doc "Drops the outcomes that wait, and counts them."
+  @spec give_up(State.t()) :: {non_neg_integer(), State.t()}
+  def give_up(%{reports: reports} = circuit),
+    do: {Outbox.outcomes(reports.outbox.items), put_in(circuit.reports.outbox, %Outbox{})}
 
   @doc "Takes up what a view of the stream asks for."
   @spec obey_stream(State.t()) :: State.t()
@@ -284,11 +381,6 @@ defmodule Brama.Circuit.Reports do
   @doc "The circuit's part of a batch, or `nil`."
   @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
   def take(%{reports: reports} = circuit, regular?) do
-    if reports.outbox.dropped > 0 do
-      Log.warning("#{Name.describe(circuit.name)} dropped #{reports.outbox.dropped} outcomes")
-      Cluster.count_dropped(reports.outbox.dropped)
-    end
-
     {items, outbox} =
       Outbox.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
 
@@ -313,7 +405,7 @@ defmodule Brama.Circuit.Reports do
     }
 
     if hold && mark >= hold.mark do
-      if hold.event, do: hold.event.()
+      if hold.event, do: Telemetry.defer(hold.event.())
       circuit = end_hold(circuit)
       if circuit.local == :hold, do: State.follow_view(circuit), else: circuit
     else

@@ -2,8 +2,8 @@ defmodule Brama.Circuit.State do
   @moduledoc false
   # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
 
-  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Settings, Status, Text}
-  alias Brama.Circuit.{Admission, Breaker, Gate, Reports, View}
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Settings, Stalls, Status, Text}
+  alias Brama.Circuit.{Admission, Backup, Breaker, Gate, Reports, Running, View}
 
   defstruct [
     :name,
@@ -12,6 +12,7 @@ defmodule Brama.Circuit.State do
     # What this VM registers the circuit with.
     :policy,
     :metadata,
+    :options,
     :cluster_id,
     # The tag of the view, if a stream has sent it.
     :stream_tag,
@@ -23,11 +24,17 @@ defmodule Brama.Circuit.State do
     # Until when calls wait for a registration, and when a refused one is tried again.
     :registering_until,
     :refused_until,
+    # The `Brama.Error` of an invalid registration.
+    :refusal,
+    # The last pause of the VM, and until when calls wait for a view from after it.
+    :pause,
+    :stale_until,
     # The type of the event for which a command waits.
     :expected,
     :active_at,
     :reports,
     :admission,
+    running: %Running{},
     view: %View{},
     # The last reasons of this VM, as `{text, term}`. The cluster's events come a little later.
     reasons: [],
@@ -45,25 +52,51 @@ defmodule Brama.Circuit.State do
 
   @refusal_pause 10_000
 
-  @spec new(Name.t(), Status.t(), Policy.t()) :: t()
-  def new(name, status, policy) do
-    circuit = %__MODULE__{name: name, gate: Gate.new(), active_at: Clock.now()}
-    circuit = %{circuit | reports: Reports.new(), admission: Admission.new()}
-    circuit = declare(circuit, status, policy)
+  # The codes INVALID_ARGUMENT and FAILED_PRECONDITION of gRPC.
+  @invalid [3, 9]
+
+  @spec new(Backup.t()) :: t()
+  def new(backup) do
+    circuit = %__MODULE__{name: backup.name, gate: Gate.new(), active_at: Clock.now()}
+
+    circuit = %{
+      circuit
+      | reports: Reports.new(),
+        admission: Admission.new(),
+        pause: Stalls.last_pause()
+    }
+
+    circuit = declare(circuit, backup)
 
     if Settings.get().standalone,
-      do: decide_locally(circuit, :standalone),
+      do: decide_locally(%{circuit | breaker: backup.breaker}, :standalone),
       else: set_offline(%{circuit | cluster_id: Cluster.get(:id)}, Cluster.get(:offline))
   end
 
+  @spec backup(t()) :: Backup.t()
+  def backup(circuit) do
+    breaker = if circuit.local == :standalone, do: circuit.breaker
+
+    struct!(
+      Backup,
+      Map.put(
+        Map.take(circuit, [:name, :status, :policy, :options, :declared]),
+        :breaker,
+        breaker
+      )
+    )
+  end
+
   @doc "Registers the circuit, also if somebody has unregistered it."
-  @spec declare(t(), Status.t(), Policy.t()) :: t()
-  def declare(circuit, status, policy) do
+  @spec declare(t(), Backup.t()) :: t()
+  def declare(circuit, backup) do
+    circuit = Map.merge(circuit, Map.take(backup, [:status, :policy, :options, :declared]))
+
     circuit = %{
       circuit
-      | status: status,
-        policy: policy,
-        metadata: Text.metadata(status.metadata)
+      | metadata: Text.metadata(backup.status.metadata),
+        refusal: nil,
+        refused_until: nil
     }
 
     circuit = follow_view(%{circuit | seen: 0, unregistered: false})
@@ -101,11 +134,12 @@ defmodule Brama.Circuit.State do
     do:
       {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
 
-  @spec decision(t()) :: :all | :none | :ask | :ramp | :hold | :missing | :local_probe
+  @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
   def decision(%{breaker: nil, view: view} = circuit) do
     cond do
+      circuit.stale_until -> :stale
       circuit.reports.hold -> :hold
-      view.admit == :all and View.admitted_share(view) < 1 -> :ramp
+      view.admit == :all and View.admitted_share(view) < 1 -> :share
       true -> view.admit
     end
   end
@@ -123,6 +157,18 @@ defmodule Brama.Circuit.State do
     end
   end
 
+  @doc "What the offline breaker would say now, for a call that cannot wait for a view."
+  @spec admits_alone?(t()) :: boolean()
+  def admits_alone?(%{view: %{admit: :missing}} = circuit) do
+    limit = offline_rules(circuit).max_attempts
+    setting = Settings.get().on_unreachable
+
+    setting == :allow or
+      (setting == :local and (limit == nil or circuit.status.failure_count < limit))
+  end
+
+  def admits_alone?(circuit), do: decision(follow_view(%{circuit | offline: true})) == :all
+
   @spec retry_at(t()) :: Clock.deadline()
   def retry_at(circuit) do
     if circuit.breaker && not mode?(circuit),
@@ -131,9 +177,17 @@ defmodule Brama.Circuit.State do
   end
 
   @spec status(t()) :: Status.t()
-  def status(%{breaker: breaker} = circuit) do
-    status = own_reason(circuit.status, circuit)
+  def status(circuit), do: own_reason(status_with_text(circuit), circuit)
 
+  @doc "The status for other callers. An error term can be large or secret, unless it is an atom."
+  @spec public_status(t()) :: Status.t()
+  def public_status(circuit) do
+    status = status_with_text(circuit)
+    own = own_reason(status, circuit)
+    if is_atom(own.reason), do: own, else: status
+  end
+
+  defp status_with_text(%{breaker: breaker, status: status} = circuit) do
     if breaker && not mode?(circuit) do
       expiry = if breaker.state == :open, do: Breaker.period(breaker), else: breaker.rules.expiry
       %{status | state: breaker.state, failure_count: breaker.failures, expiry: expiry}
@@ -163,8 +217,9 @@ defmodule Brama.Circuit.State do
   @spec advance(t()) :: t()
   def advance(%{breaker: nil} = circuit) do
     cond do
-      Clock.passed?(circuit.registering_until) -> decide_locally(circuit, :missing)
-      Clock.passed?(circuit.reports.hold[:until]) -> open_locally(circuit, :hold, nil)
+      over?(circuit.stale_until) -> advance(%{circuit | stale_until: nil})
+      over?(circuit.registering_until) -> decide_locally(circuit, :missing)
+      over?(circuit.reports.hold[:until]) -> open_locally(circuit, :hold, nil)
       true -> circuit
     end
   end
@@ -178,9 +233,26 @@ defmodule Brama.Circuit.State do
     put_breaker(circuit, Breaker.expire(circuit.breaker))
   end
 
+  # Nothing waits for the cluster while all nodes refuse connections.
+  defp over?(until), do: until != nil and (Clock.passed?(until) or Cluster.get(:down))
+
+  @doc "After a pause of the VM, calls wait for a view of a new stream."
+  @spec notice_pause(t()) :: t()
+  def notice_pause(%{pause: known} = circuit) do
+    case Stalls.last_pause() do
+      ^known ->
+        circuit
+
+      pause ->
+        until = if !circuit.breaker, do: Clock.deadline(Settings.get().acquire_timeout)
+        circuit = put_in(circuit.reports.runs, %{})
+        %{circuit | pause: pause, stale_until: until, stream_tag: nil}
+    end
+  end
+
   @spec deadlines(t()) :: [Clock.deadline()]
   def deadlines(%{breaker: nil} = circuit),
-    do: [circuit.registering_until, circuit.reports.hold[:until]]
+    do: [circuit.stale_until, circuit.registering_until, circuit.reports.hold[:until]]
 
   def deadlines(%{view: %{mode: mode}} = circuit),
     do: [Breaker.open_until(circuit.breaker), if(!mode[:ended], do: mode[:until])]
@@ -211,14 +283,15 @@ defmodule Brama.Circuit.State do
     |> Reports.end_hold()
   end
 
-  @spec put_view(t(), map(), :sync | :watch) :: t()
+  @spec put_view(t(), map(), Cluster.source()) :: t()
   def put_view(circuit, wire, source) do
     {old, new} = {circuit.view, View.parse(wire)}
     current? = new.revision >= old.revision or wire["error"] != nil
     streamed? = source == :watch and new.admit != :missing
     circuit = if current?, do: replace_view(circuit, new, wire), else: circuit
     report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
-    tag = if source == :watch and current?, do: new.tag
+    tag = if source != :sync and current?, do: new.tag
+    circuit = if source == :sync, do: circuit, else: %{circuit | stale_until: nil}
     circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
     if streamed?, do: Reports.obey_stream(%{circuit | watched: true}), else: circuit
   end
@@ -229,8 +302,18 @@ defmodule Brama.Circuit.State do
 
     cond do
       error = wire["error"] ->
-        Log.warning("#{Name.describe(circuit.name)} is not shared: #{error["message"]}")
-        decide_locally(%{circuit | refused_until: Clock.deadline(@refusal_pause)}, :missing)
+        message = "#{Name.describe(circuit.name)} is not shared: #{error["message"]}"
+        Log.warning(message)
+        Cluster.put(last_error: message)
+
+        refusal =
+          if error["code"] in @invalid,
+            do: %Brama.Error{reason: error["reason"], message: message}
+
+        decide_locally(
+          %{circuit | refusal: refusal, refused_until: Clock.deadline(@refusal_pause)},
+          :missing
+        )
 
       wire["unregistered"] && circuit.seen > 0 ->
         decide_locally(%{circuit | unregistered: true}, :missing)
@@ -247,12 +330,32 @@ defmodule Brama.Circuit.State do
     # The view can lack outcomes that this VM has counted already.
     own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
     if circuit.seen == 0, do: compare_policy(circuit, wire["status"]["policy"])
+    if not Settings.get().stream, do: announce_change(circuit, status)
 
     circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
-    circuit = %{circuit | unregistered: false, registering_until: nil, refused_until: nil}
-    circuit = if changed?, do: circuit |> Reports.end_hold() |> follow_view(), else: circuit
+
+    circuit = %{
+      circuit
+      | unregistered: false,
+        registering_until: nil,
+        refused_until: nil,
+        refusal: nil
+    }
+
+    circuit = if changed?, do: circuit |> Reports.restart() |> follow_view(), else: circuit
     circuit = if changed? and view.admit == :ask, do: Admission.delay(circuit), else: circuit
     suspend(circuit, wire["suspension"])
+  end
+
+  # Without the stream of events, the views are the only source of transitions.
+  defp announce_change(%{status: %{state: previous}} = circuit, %{state: state} = status) do
+    if circuit.seen > 0 and state != previous,
+      do:
+        EventDispatcher.announce(
+          EventDispatcher.transition(state),
+          own_reason(status, circuit),
+          previous
+        )
   end
 
   defp forget_state(circuit) do
@@ -309,15 +412,32 @@ defmodule Brama.Circuit.State do
     end
   end
 
-  defp decide_locally(%{view: view} = circuit, why) do
-    own =
-      if view.admit == :missing,
-        do: circuit.policy,
-        else: Map.take(circuit.status, [:probe_timeout])
+  defp decide_locally(circuit, why) do
+    breaker = circuit.breaker || new_breaker(circuit)
+    %{circuit | breaker: breaker, local: why, registering_until: nil, stale_until: nil}
+  end
 
-    rules = Policy.effective(Map.merge(view.offline, own))
-    breaker = circuit.breaker || Breaker.new(rules, circuit.status.failure_count)
-    %{circuit | breaker: breaker, local: why, registering_until: nil}
+  defp new_breaker(%{view: %{classes: classes}} = circuit) when classes == %{},
+    do: Breaker.new(offline_rules(circuit), circuit.status.failure_count)
+
+  # The count of the status mixes the classes.
+  defp new_breaker(circuit) do
+    runs = Map.new(circuit.reports.runs, fn {rule, {count, _, _}} -> {rule, count} end)
+    {failures, runs} = Map.pop(runs, nil, 0)
+    %{Breaker.new(offline_rules(circuit), failures) | runs: runs}
+  end
+
+  defp offline_rules(%{view: %{admit: :missing} = view, policy: policy}) do
+    rate = if Settings.get().standalone, do: %{}, else: Policy.rate(policy, view.offline)
+    Policy.effective(view.offline |> Map.merge(policy) |> Map.merge(rate))
+  end
+
+  defp offline_rules(%{view: view} = circuit) do
+    classes = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
+
+    Policy.effective(
+      Map.merge(view.offline, %{probe_timeout: circuit.status.probe_timeout, classes: classes})
+    )
   end
 
   defp open_locally(circuit, why, expiry) do

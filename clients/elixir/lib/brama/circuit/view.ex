@@ -6,7 +6,7 @@ defmodule Brama.Circuit.View do
   alias Brama.Clock
 
   defstruct [:tag, :generation, :reason, :retry_at, :mode, :ramp, :hold_after, :slow_ms] ++
-              [admit: :missing, revision: 0, classes: %{}, report: %{}, offline: %{}]
+              [:shedding, admit: :missing, revision: 0, classes: %{}, report: %{}, offline: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -23,6 +23,7 @@ defmodule Brama.Circuit.View do
       retry_at: Clock.deadline(wire["retry_after_ms"]),
       mode: mode(wire["mode"], wire["status"]["mode"]["underlying_state"]),
       ramp: ramp(wire["ramp"]),
+      shedding: shedding(wire["shedding"]),
       hold_after: positive(wire["hold_after"]),
       slow_ms: positive(wire["slow_ms"]),
       classes: wire["classes"] || %{},
@@ -36,8 +37,9 @@ defmodule Brama.Circuit.View do
   def hold_after(view, nil), do: view.hold_after
   def hold_after(view, class), do: positive(view.classes[class]["hold_after"])
 
-  @doc "The share of calls that the ramp admits now."
+  @doc "The share of calls that shedding or the ramp admits now."
   @spec admitted_share(t()) :: number()
+  def admitted_share(%{shedding: %{share: share}}), do: share
   def admitted_share(%{ramp: nil}), do: 1
   def admitted_share(%{ramp: ramp}), do: max(ramp.min, 1 - Clock.left(ramp.until) / ramp.total)
 
@@ -51,6 +53,9 @@ defmodule Brama.Circuit.View do
 
   defp ramp(_), do: nil
 
+  defp shedding(nil), do: nil
+  defp shedding(wire), do: %{share: wire["share"] || 0, reason: wire["reason"]}
+
   defp offline(nil), do: %{}
 
   defp offline(rules) do
@@ -58,7 +63,7 @@ defmodule Brama.Circuit.View do
       max_attempts: positive(rules["failures"]),
       expiry: rules["open_ms"] || :never,
       rate: positive(rules["rate"]),
-      min_calls: rules["min_calls"],
+      min_calls: rules["min_calls"] || 1,
       window: positive(rules["window_ms"]) || 10_000
     }
   end

@@ -6,7 +6,7 @@ defmodule Brama.Cluster.EventFeed do
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Settings, Status}
   alias Brama.Circuit.Gate
-  alias Brama.Cluster.HTTP
+  alias Brama.Cluster.{HTTP, Nodes}
 
   @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
             connection_unregistered connection_removed)a
@@ -24,7 +24,7 @@ defmodule Brama.Cluster.EventFeed do
   @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
   @spec await_start() :: :ok
   def await_start do
-    if Clock.left(Cluster.get(:feed_by)) in [nil, 0] do
+    if Clock.left(Cluster.get(:feed_by)) in [nil, 0] or Cluster.get(:down) do
       :ok
     else
       Process.sleep(2)
@@ -40,7 +40,15 @@ defmodule Brama.Cluster.EventFeed do
     state = %{state | until: Clock.deadline(@first_message)}
 
     {error, state} =
-      HTTP.stream(Cluster.endpoint(state.node), "/v1/events?" <> query, nil, state, &handle/2)
+      HTTP.stream(
+        Nodes.at(state.node, state.until),
+        "/v1/events?" <> query,
+        nil,
+        state,
+        &handle/2
+      )
+
+    Cluster.put(feed_live: false)
 
     if error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] do
       Log.warning("subscribers may have missed events: #{error.message}")
@@ -51,10 +59,10 @@ defmodule Brama.Cluster.EventFeed do
     end
   end
 
-  defp handle(%{"progress" => %{"has_quorum" => false}}, state), do: %{state | until: Clock.now()}
+  defp handle(%{"progress" => %{"has_quorum" => false}}, state), do: %{state | until: nil}
 
   defp handle(%{"cursor" => cursor} = message, state) do
-    Cluster.put(feed_by: nil)
+    Cluster.put(feed_by: nil, feed_live: true)
     if message["event"]["name"], do: forward(message["event"])
     failures = if state.from == [from: "after:" <> cursor], do: state.failures, else: 0
 

@@ -6,27 +6,32 @@ defmodule Brama.Cluster.HTTP do
   # behind a stream.
 
   alias Brama.{Clock, Error, Settings}
-  alias Brama.Cluster.{Pool, Socket}
+  alias Brama.Cluster.{Nodes, Pool, Socket}
 
   @max_bytes 64 * 1024 * 1024
+  @no_head %{status: nil, framing: :until_closed, close: false}
   @not_applied ~w(NO_LEADER NO_ROOM OVERLOADED STOPPING NOT_CAUGHT_UP)
 
-  @spec request(URI.t(), String.t(), String.t(), map() | nil, integer()) :: Brama.Cluster.result()
+  @spec request(Nodes.t(), String.t(), String.t(), map() | nil, integer()) ::
+          Brama.Cluster.result()
   def request(endpoint, method, path, body, until) do
-    case if(Clock.passed?(until), do: {:error, :timeout}, else: Pool.checkout(endpoint, until)) do
+    case if(Clock.passed?(until),
+           do: {:error, :no_time_left},
+           else: Pool.checkout(endpoint, until)
+         ) do
       {:ok, socket} -> exchange(socket, endpoint, encode(endpoint, method, path, body), until)
       {:error, cause} -> {:error, unreachable(endpoint, cause)}
     end
   end
 
   defp exchange(socket, endpoint, request, until) do
-    with {:ok, head} <- start(socket, request, until),
+    with {:ok, head} <- start(socket, endpoint, request, until),
          {:ok, text} <- read_all(socket, head.framing, "", until) do
       if head.close, do: Socket.close(socket), else: Pool.checkin(endpoint, socket)
 
       case decode(text) do
         %{"header" => _} = response when head.status == 200 -> {:ok, response}
-        other -> {:error, problem(endpoint, head.status, other)}
+        other -> {:error, problem(endpoint, head.status, other || explanation(text))}
       end
     else
       {:error, cause} ->
@@ -37,9 +42,9 @@ defmodule Brama.Cluster.HTTP do
 
   @doc """
   Folds the messages of a stream into `state`, and returns why the stream has ended. It ends when
-  `state.until` passes, so `fun` moves that deadline.
+  `state.until` passes, so `fun` moves that deadline. With `nil` for it, the stream ends at once.
   """
-  @spec stream(URI.t(), String.t(), map() | nil, map(), (map(), map() -> map())) ::
+  @spec stream(Nodes.t(), String.t(), map() | nil, map(), (map(), map() -> map())) ::
           {Error.t(), map()}
   def stream(endpoint, path, body, state, fun) do
     request = encode(endpoint, if(body, do: "POST", else: "GET"), path, body)
@@ -47,7 +52,7 @@ defmodule Brama.Cluster.HTTP do
     result =
       with {:ok, socket} <- Socket.connect(endpoint, state.until) do
         result =
-          with {:ok, head} <- start(socket, request, state.until),
+          with {:ok, head} <- start(socket, endpoint, request, state.until),
                do: follow(socket, head, "", state, fun)
 
         Socket.close(socket)
@@ -56,10 +61,14 @@ defmodule Brama.Cluster.HTTP do
 
     case result do
       {:problem, status, json, state} -> {problem(endpoint, status, json), state}
-      {:ended, cause, state} -> {unreachable(endpoint, cause), state}
+      # A node that has answered can end a stream and still be up.
+      {:ended, cause, state} -> {no_answer(endpoint, cause), state}
       {:error, cause} -> {unreachable(endpoint, cause), state}
     end
   end
+
+  defp follow(_socket, _head, _buffer, %{until: nil} = state, _fun),
+    do: {:ended, :no_current_quorum, state}
 
   defp follow(socket, %{status: 200} = head, buffer, state, fun) do
     case :binary.split(buffer, "\n") do
@@ -83,7 +92,7 @@ defmodule Brama.Cluster.HTTP do
 
   defp follow(socket, head, buffer, state, _fun) do
     with {:ok, text} <- read_all(socket, head.framing, buffer, state.until),
-         do: {:problem, head.status, decode(text), state}
+         do: {:problem, head.status, decode(text) || explanation(text), state}
   end
 
   defp encode(endpoint, method, path, body) do
@@ -110,9 +119,12 @@ defmodule Brama.Cluster.HTTP do
     end
   end
 
-  defp start(socket, request, until) do
+  defp start(socket, endpoint, request, until) do
     with :ok <- Socket.write(socket, request),
-         do: read_head(socket, %{status: nil, framing: :until_closed, close: false}, until)
+         {:ok, head} <- read_head(socket, @no_head, until) do
+      Nodes.note(endpoint, :answered)
+      {:ok, head}
+    end
   end
 
   defp read_head(socket, head, until) do
@@ -122,6 +134,9 @@ defmodule Brama.Cluster.HTTP do
 
       {:ok, {:http_header, _, name, _, value}} ->
         read_head(socket, header(head, name, value), until)
+
+      {:ok, :http_eoh} when head.status in 100..199 ->
+        read_head(socket, @no_head, until)
 
       {:ok, :http_eoh} ->
         {:ok, head}
@@ -188,6 +203,12 @@ defmodule Brama.Cluster.HTTP do
     end
   end
 
+  # A node with TLS explains in plain text that it needs it.
+  defp explanation(text) do
+    line = Brama.Text.redacted(text)
+    if line != "" and not String.starts_with?(line, "<"), do: %{"detail" => line}
+  end
+
   defp problem(endpoint, status, _json) when status < 400,
     do: %{unreachable(endpoint, :not_a_brama_node) | maybe_applied: true}
 
@@ -202,11 +223,22 @@ defmodule Brama.Cluster.HTTP do
     }
   end
 
-  defp unreachable(endpoint, cause),
-    do: %Error{
+  defp unreachable(endpoint, cause) do
+    cond do
+      cause == :no_time_left -> :ok
+      cause == :timeout -> Nodes.note(endpoint, :silent)
+      true -> Nodes.note(endpoint, :failed)
+    end
+
+    no_answer(endpoint, cause)
+  end
+
+  defp no_answer(endpoint, cause) do
+    %Error{
       reason: "UNREACHABLE",
       message: "no answer from #{authority(endpoint)}: #{inspect(cause)}"
     }
+  end
 
   defp authority(%{host: host, port: port}),
     do: if(host =~ ":", do: "[#{host}]:#{port}", else: "#{host}:#{port}")

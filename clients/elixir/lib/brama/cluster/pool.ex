@@ -4,15 +4,15 @@ defmodule Brama.Cluster.Pool do
   use Agent
 
   alias Brama.Clock
-  alias Brama.Cluster.Socket
+  alias Brama.Cluster.{Nodes, Socket}
 
-  @max_idle 4
+  @max_idle 8
   @idle_timeout 30_000
 
   @spec start_link(term()) :: Agent.on_start()
   def start_link(_), do: Agent.start_link(fn -> [] end, name: __MODULE__)
 
-  @spec checkout(URI.t(), integer()) :: {:ok, Socket.t()} | {:error, term()}
+  @spec checkout(Nodes.t(), integer()) :: {:ok, Socket.t()} | {:error, term()}
   def checkout(endpoint, until) do
     user = self()
     Agent.get_and_update(__MODULE__, &take(&1, endpoint, user)) || Socket.connect(endpoint, until)
@@ -20,7 +20,7 @@ defmodule Brama.Cluster.Pool do
     :exit, _ -> {:error, :client_closed}
   end
 
-  @spec checkin(URI.t(), Socket.t()) :: term()
+  @spec checkin(Nodes.t(), Socket.t()) :: term()
   def checkin(endpoint, socket) do
     pool = Process.whereis(__MODULE__)
 

@@ -7,7 +7,7 @@ defmodule Brama.Cluster.Reporter do
   use GenServer
 
   alias Brama.{Circuit, Clock, Cluster, Log}
-  alias Brama.Circuit.Gate
+  alias Brama.Circuit.{Gate, Outbox}
 
   @burst 8
   @gap 15
@@ -28,6 +28,8 @@ defmodule Brama.Cluster.Reporter do
 
   @impl true
   def init(nil) do
+    Cluster.give_up(0, "the reporter has crashed")
+
     state = %{
       session: new_session(),
       due: [],
@@ -86,6 +88,7 @@ defmodule Brama.Cluster.Reporter do
 
       {parts, rest} ->
         batch = %{parts: age(parts), cluster_id: Cluster.get(:id), give_up_at: nil, failures: 0}
+        Cluster.put(in_flight: Outbox.outcomes(items(parts)))
         cost = if regular? or items(parts) == [], do: 0, else: @gap
         early_at = max(state.early_at, Clock.now() - (@burst - 1) * @gap) + cost
 
@@ -148,7 +151,9 @@ defmodule Brama.Cluster.Reporter do
       {:ok, reply} ->
         Cluster.deliver(reply, Map.new(parts, &{&1.wanted.name, &1.pid}), :sync)
         results = reply["results"] || []
-        count_dropped(for {item, %{"error" => %{}}} <- Enum.zip(items, results), do: item)
+        refused = for {item, %{"error" => %{}}} <- Enum.zip(items, results), do: item
+        Cluster.put(in_flight: 0)
+        Cluster.count_dropped(Outbox.outcomes(refused))
         acknowledge(parts, results)
         if items == [], do: session, else: %{session | sequence: session.sequence + 1}
 
@@ -171,16 +176,11 @@ defmodule Brama.Cluster.Reporter do
       deliver(%{batch | parts: age(batch.parts)}, session)
     else
       Log.warning("dropped a report: #{error.message}")
-      count_dropped(items(batch.parts))
+      Cluster.put(last_error: error.message, in_flight: 0)
+      Cluster.count_dropped(Outbox.outcomes(items(batch.parts)))
       acknowledge(batch.parts, [])
       new_session()
     end
-  end
-
-  defp count_dropped(items) do
-    kinds = [:successes, :failures, :slow, :ignored, :rejected]
-    counts = for item <- items, kind <- kinds, do: item.summary[kind] || 0
-    Cluster.count_dropped(Enum.sum(counts))
   end
 
   defp acknowledge(parts, results) do

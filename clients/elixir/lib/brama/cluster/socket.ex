@@ -6,40 +6,40 @@ defmodule Brama.Cluster.Socket do
 
   @type t :: {:gen_tcp | :ssl, term()}
 
-  @options [:binary, active: false, nodelay: true, send_timeout: 2_000, send_timeout_close: true]
+  # A header can have 64 KiB.
+  @max_line 66 * 1024
+  @options [:binary, active: false, nodelay: true, send_timeout: 2_000, send_timeout_close: true] ++
+             [packet_size: @max_line]
 
-  @spec connect(URI.t(), integer()) :: {:ok, t()} | {:error, term()}
-  def connect(endpoint, until) do
-    name = to_charlist(endpoint.host)
+  @spec connect(Brama.Cluster.Nodes.t(), integer()) :: {:ok, t()} | {:error, term()}
+  def connect(%{address: nil}, _until), do: {:error, :nxdomain}
 
-    case :inet.parse_address(name) do
-      {:ok, address} ->
-        connect(endpoint, address, if(tuple_size(address) == 4, do: :inet, else: :inet6), until)
-
-      {:error, _} ->
-        with {:error, :nxdomain} <- connect(endpoint, name, :inet, until),
-             do: connect(endpoint, name, :inet6, until)
-    end
-  end
-
-  defp connect(endpoint, host, family, until) do
-    {transport, tls} = if endpoint.scheme == "https", do: {:ssl, tls()}, else: {:gen_tcp, []}
+  def connect(%{address: address} = node, until) do
+    family = if tuple_size(address) == 4, do: :inet, else: :inet6
+    {transport, tls} = if node.scheme == "https", do: {:ssl, tls(node.host)}, else: {:gen_tcp, []}
 
     with {:ok, socket} <-
-           transport.connect(host, endpoint.port, [family | @options] ++ tls, Clock.left(until)),
+           transport.connect(address, node.port, [family | @options] ++ tls, Clock.left(until)),
          do: {:ok, {transport, socket}}
   catch
-    # For example an invalid host name, or a system without certificates.
+    # For example a system without certificates.
     _kind, cause -> {:error, cause}
   end
 
-  defp tls do
+  defp tls(host) do
+    # The certificate must have this name, or else the address.
+    name =
+      case :inet.parse_address(to_charlist(host)) do
+        {:ok, _} -> []
+        {:error, _} -> [server_name_indication: to_charlist(host)]
+      end
+
     files = Settings.get().tls
     roots = if files[:cacertfile], do: [], else: [cacerts: :public_key.cacerts_get()]
     wildcards = [match_fun: :public_key.pkix_verify_hostname_match_fun(:https)]
 
     [verify: :verify_peer, customize_hostname_check: wildcards, log_level: :error] ++
-      roots ++ files
+      name ++ roots ++ files
   end
 
   @spec write(t(), iodata()) :: :ok | {:error, term()}

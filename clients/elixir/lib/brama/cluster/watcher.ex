@@ -8,7 +8,7 @@ defmodule Brama.Cluster.Watcher do
 
   require Logger
 
-  alias Brama.{Cluster, Log, Settings}
+  alias Brama.{Cluster, Log, Settings, Telemetry}
   alias Brama.Circuit.Gate
   alias Brama.Cluster.ViewStream
 
@@ -22,8 +22,10 @@ defmodule Brama.Cluster.Watcher do
   def refresh, do: GenServer.cast(__MODULE__, :refresh)
 
   # `streams` says of each whether it has a quorum. `timers` has those that run, by their purpose.
+  # `online` is what telemetry was told last.
   @impl true
-  def init(nil), do: {:ok, review(%{streams: %{}, old: %{}, stale: true, timers: %{}})}
+  def init(nil),
+    do: {:ok, review(%{streams: %{}, old: %{}, stale: true, timers: %{}, online: nil})}
 
   @impl true
   def handle_cast(:refresh, state), do: {:noreply, review(%{state | stale: true})}
@@ -56,20 +58,23 @@ defmodule Brama.Cluster.Watcher do
   defp expire(state, :offline) do
     Log.warning("the cluster is unreachable, so this VM decides alone")
     Cluster.set_offline(true)
-    state
+    tell(state, false)
   end
 
   defp reopen(%{old: old} = state, node) when old == %{} do
     chunks = Enum.chunk_every(Gate.circuits(), @circuits_per_stream)
     streams = Map.new(chunks, &{ViewStream.start_link(&1, node), false})
     # The more circuits a stream has to name, the longer further changes are gathered.
-    state = start_timer(state, :pause, 2 * Registry.count(Brama.Gates))
+    state = start_timer(state, :pause, 2 * Gate.size())
     %{state | streams: streams, old: state.streams, stale: false}
   end
 
   defp reopen(state, _node), do: state
 
   defp review(state) do
+    working? = Enum.any?([state.streams, state.old], &(&1 != %{} and live?(&1)))
+    Cluster.put(streaming: if(state.streams != %{}, do: working?))
+
     cond do
       live?(state.streams) ->
         state |> retire() |> online()
@@ -102,8 +107,14 @@ defmodule Brama.Cluster.Watcher do
       Cluster.set_offline(false)
     end
 
+    state = if state.streams == %{}, do: state, else: tell(state, true)
     state = stop_timer(state, :offline)
     if state.stale && !state.timers[:pause], do: start_timer(state, :reopen, 5), else: state
+  end
+
+  defp tell(state, online) do
+    if state.online != online, do: Telemetry.defer([Telemetry.connectivity(online)])
+    %{state | online: online}
   end
 
   defp start_timer(state, purpose, delay),

@@ -1,0 +1,182 @@
+defmodule Brama.CallTest do
+  # What a guarded call counts as.
+  use ExUnit.Case, parameterize: [%{mode: :standalone}, %{mode: :cluster}]
+
+  import Brama.TestHelpers
+  import Brama.TestNode
+  import ExUnit.CaptureLog
+
+  defmodule Hostile do
+    defexception []
+    @impl true
+    def message(_), do: throw(:from_message)
+  end
+
+  setup %{mode: mode} do
+    {:ok, _} = restart_client(mode)
+    forward_telemetry([[:brama, :call, :stop]])
+    on_exit(fn -> :ok = reset() end)
+  end
+
+  test "calls inside a probe share it, also in its tasks, and no others do" do
+    Brama.register("pay")
+    set_state("pay", :half_open)
+    inner = fn -> Brama.call("pay", fn -> {:error, :inner} end) end
+    {:ok, stranger} = Agent.start_link(fn -> nil end)
+
+    probe = fn ->
+      assert inner.() == {:error, :inner}
+      assert Task.await(Task.async(inner), :infinity) == {:error, :inner}
+      assert Brama.available?("pay") and Brama.success("pay") == :ok
+      assert {:error, %{state: :half_open}} = Agent.get(stranger, fn _ -> inner.() end, :infinity)
+      {:ok, :paid}
+    end
+
+    assert Brama.call("pay", probe, timeout: 600_000) == {:ok, :paid}
+    assert {:ok, %{state: :closed}} = Brama.status("pay")
+  end
+
+  test "a probe without an error closes the circuit" do
+    Brama.register("mail")
+
+    for {result, opts, state} <- [
+          {:ok, [], :closed},
+          {[1, 2], [], :closed},
+          {:error, [], :half_open},
+          {:ok, [error_handler: fn _ -> :ignore end], :half_open}
+        ] do
+      set_state("mail", :half_open)
+      eventually(fn -> Brama.call("mail", fn -> result end, opts) == result end)
+      assert {:ok, %{state: ^state}} = Brama.status("mail")
+    end
+  end
+
+  test ":ok ends a run of failures" do
+    for _ <- 1..6, result <- [{:error, :down}, :ok], do: Brama.call("mail", fn -> result end)
+    assert {:ok, %{state: :closed, failure_count: 0}} = Brama.status("mail")
+  end
+
+  test "timeout ends a hanging call, and leaves no message" do
+    Process.flag(:trap_exit, true)
+    Brama.register("pay", max_attempts: 1, timeout: 20)
+    eventually(fn -> Brama.call("pay", &hang/0) != {:error, :timeout} end)
+    assert {:ok, %{state: :open, reason: :timeout}} = Brama.status("pay")
+    assert catch_throw(Brama.call("other", fn -> throw(:ball) end, timeout: 600_000)) == :ball
+    refute_received {:EXIT, _, _}
+  end
+
+  test "a killed call is ignored, except after the drop limit" do
+    Brama.register("pay", max_attempts: 1)
+    assert killed([]) == :ignored
+    assert killed(drop_limit: 600_000) == :ignored
+    eventually(fn -> killed(drop_limit: 1) == :failure end)
+    assert {:ok, %{state: :open}} = Brama.status("pay")
+  end
+
+  test "a call whose Task.await times out is a failure" do
+    Brama.register("pay")
+    test = self()
+
+    eventually(fn ->
+      spawn(fn ->
+        owner = self()
+        task = Task.async(fn -> Brama.call("pay", fn -> send(owner, test) && hang() end) end)
+        receive do: (^test -> Task.await(task, 10))
+      end)
+
+      outcome() == :failure
+    end)
+  end
+
+  test "the crash of an inner task is a failure, and that of the owner is none" do
+    Brama.register("pay")
+    spawn(fn -> Brama.call("pay", fn -> Task.await(Task.async(fn -> raise "SECRET" end)) end) end)
+    assert outcome() == :failure
+    assert {:ok, %{reason: "the calling process has crashed: RuntimeError"}} = Brama.status("pay")
+
+    spawn(fn ->
+      owner = self()
+      Task.async(fn -> Brama.call("pay", fn -> send(owner, :began) && hang() end) end)
+      receive do: (:began -> exit(:bug))
+    end)
+
+    assert outcome() == :ignored
+  end
+
+  test "rejections by other circuits and the caller's mistakes are ignored" do
+    url = ~c"http://127.0.0.1:#{refusing_port()}"
+    Brama.register("open")
+    Brama.open_circuit!("open")
+    rejected = Brama.call("open", &flunk/0)
+    assert outcome() == :rejected
+
+    for work <- [
+          fn -> rejected end,
+          fn -> {:error, {:step, [{:ok, 1}, rejected]}} end,
+          fn -> :httpc.request(:get, {url, [{~c"a", :no_text}]}, [], []) end,
+          fn -> :httpc.request(:get, {url ++ ~c"/a b", []}, [], []) end
+        ] do
+      result = Brama.call("pay", work)
+      assert {result, outcome()} == {result, :ignored}
+    end
+
+    assert_raise MatchError, fn -> Brama.call("pay", fn -> {:ok, _} = rejected end) end
+    assert outcome() == :ignored
+  end
+
+  test "a rejected caller gets the reason without secrets, as the program has chosen it" do
+    Brama.register("pay", max_attempts: 1)
+    Brama.call("pay", fn -> {:error, %{password: "SECRET"}} end)
+    assert {:error, %{reason: "%{password: ***}"}} = Brama.call("pay", &flunk/0)
+
+    classify = fn code -> if code == 404, do: :ignore end
+    Brama.register("own", max_attempts: 1, classify: classify, reason: &"#{&1} token=SECRET")
+
+    for code <- [404, 500],
+        do: assert(Brama.call("own", fn -> {:error, code} end) == {:error, code})
+
+    assert {:error, %{reason: "500 token=***"}} = Brama.call("own", &flunk/0)
+  end
+
+  test "foreign code does not make the guard fail" do
+    assert %Hostile{} = catch_error(Brama.call("pay", fn -> raise Hostile end))
+    opts = [reason: &throw/1, classify: &exit/1]
+
+    log =
+      capture_log(fn ->
+        {:error, "SECRET"} = Brama.call("pay", fn -> {:error, "SECRET"} end, opts)
+      end)
+
+    assert log =~ "option reason has failed"
+    assert {:ok, %{failure_count: 2}} = Brama.status("pay")
+  end
+
+  test "an old available? does not hide the next failure" do
+    Brama.register("pay")
+    assert Brama.available?("pay")
+
+    Task.await(
+      Task.async(fn -> for state <- [:open, :closed], do: set_state("pay", state) end),
+      :infinity
+    )
+
+    Brama.failure("pay")
+    assert {:ok, %{failure_count: 1}} = Brama.status("pay")
+  end
+
+  defp killed(opts) do
+    test = self()
+    pid = spawn(fn -> Brama.call("pay", fn -> send(test, :began) && hang() end, opts) end)
+    assert_receive :began
+    Process.sleep(5)
+    Process.exit(pid, :kill)
+    outcome()
+  end
+
+  defp hang, do: Process.sleep(:infinity)
+
+  defp outcome do
+    assert_receive {[:brama, :call, :stop], %{duration: _}, %{outcome: outcome}}
+    outcome
+  end
+end
