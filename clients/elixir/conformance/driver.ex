@@ -81,7 +81,7 @@ defmodule Brama.ConformanceDriver do
   defp handle(op, command, state), do: {run(op, command), state}
 
   defp run("features", _),
-    do: %{features: [:http, :standalone, :never_fails, :ages_outcomes, :v2]}
+    do: %{features: [:http, :standalone, :never_fails, :ages_outcomes]}
 
   defp run("health", _), do: Brama.health()
 

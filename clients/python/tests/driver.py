@@ -59,7 +59,7 @@ class Driver:
         return self._client.circuit(name["identifier"], policy, scope=name.get("scope"), **options)
 
     def features(self) -> Json:
-        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork", "v2"]}
+        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork"]}
 
     def create(self, **settings: Any) -> None:
         self._patience: float = settings.get("acquire_timeout_ms", 1000) / 1000

@@ -122,7 +122,7 @@ function end({ call: key, outcome, reason = "", class: errorClass, retry_after_m
 async function run(command: Command): Promise<object> {
   switch (command.op) {
     case "features":
-      return { features: ["http", "standalone", "never_fails", "ages_outcomes", "v2"] };
+      return { features: ["http", "standalone", "never_fails", "ages_outcomes"] };
     case "create":
       create(command);
       return {};

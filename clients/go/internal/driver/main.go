@@ -100,7 +100,7 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 	}
 	switch c.Op {
 	case "features":
-		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes", "v2"}
+		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes"}
 	case "create":
 		d.client, err = brama.NewClient(brama.Config{
 			Standalone: c.Standalone, OnUnreachable: c.OnUnreachable, Timeout: 30 * time.Second,

@@ -97,7 +97,7 @@ struct Driver {
 impl Driver {
     async fn run(&mut self, command: Command) -> Fallible<Value> {
         match command {
-            Command::Features => return Ok(json!({ "features": ["standalone", "v2"] })),
+            Command::Features => return Ok(json!({ "features": ["standalone"] })),
             Command::Create(settings) => self.client = Some(create(&settings, &self.seen)?),
             Command::Register { name, policy } => self.register(name, &policy).await?,
             Command::Calls(calls) => return calls.make(self.client()?).await,
