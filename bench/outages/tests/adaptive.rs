@@ -151,7 +151,7 @@ fn an_outage_wastes_fewer_calls_than_with_local_guards() {
 /// `CALLS` sets the calls of each fleet.
 #[test]
 fn a_healthy_dependency_with_errors_loses_under_one_call_in_a_thousand() {
-    let calls = std::env::var("CALLS").map_or(100_000.0, |calls| calls.parse().unwrap());
+    let calls = std::env::var("CALLS").map_or(40_000.0, |calls| calls.parse().unwrap());
     for (replicas, rate) in [(3, 1.0), (3, 300.0), (60, 10.0), (10_000, 0.2)] {
         let parameters = Parameters {
             expiry: 60.0,

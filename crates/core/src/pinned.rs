@@ -224,7 +224,7 @@ fn every_variant_is_pinned() {
     check::<Expiry>(commands(newest));
     check::<ExpiryStrategy>(commands(newest));
     check::<PolicyOption>(commands(newest));
-    check::<AddedOption>(commands(newest));
+    check::<AddedOption>(with_limits());
     check::<Window>(commands(newest));
     check::<ClassRule>(commands(newest));
     check::<Answer>(answers(newest));

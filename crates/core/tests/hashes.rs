@@ -335,8 +335,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::EIGHTH,
             9,
-            11_921_167_701_868_313_737,
-            18_176_065_573_651_426_835,
+            10_175_373_185_636_394_737,
+            13_431_312_065_968_300_099,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

@@ -154,7 +154,7 @@ async fn a_registration_that_is_refused_is_not_remembered() {
     );
     cluster.reconnect();
     until("the client is connected", async || {
-        client.health().mode == brama_client::Mode::Connected
+        client.health().mode == Mode::Connected
     })
     .await;
     assert!(matches!(fail(&circuit).await, Err(CallError::Inner(_))));

@@ -108,6 +108,7 @@ impl Circuit {
         if is_late && ended.failures > 0 {
             fleet.stops.resume(id);
         }
+        let stopped = fleet.stops.len();
         let stop = fleet.stops.get_mut(id)?;
         if ended.successes > 0 {
             if !stop.is_paused(now) {
@@ -115,11 +116,12 @@ impl Circuit {
             }
             return None;
         }
-        if !decides || ended.failures == 0 || !stop.pause_again(rules.policy, now) {
+        if !decides || ended.failures == 0 || !stop.pause_again(id, stopped, rules.policy, now) {
             return None;
         }
         stop.reason = reason.cloned().or(stop.reason.take());
-        Some(Suspicion::of_stop(id, stop))
+        stop.is_announced(rules.policy, now)
+            .then(|| Suspicion::of_stop(id, stop))
     }
 
     /// Counts an item for the run of its client, and finds how it counts for the runs of all.

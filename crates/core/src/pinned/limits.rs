@@ -1,4 +1,4 @@
-//! The commands of feature level 8 for limits, and for the removal of many circuits.
+//! The commands of feature level 8 for limits, and for many circuits at once.
 
 use super::*;
 use crate::command::SetLimits;
@@ -31,6 +31,17 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
                 max_streams: Some(304),
                 ..rights(Role::Report)
             },
+            caller: caller(),
+        })),
+        Command::Bulk(Box::new(Bulk {
+            id: 301,
+            selector: selector(),
+            action: BulkAction::Configure {
+                set: Box::default(),
+                clear: Vec::new(),
+                clear_added: vec![AddedOption::Adaptive],
+            },
+            reason: None,
             caller: caller(),
         })),
         Command::Bulk(Box::new(Bulk {

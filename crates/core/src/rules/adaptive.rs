@@ -53,9 +53,10 @@ const FUTILE_MS: u64 = 30_000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Adaptive {
     /// All reported calls, also rejected ones.
-    demand: Rate,
-    /// The same by the picks, while all calls pass. A large fleet takes seconds to report all calls.
-    picked_demand: Rate,
+    demand: Rate<4>,
+    /// The same by the picks, while all calls pass. A large fleet takes seconds to report all
+    /// calls, and a queue hides some for as long as it grows.
+    picked_demand: Rate<12>,
     answers: Answers,
     /// Without the failures that no success of the same client has followed. So sick clients do
     /// not raise it.
@@ -139,6 +140,15 @@ impl Adaptive {
         (self.last_client, self.reported_at) = (client, now);
         let wanted = calls.calls().saturating_add(calls.rejected).saturating_mul(CALL);
         self.demand.add(wanted, now);
+        let is_alone = self.is_alone(now);
+        let load = Load {
+            demand: self.demand.get(),
+            answers: &self.answers,
+            now,
+        };
+        if let Some(episode) = &mut self.episode {
+            episode.follow_demand(is_alone, load);
+        }
         // The demand has these calls, and the dependency never answers them. Without this, a busy
         // stopped client would look like a queue.
         if let Some(episode) = self.episode.as_ref().filter(|_| is_stopped) {
@@ -173,7 +183,7 @@ impl Adaptive {
         if let Some(episode) = &mut self.episode {
             match episode.phase {
                 Phase::Stopped { .. } => {
-                    episode.trickle(outcomes.client, outcomes.ended, is_alone, load);
+                    episode.trickle(outcomes.client, outcomes.ended, load);
                     self.run.succeeded_at = now;
                     return None;
                 }

@@ -134,6 +134,7 @@ impl Script {
                 StateName::Open => expected.open += 1,
                 StateName::HalfOpen => expected.half_open += 1,
             }
+            expected.shedding += u64::from(circuit.obeyed_shedding().is_some());
             expected.permits += u64::from(circuit.probes_in_flight);
             match circuit.mode() {
                 Mode::ForcedOpen => expected.forced_open += 1,

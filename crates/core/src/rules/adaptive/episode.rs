@@ -26,9 +26,9 @@ const UNEVEN_TRICKLE: u64 = 8 * CALL;
 const FIRST_TRICKLE: u64 = 20 * CALL;
 /// For how long that is, in milliseconds.
 const FIRST_TRICKLE_MS: u64 = 500;
-/// With timeouts of a second, a queue drains within about this time, in milliseconds. A longer stop
-/// has another cause than load, or longer timeouts.
-const DRAIN_MS: u64 = 2000;
+/// With timeouts of up to two seconds, a queue drains within this time, in milliseconds. A longer
+/// stop has another cause than load, unless a queue has certainly grown.
+const DRAIN_MS: u64 = 6000;
 /// No queue takes longer than this.
 const MAX_DRAIN_MS: u64 = 60_000;
 /// A queue grows if fewer calls end than this percentage of those that begin. Picks are too few to
@@ -172,11 +172,12 @@ impl Episode {
         if let Some(last) = last.filter(|_| has_queued || has_run) {
             self.on_overload(last);
         }
-        if has_queued || self.capacity.is_none() {
-            self.cause = self
-                .capacity
-                .map_or(SheddingCause::Outage, |_| SheddingCause::Overload);
-        }
+        self.cause = match self.capacity {
+            Some(capacity) if has_queued || capacity < scale(load.demand, QUEUE_PERCENT, 100) => {
+                SheddingCause::Overload
+            }
+            _ => SheddingCause::Outage,
+        };
         let phase = Phase::Stopped {
             before: self.limit(),
             last: last.filter(|_| self.share_ppm == ALL_CALLS),
@@ -223,30 +224,33 @@ impl Episode {
     }
 
     /// Follows the calls of a client while the fleet is stopped.
-    pub(super) fn trickle(&mut self, client: u128, ended: &Summary, is_alone: bool, load: Load<'_>) {
+    pub(super) fn trickle(&mut self, client: u128, ended: &Summary, load: Load<'_>) {
         let stopped_ms = self.phase_began_at.ms_until(load.now);
-        let Phase::Stopped {
-            before,
-            last,
-            failures,
-        } = &mut self.phase
-        else {
-            return;
-        };
-        if ended.successes > 0 {
-            let (before, last) = (*before, *last);
-            return self.restart(before, last, stopped_ms, load);
+        match &mut self.phase {
+            &mut Phase::Stopped { before, last, .. } if ended.successes > 0 => {
+                self.restart(before, last, stopped_ms, load);
+            }
+            Phase::Stopped { failures, .. } if ended.failures > 0 => failures.add(client),
+            _ => {}
         }
-        if ended.failures > 0 {
-            failures.add(client);
+    }
+
+    /// Adapts the share to the demand. If that has fallen, reports may have only rejections.
+    pub(super) fn follow_demand(&mut self, is_alone: bool, load: Load<'_>) {
+        match self.phase {
+            Phase::Stopped { failures, .. } => {
+                let rate = match self.phase_began_at.ms_until(load.now) {
+                    ..FIRST_TRICKLE_MS => FIRST_TRICKLE,
+                    _ if failures.exists() && !is_alone => UNEVEN_TRICKLE,
+                    _ => TRICKLE,
+                };
+                self.allowed = self.within_trickle(rate, load);
+                self.set_share(40, load.demand);
+            }
+            Phase::Calm => {}
+            _ if self.allowed >= load.demand => self.enter(Phase::Calm, self.allowed, load),
+            _ => self.set_share(40, load.demand),
         }
-        let rate = match stopped_ms {
-            ..FIRST_TRICKLE_MS => FIRST_TRICKLE,
-            _ if failures.exists() && !is_alone => UNEVEN_TRICKLE,
-            _ => TRICKLE,
-        };
-        self.allowed = self.within_trickle(rate, load);
-        self.follow_demand(40, load.demand);
     }
 
     /// Ends a stop after a success. See [`Phase::Stopped`] for the arguments.
@@ -266,13 +270,13 @@ impl Episode {
             self.cause = SheddingCause::Overload;
         }
         let is_certain = queued.is_some() || self.overloads > 1;
-        if stopped_ms > if is_certain { MAX_DRAIN_MS } else { 3 * DRAIN_MS } {
+        if stopped_ms > if is_certain { MAX_DRAIN_MS } else { DRAIN_MS } {
             self.forget_overload();
         }
         self.drain_ms = self.capacity.map_or(0, |_| stopped_ms);
         let allowed = match self.capacity {
             Some(capacity) => scale(capacity, 85, 100),
-            None if is_first => (load.demand / 4).max(FIRST_TRICKLE),
+            None if is_first => (load.demand / 3).max(FIRST_TRICKLE),
             None => load.demand / 4,
         };
         self.rise_from(allowed, load);
@@ -342,23 +346,25 @@ impl Episode {
             None => self
                 .allowed
                 .saturating_mul(2)
-                .min(scale(answered(200, 8), 250, 100)),
+                .min(answered(200, 8).saturating_mul(3)),
             Some(capacity) => self
                 .grown(capacity, step_ms)
                 .min(scale(answered(700, 24), 150, 100)),
         };
         self.allowed = self.allowed.max(next);
-        if self.allowed >= load.demand {
+        // A further step would cost more than it protects.
+        let enough = self.capacity.map_or(scale(load.demand, 80, 100), |_| load.demand);
+        if self.allowed >= enough {
             self.enter(Phase::Calm, self.allowed, load);
         } else {
-            self.follow_demand(12, load.demand);
+            self.set_share(12, load.demand);
         }
     }
 
     /// The allowed rate after this time near a known capacity.
     ///
     /// A growing queue is invisible until calls are slow or time out. So the rate grows slowly,
-    /// and the more so the longer the timeouts are. Far above the capacity, the overload is over.
+    /// until it is so far above the capacity that the overload must be over.
     fn grown(&self, capacity: u64, ms: u64) -> u64 {
         let excess = scale(self.allowed, 100, capacity).saturating_sub(130).min(400);
         let growth = scale(
@@ -366,7 +372,6 @@ impl Episode {
             (GROWTH_PERCENT + excess / 2) * ms.min(1000),
             100_000,
         );
-        let growth = scale(growth, DRAIN_MS, self.drain_ms.clamp(DRAIN_MS, 5 * DRAIN_MS));
         self.allowed.saturating_add(growth)
     }
 
@@ -392,12 +397,12 @@ impl Episode {
         (self.phase, self.phase_began_at, self.allowed) = (phase, load.now, allowed);
         match phase {
             Phase::Calm => self.share_ppm = ALL_CALLS,
-            _ => self.follow_demand(0, load.demand),
+            _ => self.set_share(0, load.demand),
         }
     }
 
     /// Sets the share if it is off by more than this percentage.
-    fn follow_demand(&mut self, tolerance: u64, demand: u64) {
+    fn set_share(&mut self, tolerance: u64, demand: u64) {
         let all = u64::from(ALL_CALLS);
         let (exact, share) = (
             scale(self.allowed, all, demand).clamp(1, all),

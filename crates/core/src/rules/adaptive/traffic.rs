@@ -10,8 +10,6 @@ use crate::time::ClusterTime;
 
 /// One call, or one call a second.
 pub(crate) const CALL: u64 = 1000;
-/// The time constant of a [`Rate`], in microseconds.
-const MEMORY: u64 = 4_000_000;
 /// A rate is an average over at least this time, in microseconds.
 const MIN_TIME: u64 = 1_000_000;
 /// After so long a silence, a rate begins again. In microseconds.
@@ -20,16 +18,16 @@ const SILENCE: u64 = 30_000_000;
 const SLICE_MS: u64 = 100;
 const SLICES: usize = 24;
 
-/// A moving average of calls a second.
+/// A moving average of calls a second. `SECONDS`: its time constant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Rate {
+pub(super) struct Rate<const SECONDS: u64> {
     /// Both fade alike.
     calls: u64,
     micros: u64,
     at: ClusterTime,
 }
 
-impl Rate {
+impl<const SECONDS: u64> Rate<SECONDS> {
     /// One report raises the calls by at most a half, because a client that was offline reports
     /// the calls of a long time.
     pub(super) fn add(&mut self, calls: u64, now: ClusterTime) {
@@ -37,7 +35,7 @@ impl Rate {
         if passed > SILENCE {
             *self = Self::default();
         } else {
-            let fade = |value| scale(value, MEMORY, MEMORY + passed);
+            let fade = |value| scale(value, SECONDS * 1_000_000, SECONDS * 1_000_000 + passed);
             (self.calls, self.micros) = (fade(self.calls), fade(self.micros) + passed);
         }
         self.calls = self.calls.saturating_add(calls.min(self.calls / 2 + 100 * CALL));
@@ -48,7 +46,7 @@ impl Rate {
         scale(self.calls, 1_000_000, self.micros.max(MIN_TIME))
     }
 
-    /// The calls of about the last four seconds.
+    /// The calls of about the last `SECONDS`.
     pub(super) fn recent_calls(&self) -> u64 {
         self.calls
     }

@@ -20,6 +20,12 @@ const MAX_FIRST_PAUSE_MS: u64 = 750;
 /// A client has left if the report of its probe is one pause and this long overdue, in
 /// milliseconds.
 const OVERDUE_MS: u64 = 30_000;
+/// With `adaptive`, the longest pause is this long for each stopped client, in milliseconds. So a
+/// few clients return soon, and together they send about seven probes a second.
+const ADAPTIVE_PAUSE_PER_CLIENT_MS: u64 = 150;
+const MIN_ADAPTIVE_PAUSE_MS: u64 = 1200;
+/// See [`Stop::is_announced`]. In milliseconds.
+const ANNOUNCED_MS: u64 = 60_000;
 
 /// The stopped clients.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -86,14 +92,30 @@ impl Stop {
 
     /// Begins the next pause after a failed probe. Returns false if the current one still lasts.
     ///
-    /// A pause begins at the end of the previous one, so a late report delays no probe.
-    pub(crate) fn pause_again(&mut self, policy: &EffectivePolicy, now: ClusterTime) -> bool {
+    /// A pause begins at the end of the previous one, so a late report delays no probe. `stopped`:
+    /// the number of stopped clients.
+    pub(crate) fn pause_again(
+        &mut self,
+        client: u128,
+        stopped: usize,
+        policy: &EffectivePolicy,
+        now: ClusterTime,
+    ) -> bool {
         let Some(mut probe_at) = self.probe_at.filter(|at| *at <= now) else {
             return false;
         };
-        let longest = longest_pause_ms(policy);
+        let mut longest = longest_pause_ms(policy);
+        if policy.adaptive {
+            longest = longest.min((stopped as u64 * ADAPTIVE_PAUSE_PER_CLIENT_MS).max(MIN_ADAPTIVE_PAUSE_MS));
+        }
         while probe_at <= now {
+            let was_shorter = self.pause_ms < longest;
             self.pause_ms = self.pause_ms.saturating_mul(2).min(longest);
+            // The clients of a zone were stopped together. They would all miss its recovery alike.
+            if policy.adaptive && was_shorter && self.pause_ms == longest {
+                probe_at = probe_at.plus_ms(longest / 2 + (client % u128::from(longest)) as u64);
+                continue;
+            }
             let missed = if self.pause_ms == longest {
                 (now.as_micros() - probe_at.as_micros()) / 1000 / longest
             } else {
@@ -103,6 +125,12 @@ impl Stop {
         }
         self.probe_at = Some(probe_at);
         true
+    }
+
+    /// Whether its pauses have events. With `adaptive` they stay short, so a client that stays sick
+    /// would fill the event log. It then pauses as without a cluster.
+    pub(crate) fn is_announced(&self, policy: &EffectivePolicy, now: ClusterTime) -> bool {
+        !policy.adaptive || now < self.since.plus_ms(ANNOUNCED_MS)
     }
 
     /// Whether the client is still there, as far as its reports show.

@@ -265,7 +265,8 @@ fn enums_have_the_names_of_the_core() {
         let expected = format!("EVENT_TYPE_{}", kind.name().to_uppercase());
         assert_eq!(v1::EventType::from(kind).as_str_name(), expected);
     }
-    for subkind in EventSubkind::ALL {
+    // Newer ones are sent as a subtype.
+    for &subkind in &EventSubkind::ALL[..14] {
         let event = Event {
             subkind: Some(subkind),
             ..Event::default()
