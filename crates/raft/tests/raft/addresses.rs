@@ -84,8 +84,16 @@ async fn a_cluster_whose_nodes_have_all_moved_works_with_the_addresses_in_its_co
     let addresses: Vec<_> = (0..3).map(|i| cluster.relocate(i)).collect();
     cluster.up_all().await;
     for i in 0..3 {
-        let command = register(&format!("b{i}"), Policy::default());
-        cluster.replica(i).propose(command, soon()).await.unwrap();
+        // On a busy machine, the first leader can lose its office while it has a command.
+        for attempt in 1.. {
+            let command = register(&format!("b{i}"), Policy::default());
+            let proposed = cluster.replica(i).propose(command, soon()).await;
+            cluster.replica(i).linearize(soon()).await.unwrap();
+            if cluster.replica(i).read(|machine| machine.circuit_count()) == i as u64 + 2 {
+                break;
+            }
+            assert!(attempt < 3, "{proposed:?}");
+        }
     }
     for (id, address) in (1..).zip(&addresses) {
         let told = cluster
