@@ -134,7 +134,8 @@ impl Script {
                 StateName::Open => expected.open += 1,
                 StateName::HalfOpen => expected.half_open += 1,
             }
-            expected.shedding += u64::from(circuit.obeyed_shedding().is_some());
+            let health = self.machine.health(&circuit.name).unwrap();
+            expected.shedding += u64::from(health.admitted_share() < 1.0);
             expected.permits += u64::from(circuit.probes_in_flight);
             match circuit.mode() {
                 Mode::ForcedOpen => expected.forced_open += 1,

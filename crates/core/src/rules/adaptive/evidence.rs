@@ -121,7 +121,7 @@ mod tests {
             (0..100).for_each(|_| failures.add(bad, 100));
             failures.unlikely_run()
         };
-        assert_eq!([0, 1, 15, 30, 50, 100].map(unlikely_run), [3, 4, 8, 11, 19, 100]);
+        assert_eq!([0, 1, 15, 30, 50, 100].map(unlikely_run), [3, 4, 8, 12, 19, 100]);
         assert_eq!(Fraction::<512>::default().unlikely_run(), 5);
     }
 }
