@@ -14,7 +14,13 @@ defmodule Brama.Call do
   What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
   it is a task.
   """
-  @type request :: %{via: via(), permit: Permit.t(), lineage: [pid()], starter: pid() | nil}
+  @type request :: %{
+          :via => via(),
+          :permit => Permit.t(),
+          :lineage => [pid()],
+          :starter => pid() | nil,
+          optional(atom()) => term()
+        }
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
   def run(identifier, fun, opts) do

@@ -114,9 +114,15 @@ defmodule Brama.ConnectionManager do
   defp running(name) do
     with %Gate{pid: pid} <- Gate.lookup(name) do
       cond do
-        Process.alive?(pid) -> pid
-        backup = Backup.get(name) -> start(backup)
-        true -> Gate.delete(name) && nil
+        Process.alive?(pid) ->
+          pid
+
+        backup = Backup.get(name) ->
+          start(backup)
+
+        true ->
+          Gate.delete(name)
+          nil
       end
     end
   end

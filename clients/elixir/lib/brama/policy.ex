@@ -130,7 +130,8 @@ defmodule Brama.Policy do
         "unknown option #{name}; did you mean policy: %{#{field}: ..}?"
 
       true ->
-        Log.warning("the unknown option #{name} is ignored") && nil
+        Log.warning("the unknown option #{name} is ignored")
+        nil
     end
   end
 
