@@ -90,7 +90,14 @@ defmodule Brama.CallTest do
 
   test "the crash of an inner task is a failure, and that of the owner is none" do
     Brama.register("pay")
-    spawn(fn -> Brama.call("pay", fn -> Task.await(Task.async(fn -> raise "SECRET" end)) end) end)
+
+    crash = fn ->
+      # The exit of a process that is not monitored yet has no reason.
+      :sys.get_state(Brama.Callers, :infinity)
+      Task.await(Task.async(fn -> raise "SECRET" end))
+    end
+
+    spawn(fn -> Brama.call("pay", crash) end)
     assert outcome() == :failure
     assert {:ok, %{reason: "the calling process has crashed: RuntimeError"}} = Brama.status("pay")
 
