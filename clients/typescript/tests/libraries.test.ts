@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
+import { createServer as createTcpServer } from "node:net";
 import { Readable } from "node:stream";
 import { after, describe, test } from "node:test";
 
@@ -182,8 +183,14 @@ test("gRPC codes are classes, and only the caller's cancellation is ignored", as
   }
   await failsAs("NOT_FOUND", (circuit) => circuit.call(() => pay(grpc.status.NOT_FOUND)));
   await failsAs("CANCELLED", (circuit) => circuit.call(() => pay(grpc.status.CANCELLED)));
-  await failsAs("timeout", (circuit) =>
-    circuit.call(() => pay(grpc.status.OK, { deadline: Date.now() + 20 })),
-  );
+  // A server of grpc-js resets a call at its deadline, which can come just before that of the client.
+  const silent = await listen(createTcpServer((socket) => socket.on("error", String).resume()));
+  const hanging = new grpc.Client(silent, grpc.credentials.createInsecure(), { "grpc.enable_http_proxy": 0 });
+  t.after(() => hanging.close());
+  const late = (): Promise<unknown> =>
+    new Promise((_, reject) => {
+      hanging.makeUnaryRequest("/pay/Pay", encode, decode, 0, { deadline: Date.now() + 20 }, reject);
+    });
+  await failsAs("timeout", (circuit) => circuit.call(late));
   await areIgnored((circuit) => circuit.call(() => pay(grpc.status.OK, {}, true)));
 });
