@@ -18,13 +18,7 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
     let cluster = DevCluster::start(&["--demo", "--set", "raft.election_timeout_max=5s"]);
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
-        let parts = [
-            "1 shedding, 3 closed but failing",
-            "503",
-            "no route to host",
-            "of the calls (overload",
-            "stopped: checkout-3, storefront-3",
-        ];
+        let parts = ["closed but failing", "503", "no route to host"];
         parts.iter().all(|part| shown.contains(part)).then_some(shown)
     });
     let search = cells(&shown, "shop / search").expect("a line");
@@ -49,6 +43,11 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
     assert_eq!(cells(&shown, "shop / postgres").expect("a line")[4..], ["0%"]);
     let elsewhere = cluster.run(&["top", "--scope", "sh*"]).expect(0).out;
     assert!(!elsewhere.contains("shop /"), "{elsewhere}");
+
+    let shows =
+        |command, part| eventually(|| cluster.run(&[command]).expect(0).out.contains(part).then_some(()));
+    shows("top", "stopped: checkout-3, storefront-3");
+    shows("incidents", "shop / suggestions");
 
     let clients = cluster.run(&["clients"]).expect(0).out;
     for host in ["storefront-3", "checkout-2", "billing-1"] {

@@ -233,6 +233,38 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_shedding_circuit_shows_its_share_and_its_stopped_hosts() {
+        let shedding = v1::Shedding {
+            share: 0.45,
+            cause: "overload".to_owned(),
+            capacity: Some(300),
+            ..Default::default()
+        };
+        let circuit = v1::Circuit {
+            state: v1::State::Closed.into(),
+            shedding: Some(Box::new(shedding)),
+            ..Default::default()
+        };
+        let traffic = v1::CircuitTraffic {
+            stopped_clients: 3,
+            ..Default::default()
+        };
+        let row = Row {
+            circuit: &circuit,
+            traffic: Some(&traffic),
+            stopped_hosts: vec!["web-1".to_owned()],
+        };
+        assert_eq!(
+            row.details(UNIX_EPOCH),
+            "admits 45% of the calls (overload, capacity about 300 calls/s); stopped: web-1 and 2 more"
+        );
+        assert_eq!(
+            summary(&[row], false),
+            "no circuit is open or half-open, 1 shedding"
+        );
+    }
+
+    #[test]
     fn eighty_columns_show_the_start_of_the_incident_and_the_reason() {
         let at = |seconds| Some(Timestamp { seconds, nanos: 0 });
         let circuit = |identifier: &str, state: v1::State, reason: &str| v1::Circuit {

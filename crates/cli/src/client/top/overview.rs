@@ -57,6 +57,7 @@ impl Overview {
         let name_hosts = async |row: &mut Row<'_>| {
             let name = row.circuit.name.clone().unwrap_or_default();
             row.stopped_hosts = fleet::stopped_hosts(&args.connection, name).await;
+            row.stopped_hosts.sort();
         };
         join_all(
             rows.iter_mut()

@@ -88,7 +88,7 @@ pub(super) struct Episode {
     share_ppm: u32,
     /// The rate of successes when the dependency was last overloaded.
     capacity: Option<u64>,
-    /// The stops that an overload has caused.
+    /// The stops that an overload has caused. At least 1 after a reduction that has helped.
     overloads: u32,
     /// Until then, failures alone have suggested an overload. It can be an outage of a slow
     /// dependency, whose successes still arrive.
@@ -289,8 +289,8 @@ impl Episode {
         (self.cause, self.capacity, self.overloads) = (SheddingCause::Outage, None, 0);
     }
 
-    /// Ends a reduction as soon as it has helped, or has had its time. Returns false if it has not
-    /// helped. `slow`: the percentage of slow calls. `slow_ms`: `slow_call_duration`.
+    /// Ends a reduction as soon as it has helped, or has had its time. Returns false if the load
+    /// is not the cause. `slow`: the percentage of slow calls. `slow_ms`: `slow_call_duration`.
     pub(super) fn judge_reduction(&mut self, slow: Option<u64>, slow_ms: u64, load: Load<'_>) -> bool {
         let Phase::Reduced { before, failed } = self.phase else {
             return true;
@@ -309,13 +309,15 @@ impl Episode {
             ),
         };
         if has_helped {
-            self.unproven_until = ClusterTime::ZERO;
+            (self.unproven_until, self.overloads) = (ClusterTime::ZERO, self.overloads.max(1));
             let capacity = self.capacity.unwrap_or(self.allowed);
             self.rise_from(scale(capacity, 90, 100).max(self.allowed), load);
         } else if has_picks && self.phase_began_at.ms_until(load.now) >= trial_ms {
-            self.capacity = None;
+            // Picks are few. So after a proven overload, one such trial can be chance.
+            let was_proven = std::mem::take(&mut self.overloads) > 0;
+            self.capacity = self.capacity.filter(|_| was_proven);
             self.rise_from(before.unwrap_or(u64::MAX), load);
-            return false;
+            return was_proven;
         }
         true
     }
