@@ -76,6 +76,9 @@ def before_call(
         # The other requests need room.
         if case.path == "/v1/limits":
             body.update({name: 10**8 for name in body if name.startswith("max_")})
+        # Past calls cannot show what an adaptive policy does, not even an inherited one.
+        if case.path.endswith("/try-policy"):
+            body["policy"] = (body.get("policy") or {}) | {"adaptive": False}
         # There must be a profile with this name.
         body.pop("base", None)
         for message in messages(body):
