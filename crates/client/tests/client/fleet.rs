@@ -120,7 +120,13 @@ async fn many_new_circuits_open_few_streams_and_wait_for_none() {
     let circuits: Vec<_> = (0..CIRCUITS).map(|n| operator.circuit(format!("c{n}"))).collect();
     let opened = circuits.iter().map(async |circuit| {
         circuit.register_with(Policy::new()).await.unwrap();
-        circuit.open(None, None).await.unwrap();
+        // On a busy machine, so many writes at once can cause an election.
+        while let Err(error) = circuit.open(None, None).await {
+            assert!(
+                matches!(error, brama_client::Error::OutcomeUnknown { .. }),
+                "{error}"
+            );
+        }
     });
     join_all(opened).await;
 
