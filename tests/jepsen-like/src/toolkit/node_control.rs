@@ -161,7 +161,10 @@ impl TestCluster {
         findings.require(status.is_some_and(|status| !status.success()), "G8", || {
             format!("node {id} must exit with an error ({messages:?}), but its status is {status:?}")
         });
-        let tail = node.log_tail(60);
+        // openraft logs each request after its end, and a busy machine takes long to stop a node.
+        let log = node.log_tail(usize::MAX);
+        let lines: Vec<_> = log.lines().filter(|line| !line.contains("to RaftCore")).collect();
+        let tail = lines[lines.len().saturating_sub(60)..].join("\n");
         for message in messages.iter().filter(|message| !tail.contains(**message)) {
             findings.broken("G8", format!("node {id} did not log {message:?}:\n{tail}"));
         }
