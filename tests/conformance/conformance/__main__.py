@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import os
 import signal
 import sys
 import time
@@ -31,6 +32,9 @@ def _play(name: str, scenario: Json, shared: Cluster | None, options: argparse.N
             logs = "".join(driver.log() for driver in run.drivers.values()) if run else ""
             position = run.position if run else "the start of its cluster"
             print(f"FAILED  {name}\n  at {position}\n  {type(error).__name__}: {error}\n{logs}", flush=True)
+            # scripts/test lists this file at its end.
+            with open(os.environ.get("BRAMA_FAILED", os.devnull), "a") as failed:
+                print(f"conformance: {name}, at {position}: {error!r:.300}", file=failed)
             return False
     print(f"ok      {name} ({time.monotonic() - began:.1f} s)\n", end="", flush=True)
     return True
