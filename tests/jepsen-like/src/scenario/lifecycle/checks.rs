@@ -156,8 +156,10 @@ pub(super) fn check_outcomes(records: &[Record], first: &Circuits, replicas: u32
                 // The first cluster may have counted a batch, and died before it acknowledged it.
                 lost += outcomes.unknown;
             }
+            // A client ignores a timeout if the call has waited for the cluster, or the machine stalls.
+            let failed = |totals: Totals| totals.failures + totals.ignored;
             for (kind, made, current, earlier) in [
-                ("failures", calls.failures, current.failures, earlier.failures),
+                ("failures", calls.failures, failed(current), failed(earlier)),
                 ("successes", calls.successes, current.successes, earlier.successes),
             ] {
                 let counted = current + earlier;
@@ -367,6 +369,16 @@ mod tests {
             ..Outcomes::default()
         };
         is_broken(|records| lose(records, 2, not_found), "not_found: 1");
+    }
+
+    #[test]
+    fn a_timeout_may_count_as_ignored() {
+        let ignore = |records: &mut [Record]| {
+            let circuit = registered(&mut records[1], Owner::Replica(2)).as_mut();
+            let totals = &mut circuit.unwrap().totals;
+            (totals.failures, totals.ignored) = (totals.failures - 1, 1);
+        };
+        assert_eq!(judged(ignore).0, Verdict::Holds);
     }
 
     #[test]
