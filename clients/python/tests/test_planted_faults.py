@@ -56,7 +56,8 @@ FAULTS = {
 
 
 @pytest.mark.parametrize("fault", FAULTS.values(), ids=list(FAULTS))
-def test_the_suite_finds(fault: Fault, tmp_path: Path) -> None:
+def test_the_suite_finds(fault: Fault, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("BRAMA_FAILED", raising=False)  # This failure is none of the whole run.
     shutil.copytree(Path(brama.__file__).parent, tmp_path / "brama")
     file = tmp_path / "brama" / fault.file
     assert file.read_text().count(fault.right) == 1
