@@ -268,6 +268,7 @@ impl Node {
             node.end_streams.clone(),
             security.clone(),
             access.clone(),
+            backups.clone(),
         );
         let backups = backups.run(replica.clone(), api.backups());
         let sample = api.monitor().run();

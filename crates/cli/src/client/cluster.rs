@@ -166,7 +166,9 @@ async fn status(connection: &Connection) -> CommandResult {
                 .join("; ")
         ));
     }
-    print_warnings(&nodes);
+    for warning in warnings(nodes.iter().map(|(_, status)| *status)) {
+        eprint_line(&format!("warning: {warning}"));
+    }
     for (endpoint, problem) in &unreachable {
         if connection.json {
             let object = serde_json::json!({ "endpoint": endpoint, "error": problem });
@@ -185,19 +187,37 @@ async fn status(connection: &Connection) -> CommandResult {
     }
 }
 
-/// Prints what is not protected. Each warning is printed once, with the nodes that it is about.
-fn print_warnings(nodes: &[NodeStatus<'_>]) {
-    let mut warnings: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (_, status) in nodes {
+/// What needs the attention of an operator, each once. A text about nodes begins with their ids.
+pub(super) fn warnings<'a>(statuses: impl Iterator<Item = &'a v1::ClusterStatusResponse>) -> Vec<String> {
+    let mut of_cluster: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut of_nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for status in statuses {
         let id = status.header.as_ref().map_or(0, |header| header.node_id);
-        for warning in &status.warnings {
-            warnings.entry(warning).or_default().push(id.to_string());
+        let (backups, webhooks): (Vec<_>, Vec<_>) = status
+            .problems
+            .iter()
+            .partition(|problem| problem.subject.is_empty());
+        of_cluster.extend(
+            webhooks
+                .iter()
+                .map(|problem| (&*problem.subject, &*problem.message)),
+        );
+        for text in backups
+            .iter()
+            .map(|problem| &problem.message)
+            .chain(&status.warnings)
+        {
+            of_nodes.entry(text).or_default().push(id.to_string());
         }
     }
-    for (warning, ids) in warnings {
+    let of_nodes = of_nodes.into_iter().map(|(text, ids)| {
         let nodes = if ids.len() == 1 { "node" } else { "nodes" };
-        eprint_line(&format!("warning: {nodes} {}: {warning}", ids.join(", ")));
-    }
+        format!("{nodes} {}: {text}", ids.join(", "))
+    });
+    let texts = of_cluster.into_values().map(str::to_owned).chain(of_nodes);
+    texts
+        .map(|text| unicode::escape_text(&text).into_owned())
+        .collect()
 }
 
 /// The endpoint of a node, and its response.

@@ -82,7 +82,10 @@ pub(crate) async fn clients(args: Clients) -> CommandResult {
             text(&client.token),
             client.node_id.to_string(),
             format::ago(client.last_contact_at.as_ref(), now),
-            failed_calls(client.recent),
+            match client.recent.unwrap_or_default().rejected {
+                0 => failed_calls(client.recent),
+                rejected => format!("{}, {rejected} rejected", failed_calls(client.recent)),
+            },
             client.dropped_outcomes.to_string(),
         ]
     };

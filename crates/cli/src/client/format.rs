@@ -232,6 +232,13 @@ pub(crate) fn count(n: u64, noun: &str) -> String {
     }
 }
 
+/// The share of all calls that have failed or were rejected. `None` without calls.
+pub(crate) fn unsuccessful_share(traffic: &v1::CircuitTraffic) -> Option<f64> {
+    let all = traffic.calls_per_second + traffic.rejected_per_second;
+    let failed = traffic.calls_per_second * traffic.failed_share;
+    (all > 0.0).then(|| (failed + traffic.rejected_per_second) / all)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -78,11 +78,15 @@ impl CircuitTable {
     pub(super) fn with_traffic(response: v1::ListTrafficResponse) -> Self {
         let has_all_traffic = !response.incomplete && response.total == response.circuits.len() as u64;
         let entries = response.circuits.into_iter().map(|traffic| {
-            let (rate, percent) = (traffic.calls_per_second, traffic.failed_share * 100.0);
-            let text = match traffic.failures {
-                0 => format!("{rate:.1}"),
-                _ if percent < 1.0 => format!("{rate:.1}, <1% failed"),
-                _ => format!("{rate:.1}, {percent:.0}% failed"),
+            let rate = traffic.calls_per_second;
+            let what = match traffic.rejected_per_second {
+                0.0 => "failed",
+                _ => "failed or rejected",
+            };
+            let text = match format::unsuccessful_share(&traffic).unwrap_or(0.0) * 100.0 {
+                0.0 => format!("{rate:.1}"),
+                ..1.0 => format!("{rate:.1}, <1% {what}"),
+                percent => format!("{rate:.1}, {percent:.0}% {what}"),
             };
             (traffic.name.unwrap_or_default(), text)
         });

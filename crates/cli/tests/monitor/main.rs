@@ -1,6 +1,7 @@
 //! Incidents, traffic, clients, metrics by circuit and webhooks, with real processes.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod problems;
 mod receiver;
 #[path = "../support/mod.rs"]
 mod support;

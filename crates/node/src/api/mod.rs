@@ -3,6 +3,7 @@
 mod cluster_change;
 pub(crate) mod grpc;
 pub(crate) mod http;
+mod problems;
 mod similar_names;
 mod warnings;
 
@@ -48,6 +49,7 @@ const MAX_CATCH_UP: Duration = Duration::from_millis(200);
 pub struct Api {
     replica: Replica,
     backups: backup::Source,
+    schedule: Arc<backup::Schedule>,
     cluster_name: Arc<str>,
     /// The cluster's id as text. Set once this node belongs to a cluster; it never changes.
     cluster_id: Arc<OnceLock<String>>,
@@ -90,6 +92,7 @@ impl Api {
         end_streams: CancellationToken,
         security: Security,
         access: Option<Arc<AccessControl>>,
+        schedule: Arc<backup::Schedule>,
     ) -> Self {
         let joined = match &config.cluster.origin {
             OriginConfig::Members(_) => OnceLock::from(()),
@@ -115,6 +118,7 @@ impl Api {
             end_streams,
             security,
             access,
+            schedule,
         }
     }
 

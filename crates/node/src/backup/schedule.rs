@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use brama_raft::Replica;
@@ -34,6 +35,8 @@ pub(crate) struct Schedule {
     /// Seconds since 1970.
     last_success: AtomicU64,
     failures: AtomicU64,
+    /// The error of the last attempt, if it has failed.
+    problem: Mutex<Option<String>>,
 }
 
 impl Schedule {
@@ -42,6 +45,7 @@ impl Schedule {
             config: config.clone(),
             last_success: AtomicU64::new(0),
             failures: AtomicU64::new(0),
+            problem: Mutex::default(),
         };
         if config.dir.is_some() {
             schedule.succeeded_at(SystemTime::now());
@@ -64,6 +68,11 @@ impl Schedule {
 
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Relaxed)
+    }
+
+    /// Why the last attempt has failed. `None` after a success.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
     }
 
     fn succeeded_at(&self, time: SystemTime) {
@@ -93,7 +102,9 @@ impl Schedule {
         }
         loop {
             let began = Instant::now();
-            let pause = match self.write(&replica, &source, folder.clone()).await {
+            let written = self.write(&replica, &source, folder.clone()).await;
+            *self.problem.lock() = written.as_ref().err().map(ToString::to_string);
+            let pause = match written {
                 Ok(path) => {
                     self.succeeded_at(SystemTime::now());
                     tracing::info!(path = %path.display(), took = ?began.elapsed(), "wrote a backup");

@@ -3914,6 +3914,23 @@ pub struct ClusterStatusResponse {
     /// limited scopes.
     #[prost(message, repeated, tag = "31")]
     pub unprotected_callers: ::prost::alloc::vec::Vec<UnprotectedCaller>,
+    /// Webhooks that notify nobody, and failing backups of this node. Each node with a majority lists
+    /// the same webhooks. Empty for callers with limited scopes.
+    #[prost(message, repeated, tag = "32")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+}
+/// Something that an operator relies on in an outage, and that does not work now.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    /// "webhook_failing", "webhook_paused" or "backup_failing". Later versions can have more.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The name of the webhook. Empty for a backup.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// For people.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
 }
 /// Clients at one address that call without encryption, or without a token.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -150,8 +150,7 @@ impl<'a> Row<'a> {
             None => format::state(self.circuit.state()).to_owned(),
         };
         let calls = self.traffic.map(|traffic| rate(traffic.calls_per_second));
-        let failed = self.traffic.filter(|traffic| traffic.calls > 0);
-        let failed = failed.map(|traffic| share(traffic.failed_share));
+        let failed = self.traffic.and_then(format::unsuccessful_share).map(share);
         let [calls, failed] = [calls, failed].map(|text| text.unwrap_or_else(|| "-".to_owned()));
         [name, state, self.since(now), calls, failed, self.details(now)]
     }
@@ -193,7 +192,7 @@ pub(super) fn lines(
     rows.sort_by_key(|row| {
         let failing = row.traffic.filter(|_| row.health() == Health::Failing);
         let tenths = failing.map_or(0, |traffic| {
-            (10.0 * (traffic.failed_share + traffic.slow_share)) as u8
+            (10.0 * (format::unsuccessful_share(traffic).unwrap_or(0.0) + traffic.slow_share)) as u8
         });
         (row.health(), std::cmp::Reverse(tenths))
     });
@@ -262,6 +261,22 @@ mod tests {
             summary(&[row], false),
             "no circuit is open or half-open, 1 shedding"
         );
+    }
+
+    #[test]
+    fn rejected_calls_count_as_failed() {
+        let traffic = v1::CircuitTraffic {
+            calls_per_second: 10.0,
+            failed_share: 0.1,
+            rejected_per_second: 90.0,
+            ..Default::default()
+        };
+        let circuit = v1::Circuit::default();
+        let row = Row {
+            traffic: Some(&traffic),
+            ..Row::new(&circuit)
+        };
+        assert_eq!(row.cells(UNIX_EPOCH, None)[4], "91%");
     }
 
     #[test]

@@ -1,7 +1,5 @@
 //! The lines of `brama top` about the cluster and its nodes.
 
-use std::collections::BTreeMap;
-
 use brama_proto::v1;
 use comfy_table::{ContentArrangement, Table};
 
@@ -12,24 +10,6 @@ use crate::unicode;
 pub(super) fn leader(nodes: &[v1::Node]) -> Option<&v1::ClusterStatusResponse> {
     let mut statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     statuses.find(|status| status.role() == v1::Role::Leader && status.has_quorum)
-}
-
-/// Each warning once, with the nodes that it is about.
-pub(super) fn warnings(nodes: &[v1::Node]) -> Vec<String> {
-    let mut warnings: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for node in nodes {
-        for warning in node.status.iter().flat_map(|status| &status.warnings) {
-            warnings
-                .entry(warning)
-                .or_default()
-                .push(node.node_id.to_string());
-        }
-    }
-    let line = |(warning, ids): (&str, Vec<String>)| {
-        let nodes = if ids.len() == 1 { "node" } else { "nodes" };
-        format!("{nodes} {}: {}", ids.join(", "), unicode::escape_text(warning))
-    };
-    warnings.into_iter().map(line).collect()
 }
 
 pub(super) fn summary(nodes: &[v1::Node]) -> String {

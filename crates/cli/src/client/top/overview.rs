@@ -8,7 +8,7 @@ use futures::future::{join, join_all, try_join};
 use super::circuits::{self, CircuitLine, Row};
 use super::{Top, nodes};
 use crate::client::args::ConsistencyArg;
-use crate::client::{fleet, format};
+use crate::client::{cluster, fleet, format};
 use crate::exit::{CommandError, ExitCode};
 use crate::unicode;
 
@@ -34,7 +34,7 @@ impl Overview {
         let has_leader = nodes::leader(&nodes).is_some();
         let (listed, traffic) = join(list_somehow(args, has_leader), traffic(args)).await;
         let (page, consistency) = listed?;
-        let mut warnings = nodes::warnings(&nodes);
+        let mut warnings = cluster::warnings(nodes.iter().filter_map(|node| node.status.as_ref()));
         if matches!(consistency, ConsistencyArg::Local) {
             let id = page.header.as_ref().map_or(0, |header| header.node_id);
             let text = format!("no majority: circuits are as node {id} last knew them, and cannot change");

@@ -162,6 +162,10 @@ impl Api {
                 (Some(control), None) => control.unprotected().callers(Instant::now()),
                 _ => Vec::new(),
             },
+            problems: match access::limited() {
+                None => self.problems(status.has_quorum),
+                Some(_) => Vec::new(),
+            },
         }
     }
 

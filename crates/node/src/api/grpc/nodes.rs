@@ -71,6 +71,7 @@ impl Api {
                 let mut status = status.into_inner();
                 if access::limited().is_some() {
                     status.unprotected_callers.clear();
+                    status.problems.clear();
                 }
                 Ok(status)
             }

@@ -1,0 +1,45 @@
+//! Lists the webhooks and backups that do not work, for the status of a node.
+
+use brama_core::webhook::Webhook;
+use brama_proto::convert::timestamp;
+use brama_proto::v1;
+
+use super::Api;
+
+impl Api {
+    /// Without a majority this lists no webhooks, because their state can be out of date.
+    pub(super) fn problems(&self, has_quorum: bool) -> Vec<v1::Problem> {
+        let webhooks = self.replica.read(|machine| machine.webhooks().clone());
+        let webhooks = webhooks.iter().filter(|_| has_quorum).filter_map(of_webhook);
+        let backup = self.schedule.problem().map(|error| v1::Problem {
+            kind: "backup_failing".to_owned(),
+            subject: String::new(),
+            message: format!("regular backups fail: {error}"),
+        });
+        webhooks.chain(backup).collect()
+    }
+}
+
+fn of_webhook(webhook: &Webhook) -> Option<v1::Problem> {
+    let name = webhook.name.as_str();
+    let (kind, message) = match (webhook.is_paused, &webhook.failing) {
+        (false, None) => return None,
+        (true, _) => (
+            "webhook_paused",
+            format!("the webhook \"{name}\" is paused, and notifies nobody until `brama webhook resume`"),
+        ),
+        (false, Some((since, problem))) => {
+            let mut since = timestamp(*since);
+            since.nanos = 0;
+            (
+                "webhook_failing",
+                format!("the webhook \"{name}\" has failed since {since}: {problem}"),
+            )
+        }
+    };
+    Some(v1::Problem {
+        kind: kind.to_owned(),
+        subject: name.to_owned(),
+        message,
+    })
+}
