@@ -85,7 +85,7 @@ func startNode() (Config, error) {
 // project, UDP sockets mark them until release.
 func reservePort(offsets ...int) (first int, release func()) {
 	for {
-		first := 20_000 + rand.IntN(11_900)
+		first := 7_500 + rand.IntN(2_480) // below those of `brama dev --free-ports`
 		var marks []io.Closer
 		release := func() {
 			for _, mark := range marks {

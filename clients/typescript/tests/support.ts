@@ -63,7 +63,7 @@ export async function listen(server: Server): Promise<string> {
 /** A port that is free, as is the tenth after it. UDP sockets mark both, as in tests/harness. */
 export async function reservePort(): Promise<number> {
   for (let attempt = 0; attempt < 1000; attempt++) {
-    const first = randomInt(20_000, 31_900);
+    const first = randomInt(7_500, 9_980); // below those of `brama dev --free-ports`
     try {
       for (const port of [first, first + 10]) {
         const mark = createSocket("udp4").unref();

@@ -11,7 +11,8 @@ HOST = "127.0.0.1"
 def reserve(owner: ExitStack, offsets: Sequence[int] = (0,)) -> int:
     """A port from which all `offsets` are free. UDP sockets mark them until `owner` closes."""
     for _ in range(1000):
-        first = random.randrange(20_000, 31_900)
+        # Below the ports of `brama dev --free-ports`, which knows nothing of the marks.
+        first = random.randrange(7_500, 9_980)
         with suppress(OSError), ExitStack() as marks:
             for offset in offsets:
                 marks.enter_context(socket.socket(type=socket.SOCK_DGRAM)).bind((HOST, first + offset))
