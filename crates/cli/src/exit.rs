@@ -41,6 +41,8 @@ pub(crate) enum ExitCode {
     PolicyChanged = 9,
     /// The node does not know the caller, or the caller may not do this.
     Denied = 10,
+    /// `serve`: the node was removed from its cluster, so no restart helps.
+    Removed = 11,
 }
 
 pub(crate) type CommandResult = Result<(), CommandError>;

@@ -78,7 +78,10 @@ async fn serve(config: Config, consensus: tokio::runtime::Handle) -> CommandResu
         "started"
     );
     let result = tokio::select! {
-        message = node.failed() => Err(CommandError::new(ExitCode::General, format!("this node cannot continue: {message}"))),
+        message = node.failed() => {
+            let code = if node.replica().was_removed() { ExitCode::Removed } else { ExitCode::General };
+            Err(CommandError::new(code, format!("this node cannot continue: {message}")))
+        }
         () = signals.stop_requested(async || node.reload_certificates().await) => Ok(()),
         never = systemd::report(&node) => match never {},
     };

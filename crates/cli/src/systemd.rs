@@ -2,7 +2,7 @@
 //!
 //! | message | when |
 //! | --- | --- |
-//! | `READY=1` | every health check passes for the first time |
+//! | `READY=1` | every health check passes for the first time, or the node has waited too long |
 //! | `STATUS=` | the node has gained or lost its majority |
 //! | `WATCHDOG=1` | regularly, unless consensus hangs |
 //! | `STOPPING=1` | the node begins to stop |
@@ -19,6 +19,11 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A node whose consensus has been silent for longer does not feed the watchdog. Consensus is
 /// probed twice a second.
 const MAX_SILENCE: Duration = Duration::from_secs(5);
+/// A node that has no majority after this time reports that it has started. Otherwise the boot of
+/// its machine would wait for other machines, or for an operator.
+const WAIT_FOR_MAJORITY: Duration = Duration::from_secs(10);
+/// The same for a node that has a majority, and is still catching up.
+const WAIT_FOR_STATE: Duration = Duration::from_secs(300);
 /// A service manager that reads no messages delays the stop of a node by at most this time.
 const STOPPING_TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -31,16 +36,19 @@ pub(crate) async fn report(node: &Node) -> Infallible {
     let interval = watchdog.map_or(CHECK_INTERVAL, |limit| CHECK_INTERVAL.min(limit / 4));
     let mut ready = std::pin::pin!(node.ready().fuse());
     let (mut was_ready, mut reported_status, mut has_warned) = (false, "", false);
+    let (began, mut has_started) = (tokio::time::Instant::now(), false);
     loop {
         let mut message = Vec::new();
         tokio::select! {
-            () = &mut ready => {
-                was_ready = true;
-                message.push(NotifyState::Ready);
-            }
+            () = &mut ready => was_ready = true,
             () = tokio::time::sleep(interval) => {}
         }
+        let patience = if node.replica().reaches_majority() { WAIT_FOR_STATE } else { WAIT_FOR_MAJORITY };
+        if (was_ready || began.elapsed() >= patience) && !std::mem::replace(&mut has_started, true) {
+            message.push(NotifyState::Ready);
+        }
         let status = match (was_ready, node.replica().has_quorum()) {
+            (_, false) if node.replica().obstacle().is_some() => "waiting for an operator: the log says what to do",
             (false, _) => "waiting for a majority of the cluster",
             (true, true) => "serving",
             (true, false) => "no majority, or behind: serving only local reads",

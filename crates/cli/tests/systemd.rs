@@ -24,16 +24,16 @@ fn a_node_reports_readiness_status_liveness_and_its_stop() {
 
     // A node without a majority is alive, and not ready.
     manager.wait_for("STATUS=waiting for a majority of the cluster");
+    assert_eq!(manager.count("READY=1"), 0);
     for _ in 0..3 {
         manager.wait_for("WATCHDOG=1");
     }
-    assert_eq!(manager.count("READY=1"), 0);
 
     // A socket that does not exist does not stop a node.
     let mut second = serve(directory.path(), &ports, 2);
     let second = Process::of(second.env("NOTIFY_SOCKET", directory.path().join("missing")));
-    manager.wait_for("READY=1");
     manager.wait_for("STATUS=serving");
+    assert_eq!(manager.count("READY=1"), 1);
 
     drop(second);
     manager.wait_for("STATUS=no majority, or behind: serving only local reads");
@@ -43,6 +43,17 @@ fn a_node_reports_readiness_status_liveness_and_its_stop() {
     manager.wait_for("STOPPING=1");
     assert_eq!(wait_for_exit(&mut first.0, DEADLINE).code(), Some(0));
     assert_eq!(manager.count("READY=1"), 1);
+}
+
+#[test]
+fn a_node_without_a_majority_does_not_hold_up_the_boot() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let ports = [(); 4].map(|()| Port::reserve().expect("a free port"));
+    let path = directory.path().join("notify");
+    let mut manager = Manager::at(&path);
+    let _node = Process::of(serve(directory.path(), &ports, 1).env("NOTIFY_SOCKET", &path));
+    manager.wait_for("READY=1");
+    assert_eq!(manager.count("STATUS=serving"), 0);
 }
 
 /// `brama serve` for a cluster of two nodes. `ports`: two for nodes, then two for clients.

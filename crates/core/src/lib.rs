@@ -39,7 +39,7 @@ pub mod relevance;
 mod renamed;
 pub mod reply;
 pub mod report;
-mod restore;
+pub mod restore;
 mod rules;
 pub mod selector;
 pub mod session;

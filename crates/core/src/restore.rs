@@ -2,10 +2,19 @@
 
 use std::sync::Arc;
 
+use crate::event::{Cause, Event, EventKind, EventSubkind};
 use crate::ids::ClusterId;
 use crate::limits::NewLimits;
+use crate::metadata::Metadata;
 use crate::snapshot::Frozen;
 use crate::time::ClusterTime;
+
+/// The key in the metadata of the event of a restore. Its value is the time of the restored state,
+/// in microseconds since 1970. What happened between then and the event is lost.
+pub const LOST_AFTER_KEY: &str = "lost_after_us";
+
+/// The URL of all webhooks in a copy. It names no host, so nothing is sent.
+const NO_RECEIVER: &str = "disabled:in-a-copy";
 
 impl Frozen {
     /// This state for a cluster with another id, which begins at about `now`.
@@ -27,6 +36,42 @@ impl Frozen {
         self
     }
 
+    /// This state with an audited event that says how its new cluster began at `start`.
+    /// `lost_after`: up to when the state is complete, if it is that of an earlier cluster.
+    ///
+    /// The event reaches all nodes in their first snapshot, and no command computes it. So every
+    /// feature level can have it. Levels without `ClusterChanged` get a plain `Configured`.
+    #[must_use]
+    pub fn with_restore_event(mut self, reason: &str, lost_after: Option<ClusterTime>, start: ClusterTime) -> Self {
+        let state = &mut self.state;
+        state.time = state.time.max(start);
+        let lost_after = lost_after.map(|time| (LOST_AFTER_KEY, time.as_micros().to_string()));
+        let event = Event {
+            revision: state.events.revision() + 1,
+            time: state.time,
+            kind: EventKind::Configured,
+            subkind: state.feature_level.has_tokens().then_some(EventSubkind::ClusterChanged),
+            cause: Cause::Manual,
+            reason: Some(reason.into()),
+            metadata: lost_after.into_iter().collect::<Metadata>().into(),
+            ..Event::default()
+        };
+        let limits = state.limits();
+        state.events.push(event, &limits);
+        self
+    }
+
+    /// This state without the URLs and keys of its webhooks. No command makes a cluster with it
+    /// notify their receivers.
+    #[must_use]
+    pub fn without_receivers(mut self) -> Self {
+        for webhook in self.state.webhooks.iter_mut() {
+            let receiver = &mut Arc::make_mut(&mut webhook.settings).receiver;
+            (receiver.url, receiver.key) = (NO_RECEIVER.into(), [0; 32]);
+        }
+        self
+    }
+
     /// This state with other limits, for a new cluster. Every feature level can store them.
     #[must_use]
     pub fn with_limits(mut self, limits: NewLimits) -> Self {
@@ -41,7 +86,36 @@ impl Frozen {
 mod tests {
     use super::*;
     use crate::command::{Batch, Bootstrap, Caller, Command, Due, IfExists, Register};
-    use crate::{CircuitName, Machine};
+    use crate::{CircuitName, FeatureLevel, Machine};
+
+    #[test]
+    fn every_feature_level_stores_the_event_of_a_restore() {
+        let at = ClusterTime::from_micros;
+        for level in (1..=FeatureLevel::NEWEST.number()).map(FeatureLevel::from_number) {
+            let bootstrap = Bootstrap {
+                feature_level: level,
+                ..Bootstrap::default()
+            };
+            let batch = Batch {
+                time: at(5),
+                random: 0,
+                commands: vec![Command::Bootstrap(Box::new(bootstrap))],
+            };
+            let mut old = Machine::new();
+            old.apply(1, &batch);
+            let mut bytes = Vec::new();
+            let state = old.freeze().with_restore_event("restored", Some(at(7)), at(9));
+            state.write_to(&mut bytes).unwrap();
+
+            let new = Machine::thaw(Frozen::read_from(&mut &bytes[..]).unwrap());
+            assert_eq!((new.feature_level(), new.time()), (level, at(9)));
+            let [event] = &new.audited_after(old.revision(), 9)[..] else {
+                panic!("level {level} has not one event");
+            };
+            assert_eq!((event.time, event.metadata.get(LOST_AFTER_KEY)), (at(9), Some("7")));
+            assert!(event.subkind.is_none_or(|subkind| subkind.level() <= level));
+        }
+    }
 
     #[test]
     fn idle_cleanup_waits_after_the_restore_of_an_old_state() {

@@ -43,6 +43,7 @@ pub use self::reading::StoredHistory;
 use self::recording::Recording;
 use crate::audit_files::AuditFiles;
 use crate::day_index::DayIndex;
+use crate::lost_time::LostTimes;
 use crate::minute::MinuteRecord;
 use crate::recorder::Recorder;
 use crate::sled_store::SledStore;
@@ -60,6 +61,7 @@ pub struct History {
     oldest_allowed: Mutex<Day>,
     answers: Mutex<Answers>,
     audit_files: AuditFiles,
+    lost: Arc<LostTimes>,
     /// The newest revision in the audit files.
     audit_position: AtomicU64,
     /// The last day whose audit file had no space for an event.
@@ -114,6 +116,7 @@ impl History {
         let history = Self {
             audit_position: AtomicU64::new(audit_files.last_revision()?),
             audit_files,
+            lost: Arc::new(LostTimes::open(folder)?),
             full_audit_day: Mutex::default(),
             rescuing: Mutex::default(),
             folder: folder.to_owned(),

@@ -16,7 +16,8 @@
 //!   revisions, and cluster time decides to which minute an event belongs. So complete minutes are
 //!   equal on all nodes of one version, and can be copied between all nodes.
 //! - **A gap is never zeros.** Each minute names the revision before its first event. If that is
-//!   not the last one of the minute before, something is missing between them.
+//!   not the last one of the minute before, something is missing between them. What a restore
+//!   has lost is a gap, too: see `lost_time`.
 //! - **sled is not trusted.** Each minute has a hash, because a damaged database can lack records
 //!   without an error. A damaged day is set aside, and begins anew with its intact minutes.
 //! - **An error of the system is no damage.** Nothing is removed because it cannot be read now.
@@ -27,6 +28,7 @@ mod audit_files;
 mod day_index;
 mod day_store;
 mod history;
+mod lost_time;
 mod minute;
 mod outcomes;
 mod recorder;

@@ -24,9 +24,9 @@ pub struct Timeline {
 /// A period of which nothing is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// The end of the last known minute, or the start of the timeline.
+    /// The end of what is known before it, or the start of the timeline.
     pub from: ClusterTime,
-    /// The start of the next known minute, or the end of the timeline.
+    /// The start of what is known after it, or the end of the timeline.
     pub to: ClusterTime,
 }
 
@@ -68,8 +68,29 @@ impl Timeline {
         Self {
             minutes,
             events,
-            gaps: gaps(stored, (from, to), newest),
+            gaps: stored.with_lost_times(gaps(stored, (from, to), newest), (from, to)),
         }
+    }
+}
+
+impl StoredHistory {
+    /// Adds the times that restores have lost to the gaps of a period. The result is ordered, and
+    /// its gaps do not overlap.
+    pub fn with_lost_times(&self, mut gaps: Vec<Gap>, (from, to): (ClusterTime, ClusterTime)) -> Vec<Gap> {
+        let lost = self.lost.iter().map(|gap| Gap {
+            from: gap.from.max(from),
+            to: gap.to.min(to),
+        });
+        gaps.extend(lost.filter(|gap| gap.from < gap.to));
+        gaps.sort_by_key(|gap| gap.from);
+        gaps.dedup_by(|next, last| {
+            let overlaps = next.from < last.to;
+            if overlaps {
+                last.to = last.to.max(next.to);
+            }
+            overlaps
+        });
+        gaps
     }
 }
 
@@ -104,6 +125,20 @@ pub(crate) fn gaps(stored: &StoredHistory, (from, to): (ClusterTime, ClusterTime
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lost_times_are_cut_to_the_period_and_merged_with_other_gaps() {
+        let gap = |from, to| Gap {
+            from: start_of(from),
+            to: start_of(to),
+        };
+        let stored = StoredHistory {
+            lost: vec![gap(1, 2), gap(50, 90), gap(5, 20), gap(25, 35), gap(25, 35)],
+            ..StoredHistory::default()
+        };
+        let gaps = stored.with_lost_times(vec![gap(30, 40)], (start_of(10), start_of(60)));
+        assert_eq!(gaps, [gap(10, 20), gap(25, 40), gap(50, 60)]);
+    }
 
     #[test]
     fn what_no_node_has_is_a_gap() {

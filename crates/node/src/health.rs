@@ -162,8 +162,8 @@ impl Health {
 
     fn recovered(&self) -> Option<String> {
         let recovered = self.replica.is_recovered();
-        (!recovered)
-            .then(|| "this node has not yet recovered the state that it had before its restart".into())
+        let usual = || "this node has not yet recovered the state that it had before its restart".into();
+        (!recovered).then(|| self.replica.obstacle().unwrap_or_else(usual))
     }
 
     fn quorum(&self) -> Option<String> {
@@ -222,7 +222,7 @@ pub(crate) async fn advise_without_majority(replica: Replica, election_timeout: 
     loop {
         tokio::time::sleep(election_timeout).await;
         let now = tokio::time::Instant::now();
-        if replica.reaches_majority() || replica.status().members.is_empty() {
+        if replica.reaches_majority() || replica.status().members.is_empty() || replica.obstacle().is_some() {
             due = now + patience;
         } else if now >= due {
             due = now + Duration::from_secs(600);

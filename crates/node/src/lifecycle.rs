@@ -41,7 +41,7 @@ use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName};
-use crate::backup::Schedule;
+use crate::backup::{self, Schedule};
 use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
@@ -196,7 +196,10 @@ impl Node {
         let listener = accept::listen(client_listen).map_err(listen_error)?;
         let client_address = listener.local_addr().map_err(listen_error)?;
         let stats = Arc::new(RequestStats::new(&DESCRIPTORS)?);
-        let options = replica_options(&config, Arc::new(SystemClock::new()), &security);
+        let options = Options {
+            found_backups: backup::found_without_data(&config).await,
+            ..replica_options(&config, Arc::new(SystemClock::new()), &security)
+        };
         let replica = AbortOnDropHandle::new(consensus.spawn(Replica::start(options))).await;
         let replica = replica.map_err(|panic| brama_raft::StartError::Consensus(panic.to_string()))??;
 
@@ -539,6 +542,17 @@ async fn access_control(
     Ok(Some(access))
 }
 
+/// The first command of an empty cluster. Its id and feature level are chosen when it is created.
+pub(crate) fn first_command(config: &Config) -> Bootstrap {
+    Bootstrap {
+        defaults: config.defaults.policy.clone(),
+        global_defaults: config.defaults.global,
+        limits: config.limits.cluster,
+        first_token: config.security.as_ref().and_then(|security| security.first_token),
+        ..Bootstrap::default()
+    }
+}
+
 fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Security) -> Options {
     let origin = match &config.cluster.origin {
         OriginConfig::Members(members) => Origin::Bootstrap {
@@ -546,14 +560,7 @@ fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Securi
                 .iter()
                 .map(|member| (member.id, member.peer.clone()))
                 .collect(),
-            first: Box::new(Bootstrap {
-                defaults: config.defaults.policy.clone(),
-                global_defaults: config.defaults.global,
-                limits: config.limits.cluster,
-                first_token: config.security.as_ref().and_then(|security| security.first_token),
-                // The cluster's id and feature level are chosen when it is created.
-                ..Bootstrap::default()
-            }),
+            first: Box::new(first_command(config)),
         },
         OriginConfig::Join(seeds) => Origin::Join { seeds: seeds.clone() },
     };
@@ -565,6 +572,7 @@ fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Securi
         peer_address: config.node.peer_address.clone(),
         client_address: config.node.client_address.clone(),
         origin,
+        found_backups: None,
         timing: Timing {
             election_min: config.raft.election_timeout_min,
             election_max: config.raft.election_timeout_max,

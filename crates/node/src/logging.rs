@@ -77,6 +77,7 @@ fn filter(level: &str) -> Result<EnvFilter, tracing_subscriber::filter::ParseErr
         String::new()
     } else {
         let of_replication = [
+            "core::raft_core",
             "replication",
             "proposer::leader",
             "engine::handler::replication_handler",

@@ -1,9 +1,11 @@
 //! What every part of a node needs: its options, its identity, and how it stops.
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::membership::introductions::Introductions;
 use crate::options::Options;
 use crate::types::Incarnation;
 
@@ -21,6 +23,9 @@ pub(crate) struct NodeContext {
     /// Cancelled when all tasks have to end.
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
+    pub(crate) introductions: Introductions,
+    /// What keeps this node out of a cluster until an operator acts.
+    pub(crate) obstacle: Mutex<Option<String>>,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -32,6 +37,8 @@ impl NodeContext {
         stop: CancellationToken,
     ) -> Self {
         Self {
+            introductions: Introductions::new(&options, is_restored),
+            obstacle: Mutex::default(),
             options,
             incarnation,
             is_restored,

@@ -39,7 +39,7 @@ pub mod types;
 pub use consensus::lag::Lag;
 pub use consensus::token_check::TokenId;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
-pub use membership::old_members::running_members;
+pub use membership::old_members::{running_members, serving_majority};
 pub use network::history_service::{HistoryHandler, HistoryStream};
 pub use options::{Options, Origin, TimeSource, Timing};
 pub use replica::Replica;
@@ -48,6 +48,6 @@ pub use stats::{NodeStats, SnapshotStats};
 #[doc(hidden)]
 pub use stats::{NodeStats as Figures, SnapshotStats as SnapshotFigures};
 pub use status::{Agreement, Applied, ClusterStatus, Compared, DiskState, Leadership, MemberStatus, Role};
-pub use storage::data_dir::{DataDirError, NewDataDir, StoppedNode};
+pub use storage::data_dir::{DataDirError, NewDataDir, OldMember, RestorePlan, StoppedNode, discard, has_cluster, is_data_dir};
 pub use storage::log_store::errors::LogError;
 pub use storage::state_store::SnapshotFileError;

@@ -29,6 +29,9 @@ pub struct Options {
     pub client_address: String,
     /// How a node with a new data directory becomes part of a cluster.
     pub origin: Origin,
+    /// Set if the node has no data, and has found backups of its cluster: what it has found, and
+    /// what an operator can do. Neither it nor the nodes that it knows create an empty cluster then.
+    pub found_backups: Option<String>,
     /// Election and heartbeat times.
     pub timing: Timing,
     /// The clocks of this machine.
@@ -66,6 +69,16 @@ pub enum Origin {
         /// Peer addresses of running nodes.
         seeds: Vec<String>,
     },
+}
+
+impl Origin {
+    /// The peer addresses in it.
+    pub fn addresses(&self) -> Vec<String> {
+        match self {
+            Self::Bootstrap { members, .. } => members.iter().map(|(_, address)| address.clone()).collect(),
+            Self::Join { seeds } => seeds.clone(),
+        }
+    }
 }
 
 /// Intervals of the Raft protocol.

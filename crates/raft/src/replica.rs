@@ -153,6 +153,16 @@ impl Replica {
         self.parts.node.failure().borrow().clone()
     }
 
+    /// Whether this node has failed because it was removed from its cluster. No restart helps then.
+    pub fn was_removed(&self) -> bool {
+        self.failure().is_some_and(|why| why.ends_with(crate::membership::REMOVED))
+    }
+
+    /// What keeps this node out of a cluster until an operator acts, and what to do. For people.
+    pub fn obstacle(&self) -> Option<String> {
+        self.parts.node.obstacle.lock().clone()
+    }
+
     /// Wraps a task without which the node cannot work. If it ends before `stop` is cancelled, the
     /// node fails: see [`Replica::failed`].
     pub fn supervise<T: Future<Output = ()> + Send>(

@@ -1,9 +1,13 @@
 //! The commands that write backups, read them, and create a new cluster.
 
 mod create;
+mod discard;
 mod inspect;
+mod listing;
 mod restore;
 mod settings;
+mod source;
+mod trial;
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
@@ -11,6 +15,8 @@ use brama_core::ClusterTime;
 use brama_proto::convert;
 
 pub(crate) use self::create::{Create, create};
+pub(crate) use self::discard::{Discard, discard};
+pub(crate) use self::trial::{TryBackup, try_backup};
 pub(crate) use self::inspect::{Inspect, inspect};
 pub(crate) use self::restore::{Recover, Restore, recover, restore};
 use super::format;

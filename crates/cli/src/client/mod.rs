@@ -98,8 +98,12 @@ pub(crate) enum ClientCommand {
     Restore(backup::Restore),
     /// Prepare a new cluster from the data of one stopped node, after a majority is lost
     Recover(backup::Recover),
-    /// Verify a backup or the data directory of a stopped node, and list its content
+    /// Verify and list a backup, a folder of backups, or the data directory of a stopped node
     Inspect(backup::Inspect),
+    /// Serve a temporary copy of a backup, apart from the real cluster and its webhooks
+    TryBackup(backup::TryBackup),
+    /// Delete the data directory of a stopped node
+    Discard(backup::Discard),
     /// Decide who may do what
     #[command(subcommand)]
     Token(tokens::Token),
@@ -142,9 +146,11 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Webhook(command) => webhooks::run(command).await,
             ClientCommand::Cluster(command) => cluster::run(command).await,
             ClientCommand::Backup(args) => backup::create(args).await,
-            ClientCommand::Restore(args) => backup::restore(args),
+            ClientCommand::Restore(args) => backup::restore(args).await,
             ClientCommand::Recover(args) => backup::recover(args).await,
             ClientCommand::Inspect(args) => backup::inspect(&args),
+            ClientCommand::TryBackup(args) => backup::try_backup(args).await,
+            ClientCommand::Discard(args) => backup::discard(&args),
             ClientCommand::Token(command) => tokens::run(command).await,
         }
     })

@@ -4,6 +4,7 @@
 mod backups;
 mod bounded;
 mod certificates;
+mod disasters;
 mod monitor;
 mod operations;
 mod procedures;

@@ -35,7 +35,7 @@ fn every_section_with_commands_has_a_test() {
     for (page, tested) in [
         ("operations.md", &[][..]),
         ("failures.md", &[]),
-        ("backup.md", &["Back up", "Restore"]),
+        ("backup.md", &["Back up", "Copy a backup", "Try a backup", "Restore", "Empty nodes that find backups"]),
         ("lost-majority.md", &["Recover from one node"]),
         ("replace-node.md", &["Replace a node", "Add a node"]),
         ("upgrade.md", &["Steps"]),
@@ -107,9 +107,11 @@ fn a_backup_is_restored() {
     site.end("node3", "KILL");
     site.sh("rm -r data/node3; mv old3 data/node3");
     site.serve(3);
-    site.wait_for_log("node3", "started");
+    site.wait_for_log("node3", "this node is left over");
     site.restart(1);
     site.wait_for_log("node1", "another node (node 3 of cluster");
+    let log = site.read("node3.log");
+    assert!(log.matches("left over").count() == 1 && !log.contains("WARN openraft"), "{log}");
     site.sh(
         "brama status pay --scope shop --endpoints db1.internal:7401; test ! -e data/node1/restored.state",
     );

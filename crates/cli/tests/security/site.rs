@@ -241,6 +241,11 @@ impl Site {
         self.read(&format!("{name}.log"))
     }
 
+    /// Waits for the end of a process, and returns its exit code.
+    pub(crate) fn exit_code_of(&mut self, name: &str) -> Option<i32> {
+        wait_for_exit(self.processes.get_mut(name).unwrap(), TIMEOUT).code()
+    }
+
     pub(crate) fn restart(&mut self, id: usize) {
         self.end(&format!("node{id}"), "TERM");
         self.start(&[id]);

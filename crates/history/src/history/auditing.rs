@@ -29,6 +29,8 @@ impl History {
     /// # Errors
     /// If they cannot be written. [`History::audit_position`] then stays before them.
     pub fn record_audited(&self, events: &[Arc<Event>]) -> Result<(), StoreError> {
+        let mut of_cluster = events.iter().filter(|event| event.name.is_none());
+        of_cluster.try_for_each(|event| self.lost.note(&v1::Event::from(&**event)))?;
         let day_of = |event: &Event| Day::of(minute_of(event.time));
         for events in events.chunk_by(|a, b| day_of(a) == day_of(b)) {
             let Some(last) = events.last() else { continue };
@@ -89,6 +91,7 @@ impl History {
             spans: self.spans_with(unwritten.iter().map(|minute| minute.header)),
             position,
             audit,
+            lost: self.lost.all(),
             ..StoredHistory::default()
         })
     }

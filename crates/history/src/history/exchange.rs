@@ -1,14 +1,20 @@
 //! What nodes copy from each other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use prost::Message as _;
+
 use brama_core::ClusterTime;
+use brama_proto::v1;
 
 use super::History;
 use crate::day_index::DayIndex;
 use crate::day_store::MinuteCopy;
+use crate::lost_time::LostTimes;
+use crate::minute::circuit_name;
 use crate::records::{CircuitRecords, MinuteHeader};
 use crate::store::StoreError;
 use crate::time::{Day, HOURS, minute_of};
@@ -17,6 +23,7 @@ use crate::time::{Day, HOURS, minute_of};
 pub struct Copying {
     pub(super) day: Day,
     copy: MinuteCopy,
+    lost: Arc<LostTimes>,
 }
 
 impl History {
@@ -85,7 +92,8 @@ impl History {
         self.reopen(day)?;
         let copy = self.with_day(day, true, |store| Ok(store.copy(headers)))?;
         let copy = copy.ok_or_else(|| StoreError::Damaged("the day was removed".to_owned()))?;
-        Ok(Copying { day, copy })
+        let lost = self.lost.clone();
+        Ok(Copying { day, copy, lost })
     }
 
     /// A closed day changes, until [`History::maintain`] closes it again.
@@ -101,7 +109,7 @@ impl History {
     /// # Errors
     /// If they cannot be written.
     pub fn finish_copy(&self, copying: Copying) -> Result<u64, StoreError> {
-        let Copying { day, copy } = copying;
+        let Copying { day, copy, .. } = copying;
         self.reopen(day)?;
         let count = copy.finish()?;
         self.counters.copied.fetch_add(count, Relaxed);
@@ -115,6 +123,10 @@ impl Copying {
     /// # Errors
     /// If they cannot be written.
     pub fn add(&mut self, records: CircuitRecords) -> Result<(), StoreError> {
+        if circuit_name(&records.key).is_none() {
+            let mut events = records.events.iter().flat_map(|(.., event)| v1::Event::decode(&event[..]));
+            events.try_for_each(|event| self.lost.note(&event))?;
+        }
         self.copy.add(records)
     }
 }

@@ -25,6 +25,7 @@ impl History {
         let keep_micros = u64::try_from(keep.as_micros()).unwrap_or(u64::MAX);
         let oldest = ClusterTime::from_micros(now.as_micros().saturating_sub(keep_micros));
         let oldest = Day::of(minute_of(oldest));
+        self.lost.forget_before(crate::time::start_of(oldest.first_minute()));
         let allowed = *self.oldest_allowed.lock();
         self.rescue_remaining(oldest.max(allowed));
         if let Err(error) = self.audit_files.remove_before(oldest) {
@@ -135,7 +136,7 @@ impl History {
         Usage {
             days: days.len() as u64,
             bytes: sizes.map(|(bytes, _)| bytes).sum(),
-            gaps: self.spans().len().saturating_sub(1) as u64,
+            gaps: (self.spans().len().saturating_sub(1) + self.lost.all().len()) as u64,
         }
     }
 }

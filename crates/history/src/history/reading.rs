@@ -12,6 +12,7 @@ use crate::minute::{CircuitRecord, circuit_key};
 use crate::records::{CircuitRecords, MinuteHeader};
 use crate::store::StoreError;
 use crate::time::Day;
+use crate::timeline::Gap;
 
 /// Days are opened by two threads: the first question about two weeks opens all of them.
 const READERS: usize = 2;
@@ -30,6 +31,8 @@ pub struct StoredHistory {
     pub cluster: Vec<CircuitRecords>,
     /// Only in the answer of [`History::audit`], which has no records.
     pub audit: AuditPage,
+    /// The times that restores have lost, also outside of the period.
+    pub lost: Vec<Gap>,
 }
 
 impl History {
@@ -148,6 +151,7 @@ impl History {
         });
         let mut history = StoredHistory {
             position,
+            lost: self.lost.all(),
             ..StoredHistory::default()
         };
         for records in results {

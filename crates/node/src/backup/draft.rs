@@ -52,7 +52,13 @@ impl Draft {
     pub fn publish(self) -> Result<Backup, BackupError> {
         let failed = BackupError::io("write", &self.target);
         self.file.as_file().sync_all().map_err(&failed)?;
-        let backup = Backup::read(self.file.path(), &mut |_| {})?;
+        let backup = Backup::read(self.file.path(), &mut |_| {}).map_err(|mut error| {
+            // The draft is gone when somebody reads the message.
+            if let BackupError::NoBackup { path } | BackupError::Damaged { path, .. } | BackupError::Newer { path, .. } = &mut error {
+                *path = "(the new one)".into();
+            }
+            error
+        })?;
         self.file
             .persist(&self.target)
             .map_err(|error| failed(error.error))?;

@@ -49,11 +49,29 @@ pub enum BackupError {
     /// The history cannot be read or written.
     #[error("cannot copy the history: {0}")]
     History(#[from] StoreError),
-    /// The node would join a cluster.
+    /// A folder has no backup that can be restored.
+    #[error("{} has no sound backup{}: `brama inspect` lists its files", path.display(), of_cluster.as_ref().map(|id| format!(" of cluster {id}")).unwrap_or_default())]
+    NoneSound {
+        /// The folder.
+        path: PathBuf,
+        /// The start of the cluster id that was asked for.
+        of_cluster: Option<String>,
+    },
+    /// A folder has backups of several clusters. The newest can be of one that began empty.
     #[error(
-        "this node must create the new cluster: list its members in cluster.members, and remove cluster.join"
+        "{} has backups of several clusters: {}. Compare them with `brama inspect`, and give a file or --cluster-id",
+        path.display(),
+        clusters.join("; ")
     )]
-    Joins,
+    SeveralClusters {
+        /// The folder.
+        path: PathBuf,
+        /// The id of each, with the time of its newest backup.
+        clusters: Vec<String>,
+    },
+    /// The state machine refuses the first command of an empty cluster.
+    #[error("cannot create a cluster with this configuration: {0}")]
+    FirstCommand(#[source] brama_core::Refusal),
     /// The target of a recovery is its source, or inside it.
     #[error(
         "node.data_dir is in {}, which stays as it is: rename that directory first, or set another node.data_dir",

@@ -17,10 +17,15 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use brama_core::ClusterTime;
 use brama_core::snapshot::Frozen;
 use brama_history::Part;
+use brama_raft::OldMember;
 
 use super::BackupError;
+
+/// The path that stands for standard input.
+pub const STANDARD_INPUT: &str = "-";
 
 const MAGIC: &[u8; 8] = b"BRAMABAK";
 const VERSION: u32 = 1;
@@ -44,10 +49,34 @@ pub struct Origin {
     pub node_id: u64,
     /// Its version of Brama.
     pub version: String,
-    /// Cluster time, in microseconds since 1970.
+    /// Up to when the state is complete: cluster time, in microseconds since 1970. Brama 0.7 wrote
+    /// the time of the request instead, so use [`Backup::time`].
     pub time_us: u64,
     /// Whether the backup has the history of the node.
     pub with_history: bool,
+    /// Whether a majority has confirmed that the state is current. Brama 0.7 wrote neither this
+    /// nor the following fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub had_majority: Option<bool>,
+    /// The cluster id of the state. With the revision, it orders backups that are not read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+    /// The revision of the state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// The members of the cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<OldMember>,
+}
+
+impl Origin {
+    /// Reads the start of a backup, and does not verify the rest. Errors name `path`. Blocks.
+    ///
+    /// # Errors
+    /// If the input is no backup, or its start is damaged.
+    pub fn read(input: impl Read, path: &Path) -> Result<Self, BackupError> {
+        Reader::new(input, &mut |_| {}).origin(path)
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -139,8 +168,17 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads and verifies a whole file. `progress` gets the share that is read, from 0 to 1.
-    /// Blocks.
+    /// Up to when the state is complete. A backup of Brama 0.7 does not say whether its node was
+    /// current, so only the time of its last log entry is certain.
+    pub fn time(&self) -> ClusterTime {
+        match self.origin.had_majority {
+            Some(_) => ClusterTime::from_micros(self.origin.time_us),
+            None => self.state.reader().time(),
+        }
+    }
+
+    /// Reads and verifies a whole file, or [`STANDARD_INPUT`]. `progress` gets the share that is
+    /// read, from 0 to 1. Blocks.
     ///
     /// # Errors
     /// If the file is no backup, is damaged, or cannot be read.
@@ -154,8 +192,13 @@ impl Backup {
         progress: &mut dyn FnMut(f64),
         visit: &mut dyn FnMut(Part) -> Result<(), BackupError>,
     ) -> Result<Self, BackupError> {
-        let file = File::open(path).map_err(BackupError::io("open", path))?;
-        let length = file.metadata().map_err(BackupError::io("open", path))?.len();
+        let (file, length, path): (Box<dyn Read>, _, _) = if path == Path::new(STANDARD_INPUT) {
+            (Box::new(io::stdin()), 0, Path::new("(standard input)"))
+        } else {
+            let file = File::open(path).map_err(BackupError::io("open", path))?;
+            let length = file.metadata().map_err(BackupError::io("open", path))?.len();
+            (Box::new(file), length, path)
+        };
         let mut progress = |read: u64| progress(read as f64 / length.max(read) as f64);
         let mut reader = Reader::new(BufReader::new(file), &mut progress);
         let failed = |error: io::Error| BackupError::reading(path, error.into());
@@ -313,6 +356,10 @@ mod tests {
             version: "0.7.0".into(),
             time_us: 5,
             with_history: true,
+            had_majority: None,
+            cluster_id: None,
+            revision: None,
+            members: Vec::new(),
         }
     }
 
@@ -337,6 +384,11 @@ mod tests {
         assert_eq!(xxh3_64_with_seed(&bytes, 0), 4_539_022_538_251_341_908);
         let backup = read(&bytes).unwrap();
         assert_eq!((backup.origin, backup.bytes), (origin(), bytes.len() as u64));
+    }
+
+    #[test]
+    fn a_backup_of_0_7_has_the_time_of_its_state() {
+        assert_eq!(read(&example()).unwrap().time(), ClusterTime::ZERO);
     }
 
     #[test]

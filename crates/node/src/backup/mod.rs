@@ -6,20 +6,24 @@
 //! | [`source`] | makes a backup of a running node |
 //! | [`draft`] | replaces a file only with a complete backup |
 //! | [`schedule`] | regular backups |
+//! | [`folder`] | lists a folder of backups, and chooses one |
 //! | [`restore`](mod@restore) | prepares the data directory of a new cluster |
 
 mod draft;
 mod error;
+mod folder;
 mod format;
 mod restore;
 mod schedule;
 mod source;
 
-pub use brama_raft::StoppedNode;
+pub use brama_raft::{StoppedNode, discard, is_data_dir};
 
 pub use self::draft::Draft;
 pub use self::error::BackupError;
-pub use self::format::{Backup, Origin};
-pub use self::restore::{NewCluster, recover, restore, running_members};
+pub(crate) use self::folder::found_without_data;
+pub use self::folder::{Chosen, backups_in, newest_sound};
+pub use self::format::{Backup, Origin, STANDARD_INPUT};
+pub use self::restore::{NewCluster, begin_empty, recover, restore, restore_copy, running_members, serving_majority};
 pub(crate) use self::schedule::Schedule;
 pub(crate) use self::source::Source;

@@ -3,17 +3,19 @@
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
-use brama_core::ClusterTime;
-use brama_core::command::ClusterId;
+use brama_core::command::{Bootstrap, ClusterId};
+use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine};
 use brama_core::limits::NewLimits;
 use brama_core::snapshot::Frozen;
 use brama_history::{History, Import};
-use brama_raft::{NewDataDir, StoppedNode, TimeSource as _};
+use brama_raft::{NewDataDir, OldMember, RestorePlan, StoppedNode, TimeSource as _};
 
 use super::{Backup, BackupError};
 use crate::config::{Config, OriginConfig};
 use crate::history;
+use crate::lifecycle::first_command;
 use crate::security::Security;
 use crate::system_clock::SystemClock;
 
@@ -42,8 +44,78 @@ pub fn restore(
 ) -> Result<(Backup, NewCluster), BackupError> {
     let mut target = Target::create(config)?;
     let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
-    let cluster = target.finish(backup.state.clone().with_limits(limits))?;
-    Ok((backup, cluster))
+    let (state, members) = (backup.state.clone().with_limits(limits), backup.origin.members.clone());
+    let plan = plan("restored from a backup", &state, backup.time(), members);
+    Ok((backup, target.finish(state, &plan)?))
+}
+
+/// As [`restore`], for a copy that is only looked at. It knows neither the members of the original
+/// nor the receivers of its webhooks.
+///
+/// # Errors
+/// See [`restore`].
+pub fn restore_copy(file: &Path, config: &Config, progress: &mut dyn FnMut(f64)) -> Result<Backup, BackupError> {
+    let mut target = Target::create(config)?;
+    let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
+    let state = backup.state.clone().without_receivers();
+    let plan = plan("restored as a copy from a backup", &state, backup.time(), Vec::new());
+    target.finish(state, &plan)?;
+    Ok(backup)
+}
+
+/// As [`restore`], with the state of a new cluster. Nodes that have found backups accept it.
+///
+/// # Errors
+/// See [`restore`].
+pub fn begin_empty(config: &Config) -> Result<NewCluster, BackupError> {
+    let first = Bootstrap {
+        feature_level: FeatureLevel::NEWEST,
+        ..first_command(config)
+    };
+    let batch = Batch {
+        time: wall_clock(),
+        random: rand::random(),
+        commands: vec![Command::Bootstrap(Box::new(first))],
+    };
+    let mut machine = Machine::new();
+    let mut answers = machine.apply(1, &batch).into_iter();
+    answers.try_for_each(|answer| answer.map(drop)).map_err(BackupError::FirstCommand)?;
+    let plan = RestorePlan {
+        reason: "created empty with `brama restore --empty`".to_owned(),
+        lost_after_us: None,
+        feature_level: FeatureLevel::NEWEST.number(),
+        members: Vec::new(),
+    };
+    Target::create(config)?.finish(machine.freeze(), &plan)
+}
+
+/// `time`: up to when the state is complete.
+fn plan(action: &str, state: &Frozen, time: ClusterTime, members: Vec<OldMember>) -> RestorePlan {
+    let machine = state.reader();
+    RestorePlan {
+        reason: format!(
+            "{action} of cluster {}: changes after revision {} ({}) are lost",
+            machine.cluster_id().unwrap_or_default(),
+            machine.revision(),
+            time_text(time)
+        ),
+        lost_after_us: Some(time.as_micros()),
+        feature_level: machine.feature_level().number(),
+        members,
+    }
+}
+
+/// RFC 3339, or microseconds for a time that this format cannot express.
+pub(super) fn time_text(time: ClusterTime) -> String {
+    const YEAR_10000_US: u64 = 253_402_300_800_000_000;
+    match time.as_micros() {
+        micros @ YEAR_10000_US.. => micros.to_string(),
+        micros => humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_micros(micros)).to_string(),
+    }
+}
+
+fn wall_clock() -> ClusterTime {
+    ClusterTime::from_micros(u64::try_from(SystemClock::new().wall().as_micros()).unwrap_or(u64::MAX))
 }
 
 /// As [`restore`], from the node whose data directory is `source`. That directory does not change.
@@ -77,7 +149,30 @@ pub fn recover(
         drop(old);
         fs::remove_dir_all(&copy).map_err(BackupError::io("remove", &copy))?;
     }
-    target.finish(node.state.clone().with_limits(limits))
+    let members = node.members.iter().map(|(id, address)| OldMember {
+        id: *id,
+        peer_address: address.clone(),
+        is_voter: node.voters.contains(id),
+    });
+    let action = format!("recovered from node {}", node.node_id);
+    let plan = plan(&action, &node.state, node.state.reader().time(), members.collect());
+    target.finish(node.state.clone().with_limits(limits), &plan)
+}
+
+/// If a majority of a cluster runs at the addresses in `config`: that fact, and what to do instead
+/// of a restore. For people.
+///
+/// # Errors
+/// If the certificates in `config` cannot be used.
+pub async fn serving_majority(config: &Config) -> Result<Option<String>, BackupError> {
+    let security = Security::new(config)
+        .await
+        .map_err(|error| BackupError::Security(error.into()))?;
+    let addresses = match &config.cluster.origin {
+        OriginConfig::Members(members) => members.iter().map(|member| member.peer.clone()).collect(),
+        OriginConfig::Join(seeds) => seeds.clone(),
+    };
+    Ok(brama_raft::serving_majority(config.node.id, addresses, security.environment()).await)
 }
 
 /// The ids and peer addresses of the members of the old cluster that may be running. It connects
@@ -101,9 +196,6 @@ struct Target {
 
 impl Target {
     fn create(config: &Config) -> Result<Self, BackupError> {
-        if let OriginConfig::Join(_) = config.cluster.origin {
-            return Err(BackupError::Joins);
-        }
         let node = &config.node;
         let data_dir = NewDataDir::create(&node.data_dir, node.id, &config.cluster.name)?;
         let history = History::open(&node.data_dir.join(history::FOLDER), data_dir.cluster_id())?;
@@ -113,13 +205,12 @@ impl Target {
         })
     }
 
-    fn finish(self, state: Frozen) -> Result<NewCluster, BackupError> {
+    fn finish(self, state: Frozen, plan: &RestorePlan) -> Result<NewCluster, BackupError> {
         let cluster = NewCluster {
             id: self.data_dir.cluster_id(),
             history_minutes: self.history.finish()?,
         };
-        let now = u64::try_from(SystemClock::new().wall().as_micros()).unwrap_or(u64::MAX);
-        self.data_dir.finish(state, ClusterTime::from_micros(now))?;
+        self.data_dir.finish(state, plan, wall_clock())?;
         Ok(cluster)
     }
 }

@@ -20,7 +20,7 @@ use super::{BackupError, Draft, Source, draft};
 use crate::background;
 use crate::config::BackupConfig;
 
-const EXTENSION: &str = ".backup";
+pub(super) const EXTENSION: &str = ".backup";
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -111,9 +111,10 @@ impl Schedule {
 
     async fn write(&self, replica: &Replica, source: &Source, folder: Folder) -> Result<PathBuf, Failure> {
         // Without a majority the state may be old, and a new file would hide that.
-        replica.linearize(Instant::now() + LEADER_TIMEOUT).await?;
+        let asked_at = Instant::now();
+        replica.linearize(asked_at + LEADER_TIMEOUT).await?;
         let message = |status: tonic::Status| status.message().to_owned();
-        let mut chunks = source.begin(self.config.history).map_err(message)?;
+        let mut chunks = source.begin(self.config.history, Some(asked_at)).map_err(message)?;
         let prepared = folder.clone();
         let (path, mut draft) = background::run(move || prepared.begin()).await??;
         while let Some(chunk) = chunks.next().await {

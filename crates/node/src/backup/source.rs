@@ -12,6 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use brama_core::Machine;
@@ -19,7 +20,7 @@ use brama_core::snapshot::Frozen;
 use brama_history::History;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1::BackupChunk;
-use brama_raft::Replica;
+use brama_raft::{OldMember, Replica};
 
 use super::format::{Origin, Writer};
 use crate::history::{HistoryState, NodeHistory};
@@ -29,6 +30,8 @@ use crate::{background, errors};
 const MAX_BACKUPS: usize = 2;
 const CHUNK_BYTES: usize = 256 * 1024;
 const MAX_WAITING_CHUNKS: usize = 4;
+/// How long a backup that needs no majority waits for one.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a chunk may wait for the reader.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,10 +54,19 @@ impl Source {
         }
     }
 
+    /// Asks a majority whether the local state is current. Returns the moment at which it was.
+    pub(crate) async fn confirm(&self) -> Option<Instant> {
+        let asked_at = Instant::now();
+        let is_current = self.replica.reaches_majority() && self.replica.linearize(asked_at + CONFIRM_TIMEOUT).await.is_ok();
+        is_current.then_some(asked_at)
+    }
+
     /// A backup of the local state. It is complete if the stream ends without an error.
+    /// `current_at`: a moment of which a majority has confirmed that the state has all changes.
     pub(crate) fn begin(
         &self,
         with_history: bool,
+        current_at: Option<Instant>,
     ) -> Result<BoxStream<'static, Result<BackupChunk, Status>>, Status> {
         let history = with_history.then(|| self.open_history()).transpose()?;
         let permit = self.running.clone().try_acquire_owned().map_err(|_| {
@@ -64,15 +76,28 @@ impl Source {
             )
         })?;
         let state = self.replica.read(Machine::freeze);
-        if state.reader().cluster_id().is_none() {
-            return Err(errors::not_a_member());
-        }
+        let machine = state.reader();
+        let cluster_id = machine.cluster_id().ok_or_else(errors::not_a_member)?;
+        // A quiet cluster writes no entries, so its state is complete beyond its own time.
+        let confirmed_us = current_at.map_or(0, |at| {
+            let age_us = u64::try_from(at.elapsed().as_micros()).unwrap_or(u64::MAX);
+            self.replica.now().as_micros().saturating_sub(age_us)
+        });
+        let members = self.replica.status().members.into_iter().map(|member| OldMember {
+            id: member.node_id,
+            peer_address: member.peer_address,
+            is_voter: member.voter,
+        });
         let origin = Origin {
             cluster_name: self.cluster_name.to_string(),
             node_id: self.replica.node_id(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            time_us: self.replica.now().as_micros(),
+            time_us: machine.time().as_micros().max(confirmed_us),
             with_history,
+            had_majority: Some(current_at.is_some()),
+            cluster_id: Some(cluster_id.to_string()),
+            revision: Some(machine.revision()),
+            members: members.collect(),
         };
         let history = history.map(|files| (files, self.history.usage().bytes));
         let (sender, receiver) = mpsc::channel(MAX_WAITING_CHUNKS);

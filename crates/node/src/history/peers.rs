@@ -8,7 +8,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use brama_history::{AuditPage, CircuitRecords, Day, History, MinuteHeader, StoreError, StoredHistory};
+use brama_core::ClusterTime;
+use brama_history::{AuditPage, CircuitRecords, Day, Gap, History, MinuteHeader, StoreError, StoredHistory};
 use brama_proto::internal as pb;
 use brama_proto::internal::history_server;
 use brama_proto::v1;
@@ -215,6 +216,12 @@ fn stored_messages(stored: StoredHistory) -> impl Iterator<Item = pb::CircuitHis
             })
             .collect(),
         position: stored.position,
+        lost: (stored.lost.iter())
+            .map(|gap| pb::LostTime {
+                from_us: gap.from.as_micros(),
+                to_us: gap.to.as_micros(),
+            })
+            .collect(),
         audit: Some(pb::AuditPage {
             next_before_revision: stored.audit.next_before_revision(),
             overfull_minutes: stored.audit.overfull_minutes.iter().copied().collect(),
@@ -262,6 +269,10 @@ pub(super) fn add_response(
     stored
         .spans
         .extend(spans.map(|span| (span.first_minute, span.last_minute, span.after, span.last)));
+    stored.lost.extend(response.lost.iter().map(|lost| Gap {
+        from: ClusterTime::from_micros(lost.from_us),
+        to: ClusterTime::from_micros(lost.to_us),
+    }));
     stored.position = stored.position.max(response.position);
     stored.circuit.extend(response.circuit.map(records_of));
     stored.cluster.extend(response.cluster.map(records_of));

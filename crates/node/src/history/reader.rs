@@ -52,7 +52,8 @@ impl NodeHistory {
         let newest = self.catch_up(deadline).await;
         let question = Question::Circuit(name.clone(), minute_of(from), minute_of(to));
         let is_enough = |stored: &StoredHistory| stored.position >= newest;
-        let (stored, _) = self.ask(&question, is_enough, deadline).await?;
+        let (mut stored, others) = self.ask(&question, is_enough, deadline).await?;
+        stored.lost.extend(others.into_iter().flat_map(|other| other.lost));
         let name = name.clone();
         self.blocking(deadline, move || {
             Timeline::new(&stored, &name, (from, to), newest)
@@ -75,7 +76,9 @@ impl NodeHistory {
         let gaps = stored.audit_gaps(query, newest);
         for other in others {
             stored.audit.merge(query, other.audit);
+            stored.lost.extend(other.lost);
         }
+        let gaps = stored.with_lost_times(gaps, (query.from, query.to));
         Ok((stored.audit, gaps))
     }
 

@@ -83,6 +83,9 @@ impl LeaderSetup {
             }
         }
         leadership.send_replace(Leadership { term: None });
+        // If consensus has ended, its monitor fails the node with the cause. The end of this task
+        // would hide that cause.
+        self.node.stop.cancelled().await;
     }
 
     /// Returns when this node is ready to lead. The caller cancels it when the term is over.
@@ -213,7 +216,7 @@ async fn leadership_lost(
 }
 
 /// The lower median. Of two times it is the earlier one: timers may be late, but never early.
-fn median(times: &mut [ClusterTime]) -> ClusterTime {
+pub(crate) fn median(times: &mut [ClusterTime]) -> ClusterTime {
     times.sort_unstable();
     times[(times.len() - 1) / 2]
 }

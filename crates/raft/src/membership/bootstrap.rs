@@ -10,13 +10,18 @@
 //! lists, some nodes would create one cluster and some another. The other members compare their
 //! list with that of the creator, and log why they wait.
 //!
+//! No empty cluster is created while one of the nodes has found backups or has a restored state:
+//! see [`super::introductions`].
+//!
 //! **Restoring a cluster.** A node with a restored state creates the cluster, whatever its id. It
 //! begins with a snapshot instead of a log, and sends that to the others: see [`restore`].
 //!
 //! **Joining a cluster.** The node asks a running node to add it as a learner until that succeeds.
 
+mod latecomers;
 mod problem;
 mod restore;
+mod roster;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,12 +33,16 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use self::problem::{Problem, ProblemLog};
 pub(crate) use self::restore::NO_LEADER;
-use super::handshake::{PeerInfo, handshake};
+use super::changes::ClusterAdmin;
+use super::handshake::{PeerInfo, introduce};
+use super::introductions::strongest;
+use super::survey::Survey;
 use crate::context::NodeContext;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::options::Origin;
 use crate::storage::data_dir::{DataDirHandle, WriteError};
 use crate::storage::state_store::SharedState;
+use crate::time::cluster_clock::ClusterClock;
 use crate::types::{Member, RaftHandle};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -50,55 +59,98 @@ pub(crate) struct Bootstrap {
     pub(crate) peers: Peers,
     pub(crate) data_dir: DataDirHandle,
     pub(crate) state: SharedState,
+    pub(crate) clock: ClusterClock,
+    pub(crate) admin: Arc<ClusterAdmin>,
 }
 
 impl Bootstrap {
     /// Creates or joins a cluster, unless this node is a member of one. Returns when it is, or when
     /// the node stops.
     pub(crate) async fn run(self) {
-        if self.is_done().await {
-            return;
-        }
+        let work = async {
+            if self.node.is_restored {
+                self.restore_cluster().await;
+            } else {
+                self.repeat(|attempts| self.become_member(attempts)).await;
+            }
+            self.node.introductions.withdraw_objection();
+        };
+        self.node.stop.run_until_cancelled(work).await;
+    }
+
+    /// Repeats an attempt until it has a result, and logs why it has none.
+    async fn repeat<T, F>(&self, mut attempt: impl FnMut(u32) -> F) -> T
+    where
+        F: Future<Output = Result<Option<T>, Problem>>,
+    {
         let mut problems = ProblemLog::default();
         let mut attempts = 0_u32;
         loop {
             attempts = attempts.wrapping_add(1);
-            let outcome = match &self.node.options.origin {
-                origin if self.node.is_restored => self.restore_cluster(origin).await.map(|()| true),
-                Origin::Bootstrap { members, .. } if self.is_creator(members) => {
-                    self.create_cluster(members).await.map(|()| true)
+            let pause = match attempt(attempts).await {
+                Ok(Some(result)) => {
+                    *self.node.obstacle.lock() = None;
+                    return result;
                 }
-                Origin::Bootstrap { members, .. } if attempts.is_multiple_of(CHECK_CREATOR_EVERY) => {
-                    self.check_creator(members).await.map(|()| false)
-                }
-                Origin::Bootstrap { .. } => Ok(false),
-                Origin::Join { seeds } => self.join(seeds).await.map(|()| true),
-            };
-            let pause = match outcome {
-                Ok(true) => return,
-                Ok(false) => RETRY_PAUSE,
+                Ok(None) => RETRY_PAUSE,
                 Err(problem) => {
                     problems.log(&problem);
-                    if problem.is_rejection() {
-                        REJECTED_PAUSE
-                    } else {
-                        RETRY_PAUSE
+                    *self.node.obstacle.lock() = problem.obstacle().map(str::to_owned);
+                    match problem {
+                        Problem::Rejected(_) => REJECTED_PAUSE,
+                        Problem::Waiting(_) | Problem::Undecided(_) => RETRY_PAUSE,
                     }
                 }
             };
-            tokio::select! {
-                () = self.node.stop.cancelled() => return,
-                () = tokio::time::sleep(pause) => {}
-            }
-            if self.is_done().await {
-                return;
-            }
+            tokio::time::sleep(pause).await;
         }
     }
 
-    /// A restored node is done when it has removed its restored state.
-    async fn is_done(&self) -> bool {
-        !self.node.is_restored && self.raft.is_initialized().await.unwrap_or(true)
+    /// One attempt of a node without a restored state. `None`: it is no member yet.
+    async fn become_member(&self, attempts: u32) -> Result<Option<()>, Problem> {
+        if self.raft.is_initialized().await.unwrap_or(true) {
+            return Ok(Some(()));
+        }
+        let members = match &self.node.options.origin {
+            Origin::Join { seeds } => return self.join(seeds).await.map(Some),
+            Origin::Bootstrap { members, .. } => members,
+        };
+        self.check_objections().await?;
+        if self.is_creator(members) {
+            return self.create_cluster(members).await.map(Some);
+        }
+        if attempts.is_multiple_of(CHECK_CREATOR_EVERY) {
+            self.check_creator(members).await?;
+        }
+        Ok(None)
+    }
+
+    /// Passes an objection on to the other nodes, and waits. Backups do not matter while one of
+    /// those has data: then this node is new in that cluster, or has lost its disk.
+    async fn check_objections(&self) -> Result<(), Problem> {
+        let Some(objection) = self.node.introductions.objection() else {
+            return Ok(());
+        };
+        let survey = self.survey(self.node.options.origin.addresses()).await;
+        if survey.peers().any(PeerInfo::has_data) {
+            return Ok(());
+        }
+        let others = survey.peers().filter_map(|peer| peer.objection.clone());
+        let objection = strongest(std::iter::once(objection).chain(others));
+        objection.map_or(Ok(()), |objection| Err(Problem::of(&objection, self.node.id())))
+    }
+
+    async fn greet(&self, address: &str) -> Result<PeerInfo, String> {
+        introduce(&self.peers, address, self.node.introductions.own()).await
+    }
+
+    /// The other nodes at these addresses, this node's callers, and all that they know.
+    async fn survey(&self, mut addresses: Vec<String>) -> Survey {
+        let introductions = &self.node.introductions;
+        addresses.extend(introductions.addresses());
+        let mut survey = Survey::of(&self.peers, addresses, &introductions.own()).await;
+        survey.nodes.retain(|(_, peer)| peer.incarnation != self.node.incarnation);
+        survey
     }
 
     /// The member with the lowest id creates the cluster.
@@ -113,7 +165,7 @@ impl Bootstrap {
         };
         let waiting =
             |problem| Problem::Waiting(format!("waiting for node {id} to create the cluster: {problem}"));
-        let creator = handshake(&self.peers, address).await.map_err(waiting)?;
+        let creator = self.greet(address).await.map_err(waiting)?;
         self.check_lists(members, *id, address, &creator)
     }
 
@@ -132,6 +184,14 @@ impl Bootstrap {
                 "{address} is listed as member {id}, but is node {}: correct cluster.members or that node's node.id",
                 peer.node_id
             )));
+        }
+        // A member of the peer's cluster is not one that a restored node still waits for.
+        let objection = peer.objection.as_ref().filter(|objection| match peer.has_data() {
+            true => objection.is_restoring && !peer.members.contains_key(&me),
+            false => true,
+        });
+        if let Some(objection) = objection {
+            return Err(Problem::of(objection, me));
         }
         // Nodes of Brama 0.1, and nodes that join, have no list.
         if peer.members.is_empty() {
@@ -158,22 +218,18 @@ impl Bootstrap {
         }
     }
 
-    /// Asks all members for their identities. `check`: whether a member can begin a new cluster.
-    async fn first_members(
-        &self,
-        members: &[(u64, String)],
-        check: impl Fn(u64, &PeerInfo) -> Result<(), Problem>,
-    ) -> Result<BTreeMap<u64, Member>, Problem> {
+    /// Asks all members for their identities, and checks that each can begin a new cluster.
+    async fn first_members(&self, members: &[(u64, String)]) -> Result<BTreeMap<u64, Member>, Problem> {
         let mut nodes = BTreeMap::new();
         for (id, address) in members {
             let (client_address, incarnation) = if *id == self.node.id() {
                 (self.node.options.client_address.clone(), self.node.incarnation)
             } else {
-                let peer = handshake(&self.peers, address)
+                let peer = self.greet(address)
                     .await
                     .map_err(|problem| Problem::Waiting(format!("waiting for member {id}: {problem}")))?;
                 self.check_lists(members, *id, address, &peer)?;
-                check(*id, &peer)?;
+                self.check_new(*id, &peer)?;
                 (peer.client_address, peer.incarnation)
             };
             let member = Member {
@@ -205,9 +261,10 @@ impl Bootstrap {
     }
 
     async fn create_cluster(&self, members: &[(u64, String)]) -> Result<(), Problem> {
-        let nodes = self
-            .first_members(members, |id, peer| self.check_new(id, peer))
-            .await?;
+        let nodes = self.first_members(members).await?;
+        if let Some(objection) = self.node.introductions.objection() {
+            return Err(Problem::of(&objection, self.node.id()));
+        }
         // The id is written first. If the process ends before the log begins, the next start uses
         // it again.
         let cluster = self.peers.cluster().unwrap_or_else(|| ClusterId(rand::random()));
@@ -240,11 +297,18 @@ impl Bootstrap {
     }
 
     async fn join_through(&self, seed: &str) -> Result<(), Problem> {
-        let peer = handshake(&self.peers, seed).await.map_err(Problem::Waiting)?;
-        let Some(cluster) = peer.cluster else {
-            let text = format!("{seed} belongs to no cluster yet");
-            return Err(Problem::Waiting(text));
+        let peer = self.greet(seed).await.map_err(Problem::Waiting)?;
+        let Some(cluster) = peer.cluster.filter(|_| peer.has_data()) else {
+            let own = self.node.introductions.objection();
+            return Err(match strongest(own.into_iter().chain(peer.objection)) {
+                Some(objection) => Problem::of(&objection, self.node.id()),
+                None => Problem::Waiting(format!("{seed} belongs to no cluster yet")),
+            });
         };
+        // The id is stored for good, and a cluster without a majority may be about to be replaced.
+        if peer.has_majority == Some(false) {
+            return Err(Problem::Waiting(format!("{seed} knows no leader")));
+        }
         self.adopt(cluster).await?;
         let member = Member {
             peer_address: seed.to_owned(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use brama_core::FeatureLevel;
+use brama_core::{ClusterTime, FeatureLevel};
 use brama_core::command::ClusterId;
 use brama_proto::internal as pb;
 use brama_proto::internal::peer_client::PeerClient;
@@ -31,9 +31,23 @@ pub(crate) struct PeerInfo {
     pub(crate) incarnations: Vec<Incarnation>,
     /// It creates a cluster from a restored state.
     pub(crate) is_restored: bool,
+    /// The members without a vote. Brama 0.7 sends neither these nor the following fields.
+    pub(crate) learners: Vec<u64>,
+    pub(crate) has_majority: Option<bool>,
+    /// Peer addresses that it knows apart from `members`.
+    pub(crate) known_addresses: Vec<String>,
+    /// Why no empty cluster may be created.
+    pub(crate) objection: Option<pb::Objection>,
+    /// Its wall clock.
+    pub(crate) wall_time: Option<ClusterTime>,
 }
 
 impl PeerInfo {
+    /// Whether it belongs to a cluster that was created.
+    pub(crate) fn has_data(&self) -> bool {
+        self.cluster.is_some() && !self.is_restored
+    }
+
     /// Whether this is `member` with this id.
     pub(crate) fn is(&self, id: u64, member: &Member) -> bool {
         self.node_id == id && self.incarnation == member.incarnation
@@ -45,16 +59,21 @@ impl PeerInfo {
 /// # Errors
 /// Why no response arrived.
 pub(crate) async fn handshake(peers: &Peers, address: &str) -> Result<PeerInfo, String> {
+    introduce(peers, address, pb::HelloRequest::default()).await
+}
+
+/// As [`handshake`], for a node that looks for its cluster: see [`super::introductions`].
+pub(crate) async fn introduce(peers: &Peers, address: &str, hello: pb::HelloRequest) -> Result<PeerInfo, String> {
     let mut client = peers
         .unverified_client(address)
         .map_err(|error| format!("{address} is no valid address: {error}"))?;
-    request_info(&mut client)
+    request_info(&mut client, hello)
         .await
         .map_err(|error| format!("{address} does not respond: {error}"))
 }
 
-async fn request_info(client: &mut PeerClient<Channel>) -> Result<PeerInfo, String> {
-    let response = tokio::time::timeout(TIMEOUT, client.hello(pb::HelloRequest {}))
+async fn request_info(client: &mut PeerClient<Channel>, hello: pb::HelloRequest) -> Result<PeerInfo, String> {
+    let response = tokio::time::timeout(TIMEOUT, client.hello(hello))
         .await
         .map_err(|_| format!("no response within {TIMEOUT:?}"))?
         .map_err(|status| match brama_proto::transport::needs_encryption(&status) {
@@ -74,6 +93,13 @@ async fn request_info(client: &mut PeerClient<Channel>) -> Result<PeerInfo, Stri
         newest_feature_level: FeatureLevel::from_number(response.newest_feature_level),
         process_id: id(&response.process_id).ok(),
         is_restored: response.is_restored,
+        learners: (response.members.iter())
+            .filter_map(|member| member.is_learner.then_some(member.node_id))
+            .collect(),
+        has_majority: response.has_majority,
+        known_addresses: response.known_addresses,
+        objection: response.objection,
+        wall_time: response.wall_time_us.map(ClusterTime::from_micros),
         incarnations: response
             .members
             .iter()

@@ -7,11 +7,20 @@ use futures::future::join_all;
 use tokio::net::TcpStream;
 
 use super::handshake::handshake;
+use super::survey::Survey;
 use crate::environment::Environment;
 use crate::network::peers::Peers;
 use crate::storage::data_dir::StoppedNode;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// If a majority of a cluster runs at these peer addresses, or at those that their nodes know: that
+/// fact, and what to do with the node `node_id` instead of a restore.
+pub async fn serving_majority(node_id: u64, addresses: Vec<String>, environment: Arc<dyn Environment>) -> Option<String> {
+    let peers = Peers::new(node_id, None, environment);
+    let survey = Survey::of(&peers, addresses, &Default::default()).await;
+    survey.serving_majority(node_id)
+}
 
 /// The ids and peer addresses of the members of this node's cluster that may be running.
 ///

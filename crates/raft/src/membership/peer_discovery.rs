@@ -8,6 +8,7 @@
 //!   leader, which can write the new addresses (`brama cluster add-learner`). Members are
 //!   identified by their incarnation, so another node at the address is never mistaken for one.
 //! - **Another node** at a member's address is logged.
+//! - **Another cluster** that serves at these addresses has probably replaced that of this node.
 //! - **A second process with this node's data.** If another process responds at this node's address
 //!   with the same incarnation, one of the two uses a copy of the data directory. Both could vote,
 //!   so the one that other nodes do not reach ends.
@@ -25,6 +26,7 @@ use tokio::time::Instant;
 use brama_proto::internal as pb;
 
 use super::handshake::{PeerInfo, handshake};
+use crate::consensus::quorum::Quorum;
 use crate::context::NodeContext;
 use crate::network::peer_log::Subject;
 use crate::network::peers::Peers;
@@ -42,6 +44,7 @@ pub(crate) struct PeerDiscovery {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) raft: RaftHandle,
     pub(crate) peers: Peers,
+    pub(crate) quorum: Quorum,
 }
 
 impl PeerDiscovery {
@@ -73,6 +76,9 @@ impl PeerDiscovery {
     /// Returns false if a member is missing that may be at another address.
     async fn check_all(&self, membership: &StoredMembership) -> bool {
         let members = membership.membership().nodes();
+        if self.quorum.has_it() && self.peers.log.clear(self.node.id(), Subject::OldData) {
+            *self.node.obstacle.lock() = None;
+        }
         let checks = members.map(|(id, member)| async move {
             if *id == self.node.id() {
                 self.check_self(member).await;
@@ -115,7 +121,9 @@ impl PeerDiscovery {
                 return true;
             }
         }
-        if let Ok(other) = response {
+        if let Ok(other) = response
+            && !self.is_replaced_by(&other)
+        {
             let cluster = other
                 .cluster
                 .map_or_else(|| "no cluster".to_owned(), |cluster| format!("cluster {cluster}"));
@@ -128,6 +136,27 @@ impl PeerDiscovery {
             }
         }
         !may_have_moved
+    }
+
+    /// Whether this node has no majority, and `other` serves in another cluster. Advises once then.
+    fn is_replaced_by(&self, other: &PeerInfo) -> bool {
+        let (Some(old), Some(new)) = (self.peers.cluster(), other.cluster) else {
+            return false;
+        };
+        if old == new || self.quorum.has_it() || !other.has_majority.unwrap_or(other.has_data()) {
+            return false;
+        }
+        let me = self.node.id();
+        if self.peers.log.is_new(me, Subject::OldData, &new.to_string()) {
+            let advice = format!(
+                "this node has the data of cluster {old}, but cluster {new} serves at the addresses of its members. If `brama audit` \
+                 there shows a restore or a recovery, this node is left over: stop it, set its data directory aside, and add it to \
+                 that cluster under a new id (docs/replace-node.md)"
+            );
+            tracing::error!("{advice}");
+            *self.node.obstacle.lock() = Some(advice);
+        }
+        true
     }
 
     /// Addresses in this node's configuration where the member may be.
@@ -194,12 +223,13 @@ fn newest_membership(raft: &RaftHandle) -> StoredMembership {
 /// The members of this node's cluster, or those in its configuration if it belongs to none. Also
 /// returns whether it belongs to one.
 pub(crate) fn listed_members(node: &NodeContext, raft: &RaftHandle) -> (Vec<pb::ListedMember>, bool) {
+    let membership = newest_membership(raft);
     let member = |node_id, peer_address: &String, incarnation: &[u8]| pb::ListedMember {
         node_id,
         peer_address: peer_address.clone(),
         incarnation: incarnation.to_vec().into(),
+        is_learner: membership.membership().learner_ids().any(|id| id == node_id),
     };
-    let membership = newest_membership(raft);
     let members = membership.membership().nodes();
     let members: Vec<_> = members
         .map(|(id, of)| member(*id, &of.peer_address, &of.incarnation.0.to_be_bytes()))

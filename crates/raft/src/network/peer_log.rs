@@ -17,6 +17,8 @@ pub(crate) enum Subject {
     OtherNode,
     /// It sends requests, and belongs to another cluster.
     OtherCluster,
+    /// It has the data of a cluster that a restore has replaced.
+    OldData,
     /// Its certificate belongs to somebody else.
     OtherCertificate,
     /// It lost log entries that it had acknowledged.
@@ -33,7 +35,7 @@ pub(crate) struct PeerLog {
 
 impl PeerLog {
     /// Logs when a node becomes unreachable, and when it is reachable again. `error` is the result
-    /// of the newest attempt to send it log entries.
+    /// of the newest attempt to send it log entries, or to get its vote.
     pub(crate) fn reachability(&self, id: u64, member: &Member, error: Option<&impl Display>) {
         let mut unreachable = self.unreachable.lock();
         match error {
@@ -42,7 +44,7 @@ impl PeerLog {
                     node = id,
                     address = member.peer_address,
                     %error,
-                    "cannot reach a node; retrying every 100 ms"
+                    "cannot reach a node; retrying"
                 );
             }
             None if unreachable.remove(&id) => {

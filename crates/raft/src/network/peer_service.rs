@@ -27,6 +27,7 @@ use crate::consistency::checker::ConsistencyChecker;
 use crate::consistency::log_loss::LogLossDetector;
 use crate::context::NodeContext;
 use crate::membership::peer_discovery::listed_members;
+use crate::options::Origin;
 use crate::status::DiskState;
 use crate::storage::formats;
 use crate::storage::log_store::LogHandle;
@@ -92,6 +93,11 @@ impl Peer for PeerService {
         let node = &self.node;
         let cluster = self.verifier.peers.cluster();
         let (members, has_cluster) = listed_members(node, &self.raft);
+        node.introductions.note(request.into_inner());
+        let mut known_addresses = node.introductions.addresses();
+        if let (Origin::Join { seeds }, false) = (&node.options.origin, has_cluster) {
+            known_addresses.extend_from_slice(seeds);
+        }
         Ok(Response::new(pb::HelloResponse {
             node_id: node.id(),
             incarnation: node.incarnation.0.to_be_bytes().to_vec().into(),
@@ -104,6 +110,10 @@ impl Peer for PeerService {
             process_id: node.process_id.to_be_bytes().to_vec().into(),
             members,
             is_restored: node.is_restored && !has_cluster,
+            has_majority: Some(self.quorum.has_it()),
+            known_addresses,
+            objection: node.introductions.objection(),
+            wall_time_us: Some(self.clock.wall().as_micros()),
         }))
     }
 

@@ -268,8 +268,8 @@ impl NetVote<TypeConfig> for Connection {
         let mut client = self.client(ChannelKind::Heartbeat)?;
         let response = self
             .request(option.soft_ttl(), client.vote(self.vote_request_to_pb(&request)))
-            .await?;
-        vote_response_from_pb(response)
+            .await;
+        self.vote_result(response)
     }
 
     async fn pre_vote(
@@ -283,12 +283,18 @@ impl NetVote<TypeConfig> for Connection {
                 option.soft_ttl(),
                 client.pre_vote(self.vote_request_to_pb(&request)),
             )
-            .await?;
-        vote_response_from_pb(response)
+            .await;
+        self.vote_result(response)
     }
 }
 
 impl Connection {
+    /// Logs the first of several failures. openraft would log each one.
+    fn vote_result(&self, response: Result<pb::VoteResponse, RpcError>) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.peers.log.reachability(self.id, &self.member, response.as_ref().err());
+        vote_response_from_pb(response?)
+    }
+
     fn vote_request_to_pb(&self, request: &VoteRequest<TypeConfig>) -> pb::VoteRequest {
         pb::VoteRequest {
             vote: Some(vote_to_pb(&request.vote)),

@@ -296,6 +296,8 @@ impl Parts {
             peers: self.peers.clone(),
             data_dir: self.data_dir.clone(),
             state: self.state.clone(),
+            clock: self.clock.clone(),
+            admin: self.admin.clone(),
         };
         self.node
             .tasks
@@ -314,6 +316,7 @@ impl Parts {
             node: self.node.clone(),
             raft: self.raft.clone(),
             peers: self.peers.clone(),
+            quorum: self.quorum.clone(),
         };
         self.spawn("peer discovery", discovery.run());
         let disk_monitor = DiskMonitor {

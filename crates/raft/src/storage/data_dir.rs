@@ -8,6 +8,7 @@
 //! <dir>/snapshots/      see `state_store`
 //! <dir>/clock.json      difference between cluster time and the wall clock: see `cluster_clock`
 //! <dir>/restored.state  the state with which this node creates its cluster: see `restored`
+//! <dir>/restored.json   where that state is from
 //! <dir>/out-of-service.txt   exists if the data must not be used again: see `quarantine`
 //! ```
 //! A node must remember its votes and acknowledgements. So an incomplete directory is never treated
@@ -19,6 +20,7 @@
 //! be interrupted anywhere, and the next one continues it.
 
 mod clock_file;
+mod discard;
 mod durable_dir;
 mod handle;
 mod out_of_service;
@@ -36,7 +38,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use brama_core::command::ClusterId;
 
 pub(crate) use self::handle::{DataDirHandle, WriteError};
-pub use self::restored::NewDataDir;
+pub use self::discard::{discard, has_cluster, is_data_dir};
+pub use self::restored::{NewDataDir, OldMember, RestorePlan};
 pub use self::stopped::StoppedNode;
 use crate::storage::log_store::{self, LogIdentity, errors::LogError};
 use crate::types::Incarnation;

@@ -154,6 +154,7 @@ impl Simulation {
                 snapshot_every,
                 keep_entries,
                 compare_interval: Duration::from_millis(compare_ms),
+                found_backups: None,
                 min_free_bytes: 0,
                 newest_feature_level: FeatureLevel::NEWEST,
             };

@@ -1,10 +1,11 @@
 //! The command `backup`.
 
-use std::io::{IsTerminal as _, Write};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use brama_node::backup::Draft;
+use brama_node::backup::{Backup, Draft, Origin};
 use brama_proto::rpc::Idempotency;
 use brama_proto::v1;
 use brama_proto::v1::backups_client::BackupsClient;
@@ -12,15 +13,17 @@ use clap::Args;
 use tonic::{Code, Status};
 
 use super::inspect::Summary;
-use super::{failed, progress_bar};
+use super::source::{Choice, is_standard_input, warn_without_majority};
+use super::{failed, progress_bar, time_text};
 use crate::client::args::{ConsistencyArg, parse_consistency};
 use crate::client::connection::Connection;
 use crate::client::errors;
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::serve::Signals;
 
 /// How long a busy node may take for the next part of a backup.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
+const PIECE_BYTES: u64 = 256 * 1024;
 
 /// `brama backup ..`
 #[derive(Args, Debug)]
@@ -33,29 +36,91 @@ pub(crate) struct Create {
     /// linearizable (the default), local (works without a majority), or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
     consistency: Option<ConsistencyArg>,
+    /// Copy and verify this backup instead of asking a node: a file, the newest sound one in a
+    /// folder, or - for standard input
+    #[arg(long, value_name = "FILE|DIR", conflicts_with_all = ["history", "consistency"])]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    choice: Choice,
     #[command(flatten)]
     connection: Connection,
 }
 
 pub(crate) async fn create(args: Create) -> CommandResult {
+    let from = args.from.as_deref().map(|from| args.choice.resolve(from)).transpose()?;
+    if from.is_none() && args.choice.is_set() {
+        return Err(CommandError::usage("--cluster-id chooses among the backups in a folder: give one with --from"));
+    }
     if args.file == Path::new("-") {
-        let mut out = std::io::stdout();
+        let mut out = io::stdout();
         if out.is_terminal() {
             return Err(CommandError::usage(
                 "a backup is not text: give a file, or redirect the output",
             ));
         }
-        return download(&args, &mut out).await;
+        return match from {
+            Some(from) => copy_out(&from, &mut out),
+            None => download(&args, &mut out).await,
+        };
     }
     // After a signal, the draft is dropped, which deletes it.
     let mut signals = Signals::new()?;
     let mut draft = Draft::beside(&args.file).map_err(failed)?;
+    let fill = async {
+        match from {
+            Some(from) => copy_in(&from, &args.file, &mut draft).await,
+            None => download(&args, &mut draft).await,
+        }
+    };
     tokio::select! {
-        done = download(&args, &mut draft) => done?,
+        done = fill => done?,
         _ = signals.next() => return Err(CommandError::new(ExitCode::General, "interrupted: no backup was written")),
     }
-    let backup = draft.publish().map_err(failed)?;
+    let unchanged = format!("{} is as it was", args.file.display());
+    let backup = draft.publish().map_err(|error| failed(error).with_hint(unchanged))?;
+    if args.from.is_some() {
+        warn_without_majority(&backup.origin);
+    }
     Summary::of_backup(&args.file, &backup).print(args.connection.json)
+}
+
+/// Verifies a file, and writes it to standard output.
+fn copy_out(from: &Path, out: &mut impl Write) -> CommandResult {
+    if is_standard_input(from) {
+        return Err(CommandError::usage("give a file to write, or a file or folder to read"));
+    }
+    let backup = Backup::read(from, &mut progress_bar("verifying")).map_err(failed)?;
+    eprint_line(&format!("note: copying {}, with the state of {}", from.display(), time_text(backup.time())));
+    let copied = File::open(from).and_then(|mut file| io::copy(&mut file, out)).and_then(|_| out.flush());
+    copied.map_err(cannot("copy", from))
+}
+
+/// Reads on another thread, so that a signal is noticed while a pipe is silent.
+async fn copy_in(from: &Path, to: &Path, out: &mut impl Write) -> CommandResult {
+    let mut input: Box<dyn Read + Send> = match is_standard_input(from) {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(from).map_err(cannot("open", from))?),
+    };
+    let (send, mut pieces) = tokio::sync::mpsc::channel(1);
+    // Not joined: it can wait for the pipe for ever, and ends with the process.
+    let reading = std::thread::Builder::new().spawn(move || {
+        loop {
+            let mut piece = Vec::new();
+            let read = input.by_ref().take(PIECE_BYTES).read_to_end(&mut piece);
+            if matches!(read, Ok(0)) || send.blocking_send(read.map(|_| piece)).is_err() {
+                return;
+            }
+        }
+    });
+    reading.map_err(cannot("read", from))?;
+    while let Some(piece) = pieces.recv().await {
+        out.write_all(&piece.map_err(cannot("read", from))?).map_err(cannot("write", to))?;
+    }
+    Ok(())
+}
+
+fn cannot(action: &'static str, path: &Path) -> impl Fn(io::Error) -> CommandError {
+    move |error| CommandError::new(ExitCode::General, format!("cannot {action} {}: {error}", path.display()))
 }
 
 async fn download(args: &Create, out: &mut impl Write) -> CommandResult {
@@ -71,15 +136,14 @@ async fn download(args: &Create, out: &mut impl Write) -> CommandResult {
     };
     let (first, mut stream) = args.connection.open_stream(false, open).await?;
     let mut progress = progress_bar("backing up");
-    let unwritten = |error| {
-        CommandError::new(
-            ExitCode::General,
-            format!("cannot write {}: {error}", args.file.display()),
-        )
-    };
+    let unwritten = cannot("write", &args.file);
+    // A node sends the origin first, and by itself.
+    if let Ok(origin) = Origin::read(&first.data[..], &args.file) {
+        warn_without_majority(&origin);
+    }
     let mut next = Some(first);
     while let Some(chunk) = next {
-        out.write_all(&chunk.data).map_err(unwritten)?;
+        out.write_all(&chunk.data).map_err(&unwritten)?;
         progress(chunk.progress);
         let received = tokio::time::timeout(CHUNK_TIMEOUT, stream.message()).await;
         let received = received.unwrap_or_else(|_| Err(Status::unavailable("the node has stopped sending")));

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use brama_core::query::ListQuery;
 use brama_core::snapshot::Frozen;
 use brama_core::{ClusterTime, Machine};
-use brama_node::backup::{Backup, StoppedNode};
+use brama_node::backup::{Backup, StoppedNode, is_data_dir};
 use brama_proto::{convert, v1};
 use clap::Args;
 use serde_json::{Map, Value, json};
 
-use super::{failed, progress_bar, time_text};
+use super::source::{check_input, is_standard_input, warn_without_majority};
+use super::{failed, listing, progress_bar, time_text};
 use crate::client::output::{CircuitTable, print_field, print_policy};
 use crate::client::{json, profiles, tokens};
 use crate::exit::{CommandError, CommandResult};
@@ -22,7 +23,8 @@ const PAGE_CIRCUITS: usize = 1000;
 /// `brama inspect ..`
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
-    /// A backup, or the data directory of a stopped node; nothing in it is changed
+    /// A backup (- is standard input), a folder of backups, or the data directory of a stopped
+    /// node; nothing in it is changed
     #[arg(value_name = "FILE|DATA_DIR")]
     path: PathBuf,
     /// Verify everything, but print only the summary
@@ -46,7 +48,12 @@ impl Summary {
             ("node_id", json!(origin.node_id)),
             ("version", json!(origin.version)),
         ];
-        fields.extend(of_state(&backup.state, ClusterTime::from_micros(origin.time_us)));
+        fields.extend(of_state(&backup.state, backup.time()));
+        fields.push(("had_majority", json!(origin.had_majority)));
+        if !origin.members.is_empty() {
+            let members = origin.members.iter().map(|member| format!("{}={}", member.id, member.peer_address));
+            fields.push(("members", json!(members.collect::<Vec<_>>().join(","))));
+        }
         fields.push((
             "history_minutes",
             json!(origin.with_history.then_some(backup.history_minutes)),
@@ -72,6 +79,20 @@ impl Summary {
         Self(fields)
     }
 
+    /// Of a new cluster without a source.
+    pub(super) fn empty() -> Self {
+        Self(Vec::new())
+    }
+
+    /// A value as text for a terminal. "-": it is missing.
+    pub(super) fn text(&self, name: &str) -> String {
+        match self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value) {
+            None | Some(Value::Null) => "-".to_owned(),
+            Some(Value::String(text)) => unicode::escape_text(text).into_owned(),
+            Some(value) => value.to_string(),
+        }
+    }
+
     /// Adds a value, or replaces it.
     pub(super) fn set(&mut self, name: &'static str, value: Value) {
         self.0.retain(|(known, _)| *known != name);
@@ -87,11 +108,7 @@ impl Summary {
                 .map(|(name, value)| ((*name).to_owned(), value.clone()));
             return Ok(writeln!(out, "{}", Value::from(fields.collect::<Map<_, _>>()))?);
         }
-        self.0.iter().try_for_each(|(name, value)| match value {
-            Value::Null => print_field(&mut out, name, "-"),
-            Value::String(text) => print_field(&mut out, name, &unicode::escape_text(text)),
-            value => print_field(&mut out, name, &value.to_string()),
-        })
+        self.0.iter().try_for_each(|(name, _)| print_field(&mut out, name, &self.text(name)))
     }
 }
 
@@ -124,11 +141,16 @@ pub(super) fn read_node(path: &Path) -> Result<StoppedNode, CommandError> {
 }
 
 pub(crate) fn inspect(args: &Inspect) -> CommandResult {
-    let (summary, state) = if args.path.is_dir() {
+    check_input(&args.path)?;
+    let (summary, state) = if args.path.is_dir() && !is_standard_input(&args.path) {
+        if !is_data_dir(&args.path) && listing::print(&args.path, args.json)? {
+            return Ok(());
+        }
         let node = read_node(&args.path)?;
         (Summary::of_node(&args.path, &node), node.state)
     } else {
         let backup = Backup::read(&args.path, &mut progress_bar("verifying")).map_err(failed)?;
+        warn_without_majority(&backup.origin);
         (Summary::of_backup(&args.path, &backup), backup.state)
     };
     summary.print(args.json)?;

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use brama_core::snapshot::Frozen;
 use brama_core::{ClusterTime, FeatureLevel};
 use brama_node::backup::{self, BackupError, NewCluster, StoppedNode};
-use brama_node::config::{Config, Loaded};
+use brama_node::config::{Config, Loaded, OriginConfig};
 use clap::Args;
 use serde_json::json;
 
 use super::inspect::{Summary, read_node};
+use super::source::{Choice, warn_without_majority};
 use super::{failed, progress_bar, settings, time_text};
 use crate::config::ConfigArgs;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
@@ -18,8 +19,17 @@ use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 /// `brama restore ..`
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
-    /// The backup
-    file: PathBuf,
+    /// The backup, a folder (its newest sound backup), or - for standard input
+    #[arg(required_unless_present = "empty")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    choice: Choice,
+    /// Restore nothing: begin an empty cluster, although its nodes find backups
+    #[arg(long, conflicts_with_all = ["file", "cluster_id"])]
+    empty: bool,
+    /// Prepare the data directory although a majority serves; the node waits until that has stopped
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -49,15 +59,61 @@ struct Target {
     node: ConfigArgs,
 }
 
-pub(crate) fn restore(args: Restore) -> CommandResult {
+pub(crate) async fn restore(args: Restore) -> CommandResult {
     let loaded = args.target.node.load()?;
+    if !args.force {
+        check_no_majority(&loaded.config).await?;
+    }
+    let Some(file) = &args.file else {
+        return begin_empty(&loaded.config, args.target.json);
+    };
+    let file = args.choice.resolve(file)?;
     let limits = settings::new_limits(&loaded);
     let (backup, cluster) =
-        backup::restore(&args.file, &loaded.config, limits, &mut progress_bar("restoring"))
-            .map_err(failed)?;
-    let summary = Summary::of_backup(&args.file, &backup);
-    let time = ClusterTime::from_micros(backup.origin.time_us);
-    explain(summary, &backup.state, time, &cluster, &loaded, args.target.json)
+        backup::restore(&file, &loaded.config, limits, &mut progress_bar("restoring")).map_err(failed)?;
+    let summary = Summary::of_backup(&file, &backup);
+    explain(summary, &backup.state, backup.time(), &cluster, &loaded, args.target.json)?;
+    warn_without_majority(&backup.origin);
+    Ok(())
+}
+
+async fn check_no_majority(config: &Config) -> CommandResult {
+    match backup::serving_majority(config).await {
+        Ok(None) => {}
+        Ok(Some(advice)) => return Err(CommandError::new(ExitCode::General, advice).with_hint("nothing was changed")),
+        // The certificates may be put in place later. The node checks again when it starts.
+        Err(error) => eprint_line(&format!("warning: cannot check whether the old cluster still serves: {error}")),
+    }
+    Ok(())
+}
+
+fn begin_empty(config: &Config, as_json: bool) -> CommandResult {
+    let cluster = backup::begin_empty(config).map_err(failed)?;
+    let mut summary = Summary::empty();
+    summary.set("new_cluster_id", json!(cluster.id.to_string()));
+    summary.print(as_json)?;
+    if !as_json {
+        print_next_step(config)?;
+    }
+    eprint_line(match config.security.as_ref().map(|security| security.first_token) {
+        None => "warning: the new cluster has no circuits and no webhooks",
+        Some(Some(_)) => "warning: the new cluster has no circuits and no webhooks, and the token `first` is valid again",
+        Some(None) => "warning: the new cluster has no circuits, webhooks or tokens: see \"Lost all tokens\" in docs/security.md",
+    });
+    Ok(())
+}
+
+fn print_next_step(config: &Config) -> CommandResult {
+    let (node, mut out) = (&config.node, std::io::stdout().lock());
+    writeln!(out, "\nNode {} creates the new cluster from {}.", node.id, node.data_dir.display())?;
+    let step = match config.cluster.origin {
+        OriginConfig::Members(_) => "Start it, and start all other nodes with empty data directories.",
+        OriginConfig::Join(_) => {
+            "Start it first: nodes whose cluster.members lacks it would create an empty cluster.\n\
+             Then start all other nodes with empty data directories."
+        }
+    };
+    Ok(writeln!(out, "{step}")?)
 }
 
 pub(crate) async fn recover(args: Recover) -> CommandResult {
@@ -127,19 +183,10 @@ fn explain(
     summary.set("history_minutes", json!(cluster.history_minutes));
     summary.set("new_cluster_id", json!(cluster.id.to_string()));
     summary.print(as_json)?;
-    let (machine, node) = (state.reader(), &loaded.config.node);
+    let machine = state.reader();
     if !as_json {
+        print_next_step(&loaded.config)?;
         let mut out = std::io::stdout().lock();
-        writeln!(
-            out,
-            "\nNode {} creates the new cluster from {}.",
-            node.id,
-            node.data_dir.display()
-        )?;
-        writeln!(
-            out,
-            "Start it, and start all other nodes of cluster.members with empty data directories."
-        )?;
         if machine.webhooks().iter().len() > 0 {
             writeln!(
                 out,

@@ -21,9 +21,14 @@ impl Backups for Api {
         request: Request<v1::BackupRequest>,
     ) -> Result<Response<Self::CreateStream>, Status> {
         let (request, deadline) = open(request)?;
+        let asked_at = tokio::time::Instant::now();
         self.ensure_consistency(request.consistency, Level::Linearizable(true), deadline)
             .await?;
-        let chunks = self.backups.begin(request.with_history)?;
+        let current_at = match request.consistency.and_then(|consistency| consistency.level) {
+            None | Some(Level::Linearizable(_)) => Some(asked_at),
+            Some(_) => self.backups.confirm().await,
+        };
+        let chunks = self.backups.begin(request.with_history, current_at)?;
         let caller = access::current().map(|caller| caller.to_string());
         tracing::info!(caller, with_history = request.with_history, "sending a backup");
         let stopping = self.end_streams.clone();

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use brama_proto::internal as pb;
+
 /// Least time between two log lines.
 const LOG_EVERY: Duration = Duration::from_secs(5);
 /// Least time until the same line is repeated.
@@ -16,11 +18,33 @@ pub(super) enum Problem {
     Waiting(String),
     /// An operator has to correct something.
     Rejected(String),
+    /// An operator has to choose between a backup and an empty cluster.
+    Undecided(String),
 }
 
 impl Problem {
+    /// What an objection means for the node `me`.
+    pub(super) fn of(objection: &pb::Objection, me: u64) -> Self {
+        let pb::Objection { node_id, advice, .. } = objection;
+        if objection.is_restoring {
+            Self::Waiting(format!("waiting for node {node_id} to create the cluster from its restored state"))
+        } else if *node_id == me {
+            Self::Undecided(advice.clone())
+        } else {
+            Self::Undecided(format!("node {node_id} reports: {advice}"))
+        }
+    }
+
     pub(super) fn is_rejection(&self) -> bool {
-        matches!(self, Self::Rejected(_))
+        self.obstacle().is_some()
+    }
+
+    /// The text, if the problem lasts until an operator acts.
+    pub(super) fn obstacle(&self) -> Option<&str> {
+        match self {
+            Self::Waiting(_) => None,
+            Self::Rejected(text) | Self::Undecided(text) => Some(text),
+        }
     }
 }
 
@@ -40,6 +64,7 @@ impl ProblemLog {
             Problem::Rejected(text) => {
                 tracing::error!("this node cannot become part of a cluster: {text}");
             }
+            Problem::Undecided(text) => tracing::error!("waiting for a decision: {text}"),
         }
         self.newest = Some((problem.clone(), Instant::now()));
     }
@@ -48,7 +73,7 @@ impl ProblemLog {
         self.newest.as_ref().is_none_or(|(logged, at)| {
             let pause = match (logged, problem) {
                 (logged, problem) if logged == problem => REPEAT_EVERY,
-                (Problem::Waiting(_), Problem::Rejected(_)) => Duration::ZERO,
+                (Problem::Waiting(_), Problem::Rejected(_) | Problem::Undecided(_)) => Duration::ZERO,
                 _ => LOG_EVERY,
             };
             at.elapsed() >= pause

@@ -8,20 +8,47 @@ use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use serde::{Deserialize, Serialize};
+
 use brama_core::ClusterTime;
 use brama_core::command::ClusterId;
 use brama_core::snapshot::Frozen;
 
 use super::{
-    DataDir, DataDirError, Identity, LOCK_FILE, complete, create, durable_dir, exists, failed, lock,
-    sync_folder, write_identity,
+    DataDir, DataDirError, Identity, LOCK_FILE, complete, create, discard, durable_dir, exists, failed, has_cluster, is_data_dir, lock, read_short,
+    sync_folder, write_identity, write_json,
 };
 
 const FILE: &str = "restored.state";
 const DRAFT: &str = "restored.state.new";
+const PLAN_FILE: &str = "restored.json";
 /// A new file system has it.
 const LOST_AND_FOUND: &str = "lost+found";
 const BUFFER_BYTES: usize = 1024 * 1024;
+
+/// A member of the cluster that a restored state is from. Backups store it as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldMember {
+    /// Its node id.
+    pub id: u64,
+    /// Its address for other nodes, `host:port`.
+    pub peer_address: String,
+    /// False for a learner.
+    pub is_voter: bool,
+}
+
+/// What a node needs to know about a restored state when it creates the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestorePlan {
+    /// The text of the event in the audit.
+    pub reason: String,
+    /// Up to when the state is complete, in microseconds since 1970. `None`: it is a new one.
+    pub lost_after_us: Option<u64>,
+    /// The number of its feature level.
+    pub feature_level: u32,
+    /// The members of its cluster. Empty if they are unknown.
+    pub members: Vec<OldMember>,
+}
 
 /// The data directory of the first node of a restored cluster. If it is dropped before
 /// [`NewDataDir::finish`], it is empty again. All methods block.
@@ -34,12 +61,19 @@ pub struct NewDataDir {
 }
 
 impl NewDataDir {
-    /// Creates the directory if necessary, and chooses a new cluster id.
+    /// Creates the directory if necessary, and chooses a new cluster id. The directory of a stopped
+    /// node that has never belonged to a cluster counts as empty.
     ///
     /// # Errors
     /// When the directory is not empty, or cannot be written.
     pub fn create(path: &Path, node_id: u64, cluster_name: &str) -> Result<Self, DataDirError> {
         durable_dir::create(path, sync_folder)?;
+        if is_data_dir(path) && !has_cluster(path) {
+            let _lock = lock(path)?;
+            if !has_cluster(path) {
+                discard::remove_content(path)?;
+            }
+        }
         // Before the lock, which is a file. After it, because another process may have been faster.
         check_empty(path)?;
         let lock = lock(path)?;
@@ -71,7 +105,8 @@ impl NewDataDir {
     ///
     /// # Errors
     /// When the state cannot be written.
-    pub fn finish(mut self, state: Frozen, now: ClusterTime) -> Result<(), DataDirError> {
+    pub fn finish(mut self, state: Frozen, plan: &RestorePlan, now: ClusterTime) -> Result<(), DataDirError> {
+        write_json(&self.path, PLAN_FILE, plan)?;
         let (state, draft) = (state.restored(self.cluster, now), self.path.join(DRAFT));
         let write = || {
             let mut out = BufWriter::with_capacity(BUFFER_BYTES, File::create(&draft)?);
@@ -114,10 +149,29 @@ impl DataDir {
         read(&self.path)
     }
 
+    /// Reads where that state is from. Blocks.
+    pub(crate) fn restore_plan(&self) -> Result<RestorePlan, DataDirError> {
+        let path = self.path.join(PLAN_FILE);
+        if let Some(json) = read_short(&path)? {
+            return serde_json::from_slice(&json).map_err(|error| failed("read", &path)(error.into()));
+        }
+        // Brama 0.7 has restored the state.
+        let state = self.restored_state()?.map(|state| state.reader());
+        Ok(RestorePlan {
+            reason: "restored from an earlier state".to_owned(),
+            lost_after_us: state.as_ref().map(|state| state.time().as_micros()),
+            feature_level: state.map_or(1, |state| state.feature_level().number()),
+            members: Vec::new(),
+        })
+    }
+
     /// Removes that state. Call when a snapshot has it. Blocks.
     pub(crate) fn remove_restored_state(&self) -> Result<(), DataDirError> {
         let path = self.path.join(FILE);
-        fs::remove_file(&path).map_err(failed("remove", &path))
+        fs::remove_file(&path).map_err(failed("remove", &path))?;
+        // Without the state, nothing reads the plan.
+        let _ = fs::remove_file(self.path.join(PLAN_FILE));
+        Ok(())
     }
 }
 

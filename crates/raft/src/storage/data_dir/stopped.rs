@@ -30,6 +30,8 @@ pub struct StoppedNode {
     pub cluster_id: ClusterId,
     /// The peer addresses of all members, by id.
     pub members: BTreeMap<u64, String>,
+    /// The ids of the members that have a vote.
+    pub voters: Vec<u64>,
     /// The snapshot, with all entries of the log applied.
     pub state: Frozen,
     /// The entries at the end of which the node does not know whether they were committed. A node
@@ -74,6 +76,7 @@ impl StoppedNode {
             members: members
                 .map(|(id, member)| (*id, member.peer_address.clone()))
                 .collect(),
+            voters: applied.membership.membership().voter_ids().collect(),
             state,
             unconfirmed_entries: applied
                 .last_applied

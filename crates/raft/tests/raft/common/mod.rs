@@ -150,6 +150,7 @@ impl Cluster {
             snapshot_every: self.snapshot_every,
             keep_entries: self.keep_entries,
             compare_interval: self.compare_interval,
+            found_backups: None,
             min_free_bytes: self.min_free_bytes[i],
             newest_feature_level: self.feature_levels[i],
         }

@@ -84,7 +84,7 @@ pub(super) async fn call_as_foreign_node(channel: Channel, rng: &mut StdRng) -> 
         1 => credentials(&[7; 16], 1, &[9; 16]),
         _ => {
             let mut client = PeerClient::new(channel.clone());
-            let pending = tokio::time::timeout(TIMEOUT, client.hello(HelloRequest {}));
+            let pending = tokio::time::timeout(TIMEOUT, client.hello(HelloRequest::default()));
             match pending.await {
                 Ok(Ok(hello)) => {
                     let hello = hello.into_inner();
