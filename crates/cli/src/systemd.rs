@@ -43,12 +43,18 @@ pub(crate) async fn report(node: &Node) -> Infallible {
             () = &mut ready => was_ready = true,
             () = tokio::time::sleep(interval) => {}
         }
-        let patience = if node.replica().reaches_majority() { WAIT_FOR_STATE } else { WAIT_FOR_MAJORITY };
+        let patience = if node.replica().reaches_majority() {
+            WAIT_FOR_STATE
+        } else {
+            WAIT_FOR_MAJORITY
+        };
         if (was_ready || began.elapsed() >= patience) && !std::mem::replace(&mut has_started, true) {
             message.push(NotifyState::Ready);
         }
         let status = match (was_ready, node.replica().has_quorum()) {
-            (_, false) if node.replica().obstacle().is_some() => "waiting for an operator: the log says what to do",
+            (_, false) if node.replica().obstacle().is_some() => {
+                "waiting for an operator: the log says what to do"
+            }
             (false, _) => "waiting for a majority of the cluster",
             (true, true) => "serving",
             (true, false) => "no majority, or behind: serving only local reads",

@@ -42,7 +42,12 @@ impl Frozen {
     /// The event reaches all nodes in their first snapshot, and no command computes it. So every
     /// feature level can have it. Levels without `ClusterChanged` get a plain `Configured`.
     #[must_use]
-    pub fn with_restore_event(mut self, reason: &str, lost_after: Option<ClusterTime>, start: ClusterTime) -> Self {
+    pub fn with_restore_event(
+        mut self,
+        reason: &str,
+        lost_after: Option<ClusterTime>,
+        start: ClusterTime,
+    ) -> Self {
         let state = &mut self.state;
         state.time = state.time.max(start);
         let lost_after = lost_after.map(|time| (LOST_AFTER_KEY, time.as_micros().to_string()));
@@ -50,7 +55,10 @@ impl Frozen {
             revision: state.events.revision() + 1,
             time: state.time,
             kind: EventKind::Configured,
-            subkind: state.feature_level.has_tokens().then_some(EventSubkind::ClusterChanged),
+            subkind: state
+                .feature_level
+                .has_tokens()
+                .then_some(EventSubkind::ClusterChanged),
             cause: Cause::Manual,
             reason: Some(reason.into()),
             metadata: lost_after.into_iter().collect::<Metadata>().into(),
@@ -112,7 +120,10 @@ mod tests {
             let [event] = &new.audited_after(old.revision(), 9)[..] else {
                 panic!("level {level} has not one event");
             };
-            assert_eq!((event.time, event.metadata.get(LOST_AFTER_KEY)), (at(9), Some("7")));
+            assert_eq!(
+                (event.time, event.metadata.get(LOST_AFTER_KEY)),
+                (at(9), Some("7"))
+            );
             assert!(event.subkind.is_none_or(|subkind| subkind.level() <= level));
         }
     }

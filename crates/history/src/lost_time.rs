@@ -51,7 +51,10 @@ impl LostTimes {
 
     /// Stores the lost time durably, if the event is that of a restore.
     pub(crate) fn note(&self, event: &v1::Event) -> Result<(), StoreError> {
-        let from = event.metadata.get(LOST_AFTER_KEY).filter(|_| event.name.is_none());
+        let from = event
+            .metadata
+            .get(LOST_AFTER_KEY)
+            .filter(|_| event.name.is_none());
         let Some(from) = from.and_then(|from| parse_time(from)) else {
             return Ok(());
         };

@@ -48,6 +48,8 @@ pub use stats::{NodeStats, SnapshotStats};
 #[doc(hidden)]
 pub use stats::{NodeStats as Figures, SnapshotStats as SnapshotFigures};
 pub use status::{Agreement, Applied, ClusterStatus, Compared, DiskState, Leadership, MemberStatus, Role};
-pub use storage::data_dir::{DataDirError, NewDataDir, OldMember, RestorePlan, StoppedNode, discard, has_cluster, is_data_dir};
+pub use storage::data_dir::{
+    DataDirError, NewDataDir, OldMember, RestorePlan, StoppedNode, discard, has_cluster, is_data_dir,
+};
 pub use storage::log_store::errors::LogError;
 pub use storage::state_store::SnapshotFileError;

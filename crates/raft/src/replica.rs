@@ -155,7 +155,8 @@ impl Replica {
 
     /// Whether this node has failed because it was removed from its cluster. No restart helps then.
     pub fn was_removed(&self) -> bool {
-        self.failure().is_some_and(|why| why.ends_with(crate::membership::REMOVED))
+        self.failure()
+            .is_some_and(|why| why.ends_with(crate::membership::REMOVED))
     }
 
     /// What keeps this node out of a cluster until an operator acts, and what to do. For people.

@@ -16,9 +16,9 @@ use brama_proto::convert;
 
 pub(crate) use self::create::{Create, create};
 pub(crate) use self::discard::{Discard, discard};
-pub(crate) use self::trial::{TryBackup, try_backup};
 pub(crate) use self::inspect::{Inspect, inspect};
 pub(crate) use self::restore::{Recover, Restore, recover, restore};
+pub(crate) use self::trial::{TryBackup, try_backup};
 use super::format;
 use crate::exit::{CommandError, ExitCode, with_causes};
 

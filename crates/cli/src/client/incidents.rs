@@ -65,7 +65,15 @@ pub(crate) async fn incidents(args: Incidents) -> CommandResult {
         return print_json_lines(&all.incidents);
     }
     if all.incidents.is_empty() {
-        return Ok(writeln!(std::io::stdout(), "no incidents in this period")?);
+        let extent = if all.gaps.is_empty() {
+            ""
+        } else {
+            ", as far as it is known"
+        };
+        return Ok(writeln!(
+            std::io::stdout(),
+            "no incidents in this period{extent}"
+        )?);
     }
     let now = format::cluster_time(all.header.as_ref());
     let header = ["STARTED (UTC)", "CIRCUIT", "LASTED", "FAILED", "REJECTED", "WHY"];

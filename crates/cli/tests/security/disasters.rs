@@ -19,8 +19,8 @@ fn wait_for_voters(site: &Site, ids: &[usize]) {
         let status = format!("brama cluster status --json --endpoints {}", site.address(*id));
         site.wait_for_log(&format!("node{id}"), "ready: the state is recovered");
         eventually(|| {
-            let status = site.sh(&status).json_lines();
-            let members = status[0]["members"].as_array()?.iter();
+            let status = site.try_sh(&status).json_lines();
+            let members = status.first()?["members"].as_array()?.iter();
             let voters = members.filter(|member| member["voter"] == true);
             let voters: Vec<_> = voters.map(|member| member["node_id"].clone()).collect();
             (voters == ids.iter().map(|id| Value::from(*id)).collect::<Vec<_>>()).then_some(())
@@ -34,7 +34,10 @@ fn replace_node_3(site: &mut Site) {
     site.until("brama cluster remove 3");
     assert_eq!(site.exit_code_of("node3"), Some(11));
     site.sh(&certificate);
-    site.write("node4.toml", &blocks::<1>("replace-node.md", "Add a node", "toml").concat());
+    site.write(
+        "node4.toml",
+        &blocks::<1>("replace-node.md", "Add a node", "toml").concat(),
+    );
     site.start(&[4]);
     site.until(&promote);
 }
@@ -44,18 +47,19 @@ fn a_cluster_with_a_replaced_node_is_restored_and_recovered_with_its_configurati
     const NODES: [usize; 3] = [1, 2, 4];
     let mut site = Site::started();
     replace_node_3(&mut site);
-    site.sh("brama register kept; brama backup the.backup --endpoints db4.internal:7401; brama register lost");
+    site.until("brama register kept --if-exists keep; brama backup the.backup --endpoints db4.internal:7401");
+    site.until("brama register lost --if-exists keep");
     kill(&mut site, &NODES);
     site.sh("rm -r data; brama restore - --config node1.toml < the.backup");
     site.serve(4);
     site.serve(1);
-    site.wait_for_log("node4", "waiting for node 1 to create the cluster");
+    site.wait_for_log("node1", "the restored cluster begins with");
     site.serve(2);
     wait_for_voters(&site, &NODES);
     site.says("brama status lost", 3, "lost");
 
     // The survivor has `cluster.join`, and no list names it.
-    site.sh("brama register recovered; brama list --endpoints db4.internal:7401");
+    site.until("brama register recovered --if-exists keep; brama list --endpoints db4.internal:7401");
     site.end("node4", "TERM");
     kill(&mut site, &[1, 2]);
     site.sh("mv data old; brama recover old/node4 --config node4.toml");
@@ -63,13 +67,22 @@ fn a_cluster_with_a_replaced_node_is_restored_and_recovered_with_its_configurati
     wait_for_voters(&site, &NODES);
     for id in NODES {
         let on_node = format!("export BRAMA_ENDPOINTS={}", site.address(id));
-        let audit = site.sh(&format!("{on_node}; brama status recovered; brama audit")).out;
-        assert!(audit.contains("restored from a backup") && audit.contains("recovered from node 4"), "{audit}");
+        let audit = site
+            .sh(&format!("{on_node}; brama status recovered; brama audit"))
+            .out;
+        assert!(
+            audit.contains("restored from a backup") && audit.contains("recovered from node 4"),
+            "{audit}"
+        );
         for command in ["history kept", "try-policy kept --max-attempts 1"] {
             let answer = site.sh(&format!("{on_node}; brama {command} --json")).json();
             assert_eq!(answer["gaps"].as_array().map(Vec::len), Some(2), "{answer}");
         }
-        site.says(&format!("{on_node}; brama incidents"), 0, "incidents may be missing");
+        site.says(
+            &format!("{on_node}; brama incidents"),
+            0,
+            "incidents may be missing",
+        );
     }
 }
 
@@ -107,18 +120,31 @@ fn a_restore_never_advises_to_wipe_a_majority() {
 fn a_backup_without_a_majority_has_the_time_of_its_state() {
     let mut site = Site::started();
     let local = "--consistency local --endpoints db3.internal:7401";
-    let current = site.sh(&format!("brama backup current.backup --json {local}")).json();
+    let current = site
+        .sh(&format!("brama backup current.backup --json {local}"))
+        .json();
     assert_eq!(current["had_majority"], true);
     kill(&mut site, &[1, 2]);
-    site.says(&format!("brama backup - {local} > cut.backup"), 0, "node 3 had no majority");
+    site.says(
+        &format!("brama backup - {local} > cut.backup"),
+        0,
+        "node 3 had no majority",
+    );
     site.end("node3", "TERM");
-    let [backup, directory] =
-        ["- < cut.backup", "data/node3"].map(|path| site.sh(&format!("brama inspect --summary --json {path}")).json());
+    let [backup, directory] = ["- < cut.backup", "data/node3"]
+        .map(|path| site.sh(&format!("brama inspect --summary --json {path}")).json());
     assert_eq!(backup["had_majority"], false);
     // The log can end with entries that were not committed.
-    assert!(backup["time"].as_str() <= directory["time"].as_str(), "{backup} {directory}");
+    assert!(
+        backup["time"].as_str() <= directory["time"].as_str(),
+        "{backup} {directory}"
+    );
     site.sh("mv data old");
-    site.says("brama restore cut.backup --config node3.toml", 0, "node 3 had no majority");
+    site.says(
+        "brama restore cut.backup --config node3.toml",
+        0,
+        "node 3 had no majority",
+    );
 }
 
 #[test]
@@ -128,8 +154,10 @@ fn empty_nodes_that_find_backups_wait_for_a_decision() {
     site.edit_config(3, |text| format!("{text}{BACKUP_SECTION}"));
     site.start(&[1, 2, 3]);
     site.wait_for_log("node3", "wrote a backup");
-    site.sh("brama register kept; brama backup backups/a; brama register damaged; brama backup backups/b
-        truncate -s -1 backups/b");
+    site.sh(
+        "brama register kept; brama backup backups/a; brama register damaged; brama backup backups/b
+        truncate -s -1 backups/b",
+    );
     let [restore, empty] = blocks("backup.md", "Empty nodes that find backups", "sh")
         .map(|command| command.replace("/var/backups/brama", "backups"));
     let lose_all_disks = |site: &mut Site| {
@@ -156,8 +184,13 @@ fn empty_nodes_that_find_backups_wait_for_a_decision() {
 
     lose_all_disks(&mut site);
     site.says(&restore, 1, "several clusters");
-    let first = listed.iter().find_map(|line| line["cluster_id"].as_str()).unwrap();
-    site.sh(&format!("brama backup - --from backups --cluster-id {first:.8} | cmp - backups/a"));
+    let first = listed
+        .iter()
+        .find_map(|line| line["cluster_id"].as_str())
+        .unwrap();
+    site.sh(&format!(
+        "brama backup - --from backups --cluster-id {first:.8} | cmp - backups/a"
+    ));
     site.says(&empty, 0, "the token `first` is valid again");
     site.serve(1);
     wait_for_voters(&site, &[1, 2, 3]);
@@ -181,11 +214,19 @@ fn a_tried_backup_touches_nothing_of_the_real_cluster() {
     let before = site.sh(&format!("mkdir tmp; {files}")).out;
 
     let [command] = blocks("backup.md", "Try a backup", "sh");
-    site.spawn("copy", &format!("env TMPDIR=tmp BRAMA_CONFIG=node1.toml {} --json", command.trim()));
+    site.spawn(
+        "copy",
+        &format!("env TMPDIR=tmp BRAMA_CONFIG=node1.toml {} --json", command.trim()),
+    );
     site.wait_for_log("copy", "}\n");
     let ready: Value = serde_json::from_str(&site.read("copy.log")).unwrap();
-    let on_copy = format!("unset BRAMA_CA BRAMA_TOKEN_FILE; export BRAMA_ENDPOINTS={}", ready["endpoint"]);
-    site.sh(&format!("{on_copy}; brama webhook resume pager; brama open kept; ! brama webhook test pager"));
+    let on_copy = format!(
+        "unset BRAMA_CA BRAMA_TOKEN_FILE; export BRAMA_ENDPOINTS={}",
+        ready["endpoint"]
+    );
+    site.sh(&format!(
+        "{on_copy}; brama webhook resume pager; brama open kept; ! brama webhook test pager"
+    ));
     site.until(&format!("{on_copy}; brama webhook list | grep failing"));
     site.says("brama list --timeout 1s", 6, "cannot reach any node");
     site.end("copy", "INT");
@@ -199,9 +240,15 @@ fn backups_pass_through_pipes_and_old_data_is_deleted() {
     site.start(&[1]);
     let [pipe] = blocks("backup.md", "Copy a backup", "sh");
     site.sh("brama register kept; mkdir backups; brama backup backups/first");
-    site.sh(&pipe.replace("ssh db1.internal ", "").replace("/var/backups/brama", "backups"));
+    site.sh(&pipe
+        .replace("ssh db1.internal ", "")
+        .replace("/var/backups/brama", "backups"));
     for broken in ["true", "head -c -1 backups/first", "echo error: no leader"] {
-        site.says(&format!("{broken} | brama backup brama.backup --from -"), 1, "is as it was");
+        site.says(
+            &format!("{broken} | brama backup brama.backup --from -"),
+            1,
+            "is as it was",
+        );
     }
     site.sh("brama inspect brama.backup | grep kept; test -z \"$(find . -name '*.partial')\"");
 

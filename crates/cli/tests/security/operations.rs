@@ -35,7 +35,16 @@ fn every_section_with_commands_has_a_test() {
     for (page, tested) in [
         ("operations.md", &[][..]),
         ("failures.md", &[]),
-        ("backup.md", &["Back up", "Copy a backup", "Try a backup", "Restore", "Empty nodes that find backups"]),
+        (
+            "backup.md",
+            &[
+                "Back up",
+                "Copy a backup",
+                "Try a backup",
+                "Restore",
+                "Empty nodes that find backups",
+            ],
+        ),
         ("lost-majority.md", &["Recover from one node"]),
         ("replace-node.md", &["Replace a node", "Add a node"]),
         ("upgrade.md", &["Steps"]),
@@ -111,7 +120,10 @@ fn a_backup_is_restored() {
     site.restart(1);
     site.wait_for_log("node1", "another node (node 3 of cluster");
     let log = site.read("node3.log");
-    assert!(log.matches("left over").count() == 1 && !log.contains("WARN openraft"), "{log}");
+    assert!(
+        log.matches("left over").count() == 1 && !log.contains("WARN openraft"),
+        "{log}"
+    );
     site.sh(
         "brama status pay --scope shop --endpoints db1.internal:7401; test ! -e data/node1/restored.state",
     );

@@ -118,7 +118,9 @@ impl Import {
                 .map_or(Ok(()), |copying| copying.add(records)),
             Part::Audit(day, events) => {
                 let events = events.iter().flat_map(|event| v1::Event::decode(&event[..]));
-                events.clone().try_for_each(|event| self.history.lost.note(&event))?;
+                events
+                    .clone()
+                    .try_for_each(|event| self.history.lost.note(&event))?;
                 self.history
                     .audit_files
                     .append_stored(Day::from_number(day), events)

@@ -124,7 +124,10 @@ impl Copying {
     /// If they cannot be written.
     pub fn add(&mut self, records: CircuitRecords) -> Result<(), StoreError> {
         if circuit_name(&records.key).is_none() {
-            let mut events = records.events.iter().flat_map(|(.., event)| v1::Event::decode(&event[..]));
+            let mut events = records
+                .events
+                .iter()
+                .flat_map(|(.., event)| v1::Event::decode(&event[..]));
             events.try_for_each(|event| self.lost.note(&event))?;
         }
         self.copy.add(records)

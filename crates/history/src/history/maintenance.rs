@@ -25,7 +25,8 @@ impl History {
         let keep_micros = u64::try_from(keep.as_micros()).unwrap_or(u64::MAX);
         let oldest = ClusterTime::from_micros(now.as_micros().saturating_sub(keep_micros));
         let oldest = Day::of(minute_of(oldest));
-        self.lost.forget_before(crate::time::start_of(oldest.first_minute()));
+        self.lost
+            .forget_before(crate::time::start_of(oldest.first_minute()));
         let allowed = *self.oldest_allowed.lock();
         self.rescue_remaining(oldest.max(allowed));
         if let Err(error) = self.audit_files.remove_before(oldest) {

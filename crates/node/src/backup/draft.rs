@@ -54,7 +54,10 @@ impl Draft {
         self.file.as_file().sync_all().map_err(&failed)?;
         let backup = Backup::read(self.file.path(), &mut |_| {}).map_err(|mut error| {
             // The draft is gone when somebody reads the message.
-            if let BackupError::NoBackup { path } | BackupError::Damaged { path, .. } | BackupError::Newer { path, .. } = &mut error {
+            if let BackupError::NoBackup { path }
+            | BackupError::Damaged { path, .. }
+            | BackupError::Newer { path, .. } = &mut error
+            {
                 *path = "(the new one)".into();
             }
             error

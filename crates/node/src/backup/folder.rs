@@ -40,7 +40,8 @@ pub fn backups_in(folder: &Path) -> Result<Vec<PathBuf>, BackupError> {
     for entry in fs::read_dir(folder).map_err(BackupError::io("list", folder))? {
         let path = entry.map_err(BackupError::io("list", folder))?.path();
         let has_suffix = |suffix: &str| path.as_os_str().as_bytes().ends_with(suffix.as_bytes());
-        if path.is_file() && !has_suffix(draft::SUFFIX) && (has_suffix(EXTENSION) || origin_of(&path).is_ok()) {
+        if path.is_file() && !has_suffix(draft::SUFFIX) && (has_suffix(EXTENSION) || origin_of(&path).is_ok())
+        {
             paths.push(path);
         }
     }
@@ -65,7 +66,11 @@ pub fn newest_sound(folder: &Path, cluster: Option<&str>) -> Result<Chosen, Back
     clusters.retain(|id, _| id.starts_with(cluster.unwrap_or_default()));
     if clusters.len() > 1 {
         let described = clusters.iter().map(|(id, backups)| {
-            let newest = backups.iter().map(|(rank, _)| rank.time).max().unwrap_or_default();
+            let newest = backups
+                .iter()
+                .map(|(rank, _)| rank.time)
+                .max()
+                .unwrap_or_default();
             format!("{id} up to {}", time_text(newest))
         });
         return Err(BackupError::SeveralClusters {
@@ -138,9 +143,9 @@ fn count_backups(folder: &Path, cluster_name: &str) -> usize {
     });
     let is_evidence = |path: &&PathBuf| match origin_of(path) {
         Ok(origin) => origin.cluster_name == cluster_name,
-        Err(BackupError::Io { .. } | BackupError::Newer { .. }) => {
-            path.file_name().is_some_and(|name| name.as_bytes().starts_with(b"brama-"))
-        }
+        Err(BackupError::Io { .. } | BackupError::Newer { .. }) => path
+            .file_name()
+            .is_some_and(|name| name.as_bytes().starts_with(b"brama-")),
         Err(_) => false,
     };
     paths.iter().filter(is_evidence).count()

@@ -24,6 +24,8 @@ pub use self::error::BackupError;
 pub(crate) use self::folder::found_without_data;
 pub use self::folder::{Chosen, backups_in, newest_sound};
 pub use self::format::{Backup, Origin, STANDARD_INPUT};
-pub use self::restore::{NewCluster, begin_empty, recover, restore, restore_copy, running_members, serving_majority};
+pub use self::restore::{
+    NewCluster, begin_empty, recover, restore, restore_copy, running_members, serving_majority,
+};
 pub(crate) use self::schedule::Schedule;
 pub(crate) use self::source::Source;

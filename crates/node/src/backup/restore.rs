@@ -6,9 +6,9 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use brama_core::command::{Bootstrap, ClusterId};
-use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine};
 use brama_core::limits::NewLimits;
 use brama_core::snapshot::Frozen;
+use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine};
 use brama_history::{History, Import};
 use brama_raft::{NewDataDir, OldMember, RestorePlan, StoppedNode, TimeSource as _};
 
@@ -44,7 +44,10 @@ pub fn restore(
 ) -> Result<(Backup, NewCluster), BackupError> {
     let mut target = Target::create(config)?;
     let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
-    let (state, members) = (backup.state.clone().with_limits(limits), backup.origin.members.clone());
+    let (state, members) = (
+        backup.state.clone().with_limits(limits),
+        backup.origin.members.clone(),
+    );
     let plan = plan("restored from a backup", &state, backup.time(), members);
     Ok((backup, target.finish(state, &plan)?))
 }
@@ -54,11 +57,20 @@ pub fn restore(
 ///
 /// # Errors
 /// See [`restore`].
-pub fn restore_copy(file: &Path, config: &Config, progress: &mut dyn FnMut(f64)) -> Result<Backup, BackupError> {
+pub fn restore_copy(
+    file: &Path,
+    config: &Config,
+    progress: &mut dyn FnMut(f64),
+) -> Result<Backup, BackupError> {
     let mut target = Target::create(config)?;
     let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
     let state = backup.state.clone().without_receivers();
-    let plan = plan("restored as a copy from a backup", &state, backup.time(), Vec::new());
+    let plan = plan(
+        "restored as a copy from a backup",
+        &state,
+        backup.time(),
+        Vec::new(),
+    );
     target.finish(state, &plan)?;
     Ok(backup)
 }
@@ -79,7 +91,9 @@ pub fn begin_empty(config: &Config) -> Result<NewCluster, BackupError> {
     };
     let mut machine = Machine::new();
     let mut answers = machine.apply(1, &batch).into_iter();
-    answers.try_for_each(|answer| answer.map(drop)).map_err(BackupError::FirstCommand)?;
+    answers
+        .try_for_each(|answer| answer.map(drop))
+        .map_err(BackupError::FirstCommand)?;
     let plan = RestorePlan {
         reason: "created empty with `brama restore --empty`".to_owned(),
         lost_after_us: None,
@@ -155,7 +169,12 @@ pub fn recover(
         is_voter: node.voters.contains(id),
     });
     let action = format!("recovered from node {}", node.node_id);
-    let plan = plan(&action, &node.state, node.state.reader().time(), members.collect());
+    let plan = plan(
+        &action,
+        &node.state,
+        node.state.reader().time(),
+        members.collect(),
+    );
     target.finish(node.state.clone().with_limits(limits), &plan)
 }
 

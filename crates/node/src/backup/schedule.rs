@@ -114,7 +114,9 @@ impl Schedule {
         let asked_at = Instant::now();
         replica.linearize(asked_at + LEADER_TIMEOUT).await?;
         let message = |status: tonic::Status| status.message().to_owned();
-        let mut chunks = source.begin(self.config.history, Some(asked_at)).map_err(message)?;
+        let mut chunks = source
+            .begin(self.config.history, Some(asked_at))
+            .map_err(message)?;
         let prepared = folder.clone();
         let (path, mut draft) = background::run(move || prepared.begin()).await??;
         while let Some(chunk) = chunks.next().await {

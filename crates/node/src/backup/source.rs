@@ -57,7 +57,8 @@ impl Source {
     /// Asks a majority whether the local state is current. Returns the moment at which it was.
     pub(crate) async fn confirm(&self) -> Option<Instant> {
         let asked_at = Instant::now();
-        let is_current = self.replica.reaches_majority() && self.replica.linearize(asked_at + CONFIRM_TIMEOUT).await.is_ok();
+        let is_current = self.replica.reaches_majority()
+            && self.replica.linearize(asked_at + CONFIRM_TIMEOUT).await.is_ok();
         is_current.then_some(asked_at)
     }
 

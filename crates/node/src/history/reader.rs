@@ -53,7 +53,9 @@ impl NodeHistory {
         let question = Question::Circuit(name.clone(), minute_of(from), minute_of(to));
         let is_enough = |stored: &StoredHistory| stored.position >= newest;
         let (mut stored, others) = self.ask(&question, is_enough, deadline).await?;
-        stored.lost.extend(others.into_iter().flat_map(|other| other.lost));
+        stored
+            .lost
+            .extend(others.into_iter().flat_map(|other| other.lost));
         let name = name.clone();
         self.blocking(deadline, move || {
             Timeline::new(&stored, &name, (from, to), newest)

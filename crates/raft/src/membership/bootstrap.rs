@@ -149,7 +149,9 @@ impl Bootstrap {
         let introductions = &self.node.introductions;
         addresses.extend(introductions.addresses());
         let mut survey = Survey::of(&self.peers, addresses, &introductions.own()).await;
-        survey.nodes.retain(|(_, peer)| peer.incarnation != self.node.incarnation);
+        survey
+            .nodes
+            .retain(|(_, peer)| peer.incarnation != self.node.incarnation);
         survey
     }
 
@@ -225,7 +227,8 @@ impl Bootstrap {
             let (client_address, incarnation) = if *id == self.node.id() {
                 (self.node.options.client_address.clone(), self.node.incarnation)
             } else {
-                let peer = self.greet(address)
+                let peer = self
+                    .greet(address)
                     .await
                     .map_err(|problem| Problem::Waiting(format!("waiting for member {id}: {problem}")))?;
                 self.check_lists(members, *id, address, &peer)?;

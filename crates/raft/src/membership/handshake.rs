@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use brama_core::{ClusterTime, FeatureLevel};
 use brama_core::command::ClusterId;
+use brama_core::{ClusterTime, FeatureLevel};
 use brama_proto::internal as pb;
 use brama_proto::internal::peer_client::PeerClient;
 use tonic::transport::Channel;
@@ -63,7 +63,11 @@ pub(crate) async fn handshake(peers: &Peers, address: &str) -> Result<PeerInfo, 
 }
 
 /// As [`handshake`], for a node that looks for its cluster: see [`super::introductions`].
-pub(crate) async fn introduce(peers: &Peers, address: &str, hello: pb::HelloRequest) -> Result<PeerInfo, String> {
+pub(crate) async fn introduce(
+    peers: &Peers,
+    address: &str,
+    hello: pb::HelloRequest,
+) -> Result<PeerInfo, String> {
     let mut client = peers
         .unverified_client(address)
         .map_err(|error| format!("{address} is no valid address: {error}"))?;

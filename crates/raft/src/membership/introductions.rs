@@ -56,9 +56,13 @@ impl Introductions {
 
     /// Remembers a caller, if it has introduced itself.
     pub(crate) fn note(&self, hello: pb::HelloRequest) {
-        let advice_bytes = hello.objection.as_ref().map_or(0, |objection| objection.advice.len());
+        let advice_bytes = hello
+            .objection
+            .as_ref()
+            .map_or(0, |objection| objection.advice.len());
         let is_own = hello.peer_address == self.own.lock().peer_address;
-        if is_own || hello.peer_address.is_empty() || hello.peer_address.len() + advice_bytes > MAX_TEXT_BYTES {
+        if is_own || hello.peer_address.is_empty() || hello.peer_address.len() + advice_bytes > MAX_TEXT_BYTES
+        {
             return;
         }
         let mut callers = self.callers.lock();
@@ -80,7 +84,10 @@ impl Introductions {
         let own = self.own().objection;
         let callers = self.callers.lock();
         let recent = callers.values().filter(|(at, _)| at.elapsed() < VALID_FOR);
-        strongest(own.into_iter().chain(recent.filter_map(|(_, objection)| objection.clone())))
+        strongest(
+            own.into_iter()
+                .chain(recent.filter_map(|(_, objection)| objection.clone())),
+        )
     }
 }
 

@@ -16,7 +16,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If a majority of a cluster runs at these peer addresses, or at those that their nodes know: that
 /// fact, and what to do with the node `node_id` instead of a restore.
-pub async fn serving_majority(node_id: u64, addresses: Vec<String>, environment: Arc<dyn Environment>) -> Option<String> {
+pub async fn serving_majority(
+    node_id: u64,
+    addresses: Vec<String>,
+    environment: Arc<dyn Environment>,
+) -> Option<String> {
     let peers = Peers::new(node_id, None, environment);
     let survey = Survey::of(&peers, addresses, &Default::default()).await;
     survey.serving_majority(node_id)

@@ -30,11 +30,17 @@ impl Survey {
             if addresses.is_empty() {
                 return survey;
             }
-            let requests = addresses.iter().map(|address| introduce(peers, address, hello.clone()));
+            let requests = addresses
+                .iter()
+                .map(|address| introduce(peers, address, hello.clone()));
             let responses = join_all(requests).await;
             for (address, response) in std::mem::take(&mut addresses).into_iter().zip(responses) {
                 match response {
-                    Ok(peer) if survey.nodes.iter().any(|(_, known)| known.incarnation == peer.incarnation) => {}
+                    Ok(peer)
+                        if survey
+                            .nodes
+                            .iter()
+                            .any(|(_, known)| known.incarnation == peer.incarnation) => {}
                     Ok(peer) => {
                         addresses.extend(peer.members.values().chain(&peer.known_addresses).cloned());
                         survey.nodes.push((address, peer));
@@ -54,7 +60,8 @@ impl Survey {
     pub(crate) fn serving_majority(&self, me: u64) -> Option<String> {
         self.peers().filter(|peer| peer.has_data()).find_map(|peer| {
             let cluster = peer.cluster?;
-            let running = self.peers().filter(|other| other.has_data() && other.cluster == peer.cluster);
+            // A node that was refused when it asked to join has the id, but knows no members.
+            let running = self.peers().filter(|other| other.cluster == peer.cluster && !other.members.is_empty());
             let running: BTreeSet<u64> = running.map(|other| other.node_id).collect();
             let voters = || peer.members.keys().filter(|id| !peer.learners.contains(id));
             let is_majority = 2 * voters().filter(|id| running.contains(id)).count() > voters().count();

@@ -290,8 +290,13 @@ impl NetVote<TypeConfig> for Connection {
 
 impl Connection {
     /// Logs the first of several failures. openraft would log each one.
-    fn vote_result(&self, response: Result<pb::VoteResponse, RpcError>) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.peers.log.reachability(self.id, &self.member, response.as_ref().err());
+    fn vote_result(
+        &self,
+        response: Result<pb::VoteResponse, RpcError>,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.peers
+            .log
+            .reachability(self.id, &self.member, response.as_ref().err());
         vote_response_from_pb(response?)
     }
 

@@ -37,8 +37,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use brama_core::command::ClusterId;
 
-pub(crate) use self::handle::{DataDirHandle, WriteError};
 pub use self::discard::{discard, has_cluster, is_data_dir};
+pub(crate) use self::handle::{DataDirHandle, WriteError};
 pub use self::restored::{NewDataDir, OldMember, RestorePlan};
 pub use self::stopped::StoppedNode;
 use crate::storage::log_store::{self, LogIdentity, errors::LogError};

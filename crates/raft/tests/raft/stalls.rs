@@ -174,7 +174,11 @@ async fn send_snapshot_to_node_3(cluster: &Cluster) {
 
     let address = format!("http://{}", status.members[2].peer_address);
     let mut client = PeerClient::new(Endpoint::from_shared(address).unwrap().connect_lazy());
-    let hello = client.hello(pb::HelloRequest::default()).await.unwrap().into_inner();
+    let hello = client
+        .hello(pb::HelloRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
     let mut request = tonic::Request::new(futures::stream::iter(chunks));
     for (key, value) in [
         ("brama-cluster", hex::encode(hello.cluster_id)),

@@ -47,9 +47,15 @@ pub(crate) struct Create {
 }
 
 pub(crate) async fn create(args: Create) -> CommandResult {
-    let from = args.from.as_deref().map(|from| args.choice.resolve(from)).transpose()?;
+    let from = args
+        .from
+        .as_deref()
+        .map(|from| args.choice.resolve(from))
+        .transpose()?;
     if from.is_none() && args.choice.is_set() {
-        return Err(CommandError::usage("--cluster-id chooses among the backups in a folder: give one with --from"));
+        return Err(CommandError::usage(
+            "--cluster-id chooses among the backups in a folder: give one with --from",
+        ));
     }
     if args.file == Path::new("-") {
         let mut out = io::stdout();
@@ -77,7 +83,9 @@ pub(crate) async fn create(args: Create) -> CommandResult {
         _ = signals.next() => return Err(CommandError::new(ExitCode::General, "interrupted: no backup was written")),
     }
     let unchanged = format!("{} is as it was", args.file.display());
-    let backup = draft.publish().map_err(|error| failed(error).with_hint(unchanged))?;
+    let backup = draft
+        .publish()
+        .map_err(|error| failed(error).with_hint(unchanged))?;
     if args.from.is_some() {
         warn_without_majority(&backup.origin);
     }
@@ -87,11 +95,19 @@ pub(crate) async fn create(args: Create) -> CommandResult {
 /// Verifies a file, and writes it to standard output.
 fn copy_out(from: &Path, out: &mut impl Write) -> CommandResult {
     if is_standard_input(from) {
-        return Err(CommandError::usage("give a file to write, or a file or folder to read"));
+        return Err(CommandError::usage(
+            "give a file to write, or a file or folder to read",
+        ));
     }
     let backup = Backup::read(from, &mut progress_bar("verifying")).map_err(failed)?;
-    eprint_line(&format!("note: copying {}, with the state of {}", from.display(), time_text(backup.time())));
-    let copied = File::open(from).and_then(|mut file| io::copy(&mut file, out)).and_then(|_| out.flush());
+    eprint_line(&format!(
+        "note: copying {}, with the state of {}",
+        from.display(),
+        time_text(backup.time())
+    ));
+    let copied = File::open(from)
+        .and_then(|mut file| io::copy(&mut file, out))
+        .and_then(|_| out.flush());
     copied.map_err(cannot("copy", from))
 }
 
@@ -114,13 +130,19 @@ async fn copy_in(from: &Path, to: &Path, out: &mut impl Write) -> CommandResult 
     });
     reading.map_err(cannot("read", from))?;
     while let Some(piece) = pieces.recv().await {
-        out.write_all(&piece.map_err(cannot("read", from))?).map_err(cannot("write", to))?;
+        out.write_all(&piece.map_err(cannot("read", from))?)
+            .map_err(cannot("write", to))?;
     }
     Ok(())
 }
 
 fn cannot(action: &'static str, path: &Path) -> impl Fn(io::Error) -> CommandError {
-    move |error| CommandError::new(ExitCode::General, format!("cannot {action} {}: {error}", path.display()))
+    move |error| {
+        CommandError::new(
+            ExitCode::General,
+            format!("cannot {action} {}: {error}", path.display()),
+        )
+    }
 }
 
 async fn download(args: &Create, out: &mut impl Write) -> CommandResult {

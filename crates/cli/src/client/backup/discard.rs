@@ -24,14 +24,19 @@ pub(crate) struct Discard {
 pub(crate) fn discard(args: &Discard) -> CommandResult {
     let path = args.path.display();
     if !backup::is_data_dir(&args.path) {
-        return Err(CommandError::usage(format!("{path} is not the data directory of a node")));
+        return Err(CommandError::usage(format!(
+            "{path} is not the data directory of a node"
+        )));
     }
     if !args.yes {
         let node = StoppedNode::read(&args.path);
-        let node = node.map_err(|error| failed(error).with_hint("--yes deletes the data of a stopped node, also if it is damaged"))?;
+        let node = node.map_err(|error| {
+            failed(error).with_hint("--yes deletes the data of a stopped node, also if it is damaged")
+        })?;
         Summary::of_node(&args.path, &node).print(false)?;
-        return Err(CommandError::usage("nothing was deleted")
-            .with_hint("add --yes if `brama cluster status` shows another cluster id, or does not list this node"));
+        return Err(CommandError::usage("nothing was deleted").with_hint(
+            "add --yes if `brama cluster status` shows another cluster id, or does not list this node",
+        ));
     }
     backup::discard(&args.path).map_err(failed)?;
     Ok(writeln!(std::io::stdout(), "deleted the data in {path}")?)

@@ -51,7 +51,10 @@ impl Summary {
         fields.extend(of_state(&backup.state, backup.time()));
         fields.push(("had_majority", json!(origin.had_majority)));
         if !origin.members.is_empty() {
-            let members = origin.members.iter().map(|member| format!("{}={}", member.id, member.peer_address));
+            let members = origin
+                .members
+                .iter()
+                .map(|member| format!("{}={}", member.id, member.peer_address));
             fields.push(("members", json!(members.collect::<Vec<_>>().join(","))));
         }
         fields.push((
@@ -86,7 +89,12 @@ impl Summary {
 
     /// A value as text for a terminal. "-": it is missing.
     pub(super) fn text(&self, name: &str) -> String {
-        match self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value) {
+        match self
+            .0
+            .iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, value)| value)
+        {
             None | Some(Value::Null) => "-".to_owned(),
             Some(Value::String(text)) => unicode::escape_text(text).into_owned(),
             Some(value) => value.to_string(),
@@ -108,7 +116,9 @@ impl Summary {
                 .map(|(name, value)| ((*name).to_owned(), value.clone()));
             return Ok(writeln!(out, "{}", Value::from(fields.collect::<Map<_, _>>()))?);
         }
-        self.0.iter().try_for_each(|(name, _)| print_field(&mut out, name, &self.text(name)))
+        self.0
+            .iter()
+            .try_for_each(|(name, _)| print_field(&mut out, name, &self.text(name)))
     }
 }
 

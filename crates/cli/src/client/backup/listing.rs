@@ -11,7 +11,15 @@ use crate::client::output::print_table;
 use crate::exit::{CommandError, eprint_line, with_causes};
 use crate::unicode;
 
-const HEADER: [&str; 7] = ["NAME", "CLUSTER", "TIME (UTC)", "REVISION", "CIRCUITS", "MAJORITY", "STATUS"];
+const HEADER: [&str; 7] = [
+    "NAME",
+    "CLUSTER",
+    "TIME (UTC)",
+    "REVISION",
+    "CIRCUITS",
+    "MAJORITY",
+    "STATUS",
+];
 
 /// Verifies and lists the content, the newest state last. Returns false if there is none.
 pub(super) fn print(folder: &Path, as_json: bool) -> Result<bool, CommandError> {
@@ -19,7 +27,9 @@ pub(super) fn print(folder: &Path, as_json: bool) -> Result<bool, CommandError> 
     let mut progress = progress_bar("verifying");
     let mut entries: Vec<(PathBuf, Summary)> = Vec::new();
     for (done, path) in files.iter().enumerate() {
-        let read = Backup::read(path, &mut |share| progress((done as f64 + share) / files.len() as f64));
+        let read = Backup::read(path, &mut |share| {
+            progress((done as f64 + share) / files.len() as f64)
+        });
         let read = read.map(|backup| Summary::of_backup(path, &backup));
         entries.push((path.clone(), with_problem("backup", path, read)));
     }
@@ -67,6 +77,11 @@ fn row(path: &Path, summary: &Summary) -> [String; 7] {
         summary.text("revision"),
         summary.text("circuits"),
         majority.to_owned(),
-        if summary.text("problem") == "-" { "sound" } else { "unusable" }.to_owned(),
+        if summary.text("problem") == "-" {
+            "sound"
+        } else {
+            "unusable"
+        }
+        .to_owned(),
     ]
 }

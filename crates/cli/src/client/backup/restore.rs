@@ -72,7 +72,14 @@ pub(crate) async fn restore(args: Restore) -> CommandResult {
     let (backup, cluster) =
         backup::restore(&file, &loaded.config, limits, &mut progress_bar("restoring")).map_err(failed)?;
     let summary = Summary::of_backup(&file, &backup);
-    explain(summary, &backup.state, backup.time(), &cluster, &loaded, args.target.json)?;
+    explain(
+        summary,
+        &backup.state,
+        backup.time(),
+        &cluster,
+        &loaded,
+        args.target.json,
+    )?;
     warn_without_majority(&backup.origin);
     Ok(())
 }
@@ -80,9 +87,13 @@ pub(crate) async fn restore(args: Restore) -> CommandResult {
 async fn check_no_majority(config: &Config) -> CommandResult {
     match backup::serving_majority(config).await {
         Ok(None) => {}
-        Ok(Some(advice)) => return Err(CommandError::new(ExitCode::General, advice).with_hint("nothing was changed")),
+        Ok(Some(advice)) => {
+            return Err(CommandError::new(ExitCode::General, advice).with_hint("nothing was changed"));
+        }
         // The certificates may be put in place later. The node checks again when it starts.
-        Err(error) => eprint_line(&format!("warning: cannot check whether the old cluster still serves: {error}")),
+        Err(error) => eprint_line(&format!(
+            "warning: cannot check whether the old cluster still serves: {error}"
+        )),
     }
     Ok(())
 }
@@ -95,17 +106,28 @@ fn begin_empty(config: &Config, as_json: bool) -> CommandResult {
     if !as_json {
         print_next_step(config)?;
     }
-    eprint_line(match config.security.as_ref().map(|security| security.first_token) {
-        None => "warning: the new cluster has no circuits and no webhooks",
-        Some(Some(_)) => "warning: the new cluster has no circuits and no webhooks, and the token `first` is valid again",
-        Some(None) => "warning: the new cluster has no circuits, webhooks or tokens: see \"Lost all tokens\" in docs/security.md",
-    });
+    eprint_line(
+        match config.security.as_ref().map(|security| security.first_token) {
+            None => "warning: the new cluster has no circuits and no webhooks",
+            Some(Some(_)) => {
+                "warning: the new cluster has no circuits and no webhooks, and the token `first` is valid again"
+            }
+            Some(None) => {
+                "warning: the new cluster has no circuits, webhooks or tokens: see \"Lost all tokens\" in docs/security.md"
+            }
+        },
+    );
     Ok(())
 }
 
 fn print_next_step(config: &Config) -> CommandResult {
     let (node, mut out) = (&config.node, std::io::stdout().lock());
-    writeln!(out, "\nNode {} creates the new cluster from {}.", node.id, node.data_dir.display())?;
+    writeln!(
+        out,
+        "\nNode {} creates the new cluster from {}.",
+        node.id,
+        node.data_dir.display()
+    )?;
     let step = match config.cluster.origin {
         OriginConfig::Members(_) => "Start it, and start all other nodes with empty data directories.",
         OriginConfig::Join(_) => {

@@ -28,13 +28,18 @@ impl Choice {
         check_input(path)?;
         if is_standard_input(path) || !path.is_dir() {
             return match self.cluster_id {
-                Some(_) => Err(CommandError::usage("--cluster-id chooses among the backups in a folder: give one")),
+                Some(_) => Err(CommandError::usage(
+                    "--cluster-id chooses among the backups in a folder: give one",
+                )),
                 None => Ok(path.to_owned()),
             };
         }
         if backup::is_data_dir(path) {
-            return Err(CommandError::usage(format!("{} is a data directory, not a folder of backups", path.display()))
-                .with_hint("`brama recover` creates a cluster from it"));
+            return Err(CommandError::usage(format!(
+                "{} is a data directory, not a folder of backups",
+                path.display()
+            ))
+            .with_hint("`brama recover` creates a cluster from it"));
         }
         let chosen = backup::newest_sound(path, self.cluster_id.as_deref()).map_err(failed)?;
         for error in &chosen.skipped {
@@ -51,7 +56,9 @@ pub(super) fn is_standard_input(path: &Path) -> bool {
 /// Refuses to wait for a backup from the keyboard.
 pub(super) fn check_input(path: &Path) -> Result<(), CommandError> {
     match is_standard_input(path) && std::io::stdin().is_terminal() {
-        true => Err(CommandError::usage("a backup is not text: give a file, or redirect the input")),
+        true => Err(CommandError::usage(
+            "a backup is not text: give a file, or redirect the input",
+        )),
         false => Ok(()),
     }
 }

@@ -43,14 +43,18 @@ pub(crate) struct TryBackup {
 /// Serves the copy until a signal, and deletes it then.
 pub(crate) async fn try_backup(args: TryBackup) -> CommandResult {
     let file = args.choice.resolve(&args.file)?;
-    let general = |action: &str, error| CommandError::new(ExitCode::General, format!("cannot {action}: {error}"));
+    let general =
+        |action: &str, error| CommandError::new(ExitCode::General, format!("cannot {action}: {error}"));
     let folder = tempfile::Builder::new()
         .prefix("brama-copy-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir()
         .map_err(|error| general("create a temporary directory", error))?;
     // The listeners keep the ports until the node starts.
-    let listen = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|port| Ok((port.local_addr()?.to_string(), port)));
+    let listen = || {
+        TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .and_then(|port| Ok((port.local_addr()?.to_string(), port)))
+    };
     let ports = listen().and_then(|client| Ok((client, listen()?)));
     let (client, peer) = ports.map_err(|error| general("find free ports", error))?;
     let config = copy_config(folder.path(), &client.0, &peer.0)?;
@@ -62,7 +66,9 @@ pub(crate) async fn try_backup(args: TryBackup) -> CommandResult {
     let summary = Summary::of_backup(&file, &backup);
     drop((backup, client, peer));
 
-    let node = Node::start_with(config, unicode::visible_form).await.map_err(failed)?;
+    let node = Node::start_with(config, unicode::visible_form)
+        .await
+        .map_err(failed)?;
     let serve = async {
         node.ready().await;
         print_ready(summary, &node.client_address().to_string(), args.json)?;

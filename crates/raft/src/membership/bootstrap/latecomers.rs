@@ -41,11 +41,17 @@ impl Bootstrap {
                 if let Some(other) = other.filter(|_| !members.contains(&id))
                     && self.peers.log.is_new(id, Subject::OldData, &other.to_string())
                 {
-                    tracing::warn!("node {id} is left out of the restored cluster: it has the data of cluster {other}");
+                    tracing::warn!(
+                        "node {id} is left out of the restored cluster: it has the data of cluster {other}"
+                    );
                 }
                 other.is_none()
             });
-            for (address, peer) in survey.nodes.iter().filter(|(_, peer)| !members.contains(&peer.node_id)) {
+            for (address, peer) in survey
+                .nodes
+                .iter()
+                .filter(|(_, peer)| !members.contains(&peer.node_id))
+            {
                 self.change(Kind::AddLearner, peer.node_id, address).await;
             }
             let candidates: Vec<_> = survey.peers().map(candidate).collect();
@@ -65,7 +71,11 @@ impl Bootstrap {
             peer_address: peer_address.to_owned(),
             ..Default::default()
         };
-        if let Err(error) = self.admin.change_until(change, Instant::now() + CHANGE_TIMEOUT).await {
+        if let Err(error) = self
+            .admin
+            .change_until(change, Instant::now() + CHANGE_TIMEOUT)
+            .await
+        {
             tracing::debug!(node = node_id, %error, "cannot add a node to the restored cluster yet");
         }
     }

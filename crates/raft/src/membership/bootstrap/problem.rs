@@ -27,7 +27,9 @@ impl Problem {
     pub(super) fn of(objection: &pb::Objection, me: u64) -> Self {
         let pb::Objection { node_id, advice, .. } = objection;
         if objection.is_restoring {
-            Self::Waiting(format!("waiting for node {node_id} to create the cluster from its restored state"))
+            Self::Waiting(format!(
+                "waiting for node {node_id} to create the cluster from its restored state"
+            ))
         } else if *node_id == me {
             Self::Undecided(advice.clone())
         } else {

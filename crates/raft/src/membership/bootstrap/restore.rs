@@ -19,8 +19,8 @@ use super::roster::{Attendance, Candidate, Roster};
 use crate::consensus::leader_setup::median;
 use crate::membership::handshake::PeerInfo;
 use crate::membership::survey::Survey;
-use crate::storage::data_dir::RestorePlan;
 use crate::options::Origin;
+use crate::storage::data_dir::RestorePlan;
 use crate::storage::state_store::{Snapshot, SnapshotFile, SnapshotHead};
 use crate::types::{Member, SnapshotMeta, StoredMembership, Vote, log_id_from_pair};
 
@@ -44,9 +44,16 @@ impl Bootstrap {
         };
         let plan = self.repeat(read_plan).await;
         let options = &self.node.options;
-        let roster = Roster::new(self.node.id(), &options.peer_address, &options.origin, plan.members.clone());
+        let roster = Roster::new(
+            self.node.id(),
+            &options.peer_address,
+            &options.origin,
+            plan.members.clone(),
+        );
         let majority_since = Mutex::default();
-        let roster = self.repeat(|_| self.try_to_restore(&plan, roster.clone(), &majority_since)).await;
+        let roster = self
+            .repeat(|_| self.try_to_restore(&plan, roster.clone(), &majority_since))
+            .await;
         self.admit_latecomers(&roster).await;
     }
 
@@ -63,6 +70,7 @@ impl Bootstrap {
             self.check_empty(&survey, plan)?;
             let candidates: Vec<_> = survey.peers().map(candidate).collect();
             roster.learn(&candidates);
+            roster.add_addresses(survey.peers().flat_map(|peer| peer.members.values()));
             let mut voters = roster.voters(BTreeSet::new(), &candidates, false);
             if roster.attendance(&voters) != Attendance::Complete {
                 voters = roster.voters(voters, &candidates, true);
@@ -76,7 +84,10 @@ impl Bootstrap {
                          ({silent}). If these nodes no longer exist, list the others in cluster.members of this node"
                     )));
                 }
-                tracing::warn!(?voters, "the restored cluster begins without some nodes, and adds them if they start: {silent}");
+                tracing::warn!(
+                    ?voters,
+                    "the restored cluster begins without some nodes, and adds them if they start: {silent}"
+                );
             }
             let snapshot = self.first_snapshot(plan.clone(), &survey, voters).await?;
             let vote = Vote::new_committed(FIRST_TERM, NO_LEADER);
@@ -103,14 +114,19 @@ impl Bootstrap {
             let start_empty = format!("stop node {id}, move its data directory away, and start it again");
             // A node of Brama 0.7 that wants to join takes the id of this node's cluster early.
             let problem = match peer.cluster.filter(|_| peer.cluster != self.peers.cluster()) {
-                Some(_) if peer.is_restored => format!("has a restored state, too. Restore only one node: {start_empty}"),
+                Some(_) if peer.is_restored => {
+                    format!("has a restored state, too. Restore only one node: {start_empty}")
+                }
                 Some(cluster) => format!(
                     "still has the data of cluster {cluster}, which can be newer than the restored state. If a majority of that \
                      cluster has its data, start those nodes, and replace this one. Otherwise see docs/lost-majority.md, or give \
                      that data up: {start_empty}"
                 ),
                 None if peer.newest_feature_level < level => {
-                    format!("cannot read feature level {level} of the restored state: start {} on it", level.release())
+                    format!(
+                        "cannot read feature level {level} of the restored state: start {} on it",
+                        level.release()
+                    )
                 }
                 None => continue,
             };
@@ -119,9 +135,18 @@ impl Bootstrap {
         Ok(())
     }
 
-    async fn first_snapshot(&self, plan: RestorePlan, survey: &Survey, voters: BTreeSet<u64>) -> Result<Snapshot, Problem> {
+    async fn first_snapshot(
+        &self,
+        plan: RestorePlan,
+        survey: &Survey,
+        voters: BTreeSet<u64>,
+    ) -> Result<Snapshot, Problem> {
         let mut nodes = BTreeMap::from([(self.node.id(), self.own_member())]);
-        for (address, peer) in survey.nodes.iter().filter(|(_, peer)| voters.contains(&peer.node_id)) {
+        for (address, peer) in survey
+            .nodes
+            .iter()
+            .filter(|(_, peer)| voters.contains(&peer.node_id))
+        {
             nodes.entry(peer.node_id).or_insert_with(|| Member {
                 peer_address: address.clone(),
                 client_address: peer.client_address.clone(),
@@ -163,7 +188,9 @@ impl Bootstrap {
             Origin::Join { .. } => None,
         };
         Member {
-            peer_address: listed.map_or(&options.peer_address, |(_, address)| address).clone(),
+            peer_address: listed
+                .map_or(&options.peer_address, |(_, address)| address)
+                .clone(),
             client_address: options.client_address.clone(),
             incarnation: self.node.incarnation,
         }

@@ -67,6 +67,12 @@ impl Roster {
         self.addresses.clone()
     }
 
+    /// Looks at these addresses, too. Nodes name those of their configuration only until they have
+    /// a cluster.
+    pub(super) fn add_addresses<'a>(&mut self, addresses: impl Iterator<Item = &'a String>) {
+        self.addresses.extend(addresses.cloned());
+    }
+
     /// Takes the list of another node, if this one has none.
     pub(super) fn learn(&mut self, candidates: &[Candidate]) {
         if self.listed.is_empty()
@@ -92,16 +98,26 @@ impl Roster {
     /// The voters: this node, those that have a vote already, and those with `cluster.members`.
     /// Nodes with `cluster.join` fill the places that are left: first the old voters, and with
     /// `stand_ins` then the nodes that were added later. Old learners stay learners.
-    pub(super) fn voters(&self, mut voters: BTreeSet<u64>, candidates: &[Candidate], stand_ins: bool) -> BTreeSet<u64> {
+    pub(super) fn voters(
+        &self,
+        mut voters: BTreeSet<u64>,
+        candidates: &[Candidate],
+        stand_ins: bool,
+    ) -> BTreeSet<u64> {
         voters.insert(self.me);
         let founders = candidates.iter().filter(|candidate| !candidate.listed.is_empty());
         voters.extend(founders.map(|candidate| candidate.id));
         let ids: BTreeSet<u64> = candidates.iter().map(|candidate| candidate.id).collect();
         let old_voters = self.old_voters();
-        let known = ids.iter().filter(|id| old_voters.contains(id) || self.listed.contains(id));
+        let known = ids
+            .iter()
+            .filter(|id| old_voters.contains(id) || self.listed.contains(id));
         let added = (ids.iter()).filter(|id| stand_ins && self.old.iter().all(|member| member.id != **id));
         // A learner that has restored the state takes nobody's place.
-        let was_learner = self.old.iter().any(|member| member.id == self.me && !member.is_voter);
+        let was_learner = self
+            .old
+            .iter()
+            .any(|member| member.id == self.me && !member.is_voter);
         let places = self.size() + usize::from(was_learner);
         for id in known.chain(added) {
             if voters.len() < places || self.listed.contains(id) {
@@ -126,7 +142,12 @@ impl Roster {
     /// The ids in any list that are neither among the `voters` nor, for learners, the `members`.
     pub(super) fn missing(&self, voters: &BTreeSet<u64>, members: &BTreeSet<u64>) -> BTreeSet<u64> {
         let mut missing = &(&self.listed | &self.old_voters()) - voters;
-        missing.extend(self.old.iter().map(|member| member.id).filter(|id| !members.contains(id)));
+        missing.extend(
+            self.old
+                .iter()
+                .map(|member| member.id)
+                .filter(|id| !members.contains(id)),
+        );
         missing
     }
 }
@@ -174,9 +195,15 @@ mod tests {
         assert_eq!(outcome(replaced(), &[2, 101], true), (vec![1, 2], Majority));
         assert_eq!(outcome(replaced(), &[101], true), (vec![1], Minority));
         assert_eq!(outcome(replaced(), &[2, 3], false), (vec![1, 2, 3], Complete));
-        assert_eq!(outcome(roster(4, &[], &[1, 2, 4]), &[1, 2], false), (vec![1, 2, 4], Complete));
+        assert_eq!(
+            outcome(roster(4, &[], &[1, 2, 4]), &[1, 2], false),
+            (vec![1, 2, 4], Complete)
+        );
         let grown = roster(1, &[1, 2, 3], &[1, 2, 3, 4, 5]);
-        assert_eq!(outcome(grown, &[2, 3, 4, 5], false), (vec![1, 2, 3, 4, 5], Complete));
+        assert_eq!(
+            outcome(grown, &[2, 3, 4, 5], false),
+            (vec![1, 2, 3, 4, 5], Complete)
+        );
     }
 
     #[test]
@@ -186,7 +213,10 @@ mod tests {
             assert_eq!(outcome(first(), &[2, 4, 5], false), (vec![1, 2], Majority));
             assert_eq!(outcome(first(), &[2, 4, 5], true), (vec![1, 2, 4], Majority));
             assert_eq!(outcome(first(), &[2, 3, 4], true), (vec![1, 2, 3], Complete));
-            assert_eq!(outcome(roster(4, &[], old), &[1, 2], true), (vec![1, 2, 4], Majority));
+            assert_eq!(
+                outcome(roster(4, &[], old), &[1, 2], true),
+                (vec![1, 2, 4], Majority)
+            );
         }
     }
 

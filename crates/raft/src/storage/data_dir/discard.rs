@@ -54,7 +54,9 @@ pub fn discard(path: &Path) -> Result<(), DataDirError> {
 
 /// Call with the lock.
 pub(super) fn remove_content(folder: &Path) -> Result<(), DataDirError> {
-    let mut names = CONTENT.iter().flat_map(|name| [format!("{name}.new"), (*name).to_owned()]);
+    let mut names = CONTENT
+        .iter()
+        .flat_map(|name| [format!("{name}.new"), (*name).to_owned()]);
     names.try_for_each(|name| remove(&folder.join(name)))
 }
 

@@ -15,8 +15,8 @@ use brama_core::command::ClusterId;
 use brama_core::snapshot::Frozen;
 
 use super::{
-    DataDir, DataDirError, Identity, LOCK_FILE, complete, create, discard, durable_dir, exists, failed, has_cluster, is_data_dir, lock, read_short,
-    sync_folder, write_identity, write_json,
+    DataDir, DataDirError, Identity, LOCK_FILE, complete, create, discard, durable_dir, exists, failed,
+    has_cluster, is_data_dir, lock, read_short, sync_folder, write_identity, write_json,
 };
 
 const FILE: &str = "restored.state";
