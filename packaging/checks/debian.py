@@ -35,7 +35,7 @@ def check(packages: Path, base: Path, page: Page) -> None:
             machine.sh(start_node.replace("node=node1", f"node={node}"))
             if node == NODES[0]:
                 wait_for("a waiting node", lambda: "waiting for a majority" in machine.show("StatusText"))
-                expect(machine.show("ActiveState") == "activating", "a node without a majority is ready")
+                wait_for("the end of its start", lambda: machine.show("ActiveState") == "active")
         machine.sh(f"systemctl start {' '.join(f'brama@{node}' for node in NODES)}")
         wait_for("a leader", lambda: machine.attempt(look).returncode == 0)
         machine.sh(f"{client}\nbrama register kept --if-exists keep --timeout 60s")

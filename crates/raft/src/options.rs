@@ -30,7 +30,7 @@ pub struct Options {
     /// How a node with a new data directory becomes part of a cluster.
     pub origin: Origin,
     /// Set if the node has no data, and has found backups of its cluster: what it has found, and
-    /// what an operator can do. Neither it nor the nodes that it knows create an empty cluster then.
+    /// what an operator can do. The nodes that it knows create no empty cluster then.
     pub found_backups: Option<String>,
     /// Election and heartbeat times.
     pub timing: Timing,
