@@ -2,6 +2,10 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
+import { once } from "node:events";
+import { rm, writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import { join } from "node:path";
 import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -357,10 +361,10 @@ test("the page shows what the command line shows", async () => {
   const endpoint = new URL(cluster.nodes[0].url).host;
   const { stdout } = await run(binary(), ["list", "--json", "--endpoints", endpoint]);
   const circuits = stdout.trim().split("\n").map((line) => JSON.parse(line));
-  for (const [state, label] of [["open", "Open"], ["half_open", "Half-open"], ["closed", "Closed"]]) {
-    const count = circuits.filter((circuit) => circuit.state === state).length;
-    await page.getByRole("button", { name: `${label} ${count}` }).waitFor();
-  }
+  const count = (/** @type {string} */ state) => circuits.filter((circuit) => circuit.state === state).length;
+  for (const name of [`Open ${count("open")}`, `Half-open ${count("half_open")}`]) await page.getByRole("button", { name }).waitFor();
+  const counters = (await page.locator(".filters .count").allInnerTexts()).map(Number);
+  assert.equal(counters.reduce((sum, each) => sum + each), circuits.length);
   const links = await page.locator(".body .name a").evaluateAll((all) => all.map((link) => /** @type {HTMLAnchorElement} */ (link).search));
   const shown = links.map((link) => new URLSearchParams(link).get("identifier"));
   assert.deepEqual(shown.sort(), circuits.map(({ name }) => name.identifier).sort());
@@ -415,6 +419,49 @@ test("the page of the cluster shows all nodes", async () => {
   cluster.begin(cluster.nodes[2]);
   await cluster.ready(cluster.nodes[2]);
   await page.getByText("the node cannot be reached").waitFor({ state: "detached" });
+});
+
+test("each page warns of webhooks and backups that fail", async (t) => {
+  const node = cluster.nodes[2];
+  const folder = join(cluster.folder, "backups");
+  const receiver = createServer((_, response) => response.writeHead(500).end());
+  await once(receiver.listen(0, "127.0.0.1"), "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (receiver.address());
+  const brama = (/** @type {string[]} */ ...words) => run(binary(), [...words, "--timeout=30s", "--endpoints", new URL(cluster.nodes[0].url).host]);
+  const restart = async (/** @type {string[]} */ command) => {
+    await cluster.kill(node);
+    node.command = command;
+    cluster.begin(node);
+    await cluster.ready(node);
+  };
+  const usual = node.command;
+  t.after(async () => {
+    receiver.close();
+    for (const name of ["pager", "chat"]) await brama("webhook", "remove", name);
+    await restart(usual);
+  });
+  await restart([...usual, "--set", `backup.dir=${folder}`, "--set", "backup.every=1s"]);
+  // A file takes the place of the folder, unless the node has just created the folder again.
+  do await rm(folder, { recursive: true, force: true, maxRetries: 10 });
+  while (await writeFile(folder, "").then(() => false, () => true));
+  for (const name of ["pager", "chat"]) await brama("webhook", "add", name, `http://127.0.0.1:${port}/`);
+  await brama("webhook", "pause", "chat");
+  await cluster.register({ identifier: "warned" });
+  await cluster.request("POST", "/v1/circuits/warned/open", {});
+
+  context.setDefaultTimeout(60_000);
+  const page = await open("/cluster");
+  const summaries = ["Webhook pager fails", "Webhook chat is paused", "Backups of node 3 fail"];
+  for (const summary of summaries) await page.locator("main .warning", { hasText: summary }).waitFor();
+  await page.locator("main .warning", { hasText: "500" }).waitFor();
+  await keepPicture(page, "problems-cluster");
+  await page.close();
+  const list = await open("/");
+  for (const summary of summaries) await list.locator(".warning", { hasText: summary }).waitFor();
+  assert.match(await list.title(), /\d warnings\) Brama$/);
+  await list.setViewportSize({ width: 390, height: 844 });
+  await keepPicture(list, "problems-list");
+  await checkAccessibility(list);
 });
 
 test("a change on one node appears on the page of another at once", async () => {

@@ -33,6 +33,7 @@ const problems = [];
 const end = new AbortController();
 /** @type {Promise<void>} */
 let reporting;
+let isPaymentsDown = true;
 
 /** @param {string} identifier */
 const nameOf = (identifier) => ({ scope: "shop", identifier });
@@ -97,7 +98,7 @@ before(async () => {
   await checkout.sync({ items: [{ name: nameOf("payments"), outcomes: Array(3).fill("failure"), reason: "connection refused" }] });
   await round(true);
   reporting = (async () => {
-    while (await sleep(ROUND_MS, true, { signal: end.signal }).catch(() => false)) await round(true);
+    while (await sleep(ROUND_MS, true, { signal: end.signal }).catch(() => false)) await round(isPaymentsDown);
   })();
   const context = await browser.newContext({ timezoneId: "Asia/Tokyo", locale: "en-US" });
   context.setDefaultTimeout(30_000);
@@ -119,6 +120,12 @@ const row = (identifier) => page.locator(".body .row", { has: page.getByRole("li
 /** A line of the summary of a circuit. @param {string} label @param {string | RegExp} text */
 const says = (label, text) => page.locator(".summary div", { hasText: label }).locator("dd", { hasText: text }).waitFor();
 
+/** @param {string} title */
+const titleIs = (title) => page.waitForFunction((title) => document.title === title, title);
+
+/** The rows of a table. @param {string} name */
+const rows = (name) => page.getByRole("table", { name }).locator("tbody tr");
+
 /** The time of day as the page shows it. @param {string} time */
 const inTokyo = (time) => `${new Date(Date.parse(time) + 9 * 3_600_000).toISOString().slice(11, 19)} GMT+9`;
 
@@ -139,7 +146,7 @@ async function onFirstScreen(title, parts) {
       await page.emulateMedia({ colorScheme });
       await keepPicture(page, `outage-${title}-${colorScheme}-${screen.width}`);
       // Each layout and each scheme once, because this takes time.
-      if (i === j && ["list", "stock", "service"].includes(title)) await checkAccessibility(page);
+      if (i === j && ["list", "stock", "service", "incidents"].includes(title)) await checkAccessibility(page);
     }
   }
 }
@@ -157,8 +164,10 @@ test("the first screen shows all three", async () => {
   await row("payments").getByText("connection refused").waitFor();
   const names = await page.locator(".body .name").allInnerTexts();
   assert.deepEqual(names.slice(0, 4), ["payments", "search", "stock", "api_00"].map((name) => `shop / ${name}`));
+  await row("payments").locator(".share .problem", { hasText: "100 %" }).waitFor();
+  await page.getByRole("button", { name: "Failing 2" }).waitFor();
   assert.ok(Number(await row("api_00").locator(".calls").innerText()) > 0);
-  assert.deepEqual(await row("api_00").locator(".share, .since, .reason").allInnerTexts(), ["", "", "0 %"]);
+  assert.deepEqual(await row("api_00").locator(".share, .since, .reason").allInnerTexts().then((texts) => texts.map((text) => text.trim())), ["", "", "0 %"]);
   assert.match((await row("search").locator(".spark .failed").getAttribute("d")) ?? "", /^M/);
   await onFirstScreen("list", ["payments", "search", "stock"].map(row));
   const box = await row("payments").boundingBox();
@@ -187,7 +196,7 @@ test("one click shows since when a circuit is down, why, and from which hosts", 
   await page.locator(".plot .rejected").first().waitFor();
   await page.getByText("Times in GMT+9").waitFor();
   assert.equal(await page.getByLabel("Last").inputValue(), "300000", "the range fits the incident");
-  assert.equal(await page.title(), "(1 open) payments - Brama");
+  await titleIs("(1 open, 2 failing) payments - Brama");
   assert.equal(await page.getByText("with curl").count(), 0, "only brama dev offers to report failures");
   await onFirstScreen("payments", [page.locator(".summary"), page.locator(".chart")]);
 });
@@ -210,8 +219,9 @@ test("one click shows the same for the circuits that are still closed", async ()
 
 test("a service shows its dependencies, and the fleet its clients", async () => {
   await page.getByRole("table", { name: "Services" }).getByRole("link", { name: "checkout" }).click();
-  const rows = (/** @type {string} */ name) => page.getByRole("table", { name }).locator("tbody tr");
-  await rows("Dependencies").first().filter({ hasText: /payments.*Open/ }).waitFor();
+  await rows("Dependencies").first().filter({ hasText: /payments.*Open100 %/ }).waitFor();
+  await rows("Dependencies").nth(1).filter({ hasText: "stock" }).locator(".badge.failing").waitFor();
+  assert.equal(await rows("Replicas").first().locator("th").innerText(), "checkout-2", "the worst host comes first");
   assert.equal(await rows("Dependencies").count(), 7);
   assert.equal(await rows("Replicas").count(), 3);
   await onFirstScreen("service", [rows("Dependencies").first()]);
@@ -220,7 +230,7 @@ test("a service shows its dependencies, and the fleet its clients", async () => 
   await other.sync({ client: { ...other.client, version: MARKUP, dropped_outcomes: 4711 }, circuits: [{ name: nameOf("stock") }] });
   await page.getByRole("link", { name: "Clients" }).click();
   await rows("Replicas").filter({ hasText: `${MARKUP}-1` }).filter({ hasText: "4,711" }).waitFor();
-  await rows("Replicas").filter({ hasText: /^storefront-3storefronttest\/1.03/ }).waitFor();
+  await rows("Replicas").filter({ hasText: /^storefront-3storefront.*test\/1.03/ }).waitFor();
   await onFirstScreen("clients", [rows("Services").first()]);
   await rows("Services").getByRole("link", { name: MARKUP }).click();
   await page.reload();
@@ -237,16 +247,34 @@ test("a hidden tab counts the open circuits, and an incident that ends is listed
     Object.defineProperty(document, "hidden", { value, configurable: true });
     document.dispatchEvent(new Event("visibilitychange"));
   };
-  const titleIs = (/** @type {string} */ title) => page.waitForFunction((title) => document.title === title, title);
   await page.evaluate(setHidden, true);
   await cluster.request("POST", "/v1/circuits/api_00/open?scope=shop", {});
-  await titleIs("(2 open) payments - Brama");
+  await titleIs("(2 open, 2 failing) payments - Brama");
+  isPaymentsDown = false;
   for (const identifier of ["api_00", "payments"]) await cluster.request("POST", `/v1/circuits/${identifier}/reset?scope=shop`, {});
-  await titleIs("payments - Brama");
+  await titleIs("(2 failing) payments - Brama");
   await page.evaluate(setHidden, false);
   const incidents = page.getByRole("table", { name: "Earlier incidents" });
   await incidents.getByText("3 failures in a row: connection refused").waitFor();
   await page.getByText("Incident since").waitFor({ state: "detached" });
+  await says("Last incident", "connection refused");
+  assert.doesNotMatch(await page.locator(".summary div", { hasText: "Traffic" }).innerText(), /rejected/, "all calls pass");
+});
+
+test("after the recovery, a new visitor finds the incident in the list and on its own page", async () => {
+  await page.goto("about:blank");
+  await page.goto(cluster.nodes[1].url);
+  await row("payments").getByText(/^Incident of .*: connection refused$/).waitFor();
+  await row("stock").locator(".badge.failing").waitFor();
+  const names = await page.locator(".body .name").allInnerTexts();
+  assert.deepEqual(names.slice(0, 5), ["search", "stock", "payments", "api_00", "api_01"].map((name) => `shop / ${name}`));
+  await onFirstScreen("recovered", [row("payments")]);
+
+  await cluster.request("POST", "/v1/circuits/api_01/open?scope=shop", { reason: MARKUP });
+  await page.goto(`${cluster.nodes[1].url}/incidents`);
+  await rows("Ongoing incidents").filter({ hasText: /api_01Open.*opened by hand: <img src=x>/ }).waitFor();
+  await rows("Ended incidents").first().filter({ hasText: /paymentsClosed.*connection refused/ }).waitFor();
+  await onFirstScreen("incidents", [rows("Ended incidents").first()]);
 });
 
 test("rows beyond the first hundred have traffic, too", async () => {

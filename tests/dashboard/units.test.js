@@ -4,13 +4,16 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
+import { conditionOf, shownFigures } from "../../crates/node/assets/dashboard/condition.js";
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
 import { duration, parseDuration, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
 import { changeText, changesIn } from "../../crates/node/assets/dashboard/policy.js";
-import { failures, stretches } from "../../crates/node/assets/dashboard/state.js";
+import { problemsOf } from "../../crates/node/assets/dashboard/problems.js";
+import { RecentEvents } from "../../crates/node/assets/dashboard/recent-events.js";
+import { failures, happened, stretches } from "../../crates/node/assets/dashboard/state.js";
 import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
-import { failingSince, stillFails, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
+import { failingSince, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([
@@ -93,11 +96,12 @@ const event = (identifier, type, more) => ({
 });
 
 const ALL = { search: "", scope: null, states: [] };
+const NOW = Date.parse("2026-12-17T14:05:02Z");
 
 test("events keep the circuits up to date", () => {
   const model = new Model();
   for (const identifier of ["b", "c", "a"]) model.set(circuit(identifier));
-  const names = () => model.select(ALL).circuits.map(({ name }) => name.identifier).join(" ");
+  const names = () => model.select(ALL, NOW).circuits.map(({ name }) => name.identifier).join(" ");
   assert.equal(names(), "a b c");
   const copy = model.copy();
 
@@ -114,8 +118,8 @@ test("events keep the circuits up to date", () => {
   assert.equal(model.apply(event("d", "registration", { revision: 4 })), true, "its policy is not known yet");
   model.apply(event("a", "connection_unregistered", { revision: 5, new_state: "unspecified" }));
   assert.equal(names(), "c b d");
-  assert.deepEqual(model.select(ALL).counts, { open: 1, half_open: 0, closed: 2 });
-  assert.deepEqual(copy.select(ALL).counts, { open: 0, half_open: 0, closed: 3 }, "a copy does not change");
+  assert.deepEqual(model.select(ALL, NOW).counts, { open: 1, half_open: 0, shedding: 0, failing: 0, closed: 2 });
+  assert.deepEqual(copy.select(ALL, NOW).counts, { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 3 }, "a copy does not change");
 });
 
 test("a mode decides about calls, and the state underneath goes on", () => {
@@ -139,7 +143,7 @@ test("a mode decides about calls, and the state underneath goes on", () => {
 
   model.apply(event("b", "mode_changed", { revision: 4, generation: 2, new_state: "closed", ...to("metrics_only", undefined) }));
   assert.deepEqual(status(), ["closed", undefined, "metrics_only", "open"]);
-  const names = model.select(ALL).circuits.map(({ name }) => name.identifier);
+  const names = model.select(ALL, NOW).circuits.map(({ name }) => name.identifier);
   assert.deepEqual(names, ["b", "a"], "circuits with a mode come before other closed ones");
 
   const end = "2026-12-17T14:30:00Z";
@@ -174,20 +178,20 @@ test("a history has the states between events, and what is not known", () => {
   ];
   const gaps = [{ from: time(30), to: time(40) }];
   const history = { from, to, step_ms: 60_000, periods: [], events, gaps };
-  assert.deepEqual(stretches(history, "open"), [
+  assert.deepEqual(stretches(history, { state: "open" }), [
     { from: at(0), to: at(10), state: "closed" },
     { from: at(10), to: at(20), state: "open" },
     { from: at(20), to: at(60), state: "closed" },
     { from: at(30), to: at(40), state: "gap" },
   ]);
-  assert.deepEqual(stretches({ ...history, events: [], gaps: [] }, "open"), [{ from: at(0), to: at(60), state: "open" }]);
+  assert.deepEqual(stretches({ ...history, events: [], gaps: [] }, { state: "open" }), [{ from: at(0), to: at(60), state: "open" }]);
 });
 
 test("a search looks at names, scopes and metadata", () => {
   const model = new Model();
   model.set(circuit("stock", { name: { scope: "Shop", identifier: "stock" } }));
   model.set(circuit("mail", { metadata: { team: "Growth" } }));
-  const found = (/** @type {object} */ query) => model.select({ ...ALL, ...query }).circuits.map(({ name }) => name.identifier);
+  const found = (/** @type {object} */ query) => model.select({ ...ALL, ...query }, NOW).circuits.map(({ name }) => name.identifier);
   assert.deepEqual(found({ search: "shop st" }), ["stock"]);
   assert.deepEqual(found({ search: "growth" }), ["mail"]);
   assert.deepEqual(found({ search: "stock growth" }), []);
@@ -232,13 +236,16 @@ test("closed circuits with failures come after the open ones, the worst first", 
   model.traffic = new Map([
     ["a", traffic(0)],
     ["b", traffic(0.003)],
-    ["c", traffic(0, { rejected_per_second: 2 })],
+    ["c", traffic(0, { rejected_per_second: 0.05 })],
     ["d", traffic(0.27)],
     ["e", traffic(0.29)],
     ["f", traffic(0, { slow_share: 0.6 })],
   ]);
-  const names = (/** @type {Model} */ model) => model.select(ALL).circuits.map(({ name }) => name.identifier).join(" ");
+  const names = (/** @type {Model} */ model) => model.select(ALL, NOW).circuits.map(({ name }) => name.identifier).join(" ");
   assert.equal(names(model), "h f d e c b g a");
+  assert.deepEqual(model.counts(NOW), { open: 0, half_open: 1, shedding: 0, failing: 4, closed: 3 });
+  assert.deepEqual(model.select(ALL, NOW).counts, model.counts(NOW));
+  assert.equal(model.select({ ...ALL, states: ["failing"] }, NOW).circuits.length, 4);
   const copy = model.copy();
   model.traffic = new Map();
   assert.deepEqual([names(model), names(copy)], ["h g a b c d e f", "h f d e c b g a"]);
@@ -250,14 +257,14 @@ test("an incident lasts through failed probes", () => {
   const incident = { id: 2, started_at: "2026-12-17T14:00:00Z" };
   const after = (/** @type {string} */ type, /** @type {number} */ revision, /** @type {object} */ more) => {
     model.apply(event("a", type, { revision, generation: revision, ...more }));
-    return [model.get({ identifier: "a" })?.incident, model.counts];
+    return [model.get({ identifier: "a" })?.incident, model.counts(NOW)];
   };
-  assert.deepEqual(after("circuit_opened", 2, { new_state: "open", incident }), [incident, { open: 1, half_open: 0, closed: 0 }]);
-  assert.deepEqual(after("circuit_half_opened", 3, { new_state: "half_open" }), [incident, { open: 0, half_open: 1, closed: 0 }]);
+  assert.deepEqual(after("circuit_opened", 2, { new_state: "open", incident }), [incident, { open: 1, half_open: 0, shedding: 0, failing: 0, closed: 0 }]);
+  assert.deepEqual(after("circuit_half_opened", 3, { new_state: "half_open" }), [incident, { open: 0, half_open: 1, shedding: 0, failing: 0, closed: 0 }]);
   assert.deepEqual(after("circuit_opened", 4, { new_state: "open" })[0], incident);
   const ended = { ...incident, ended_at: "2026-12-17T14:03:00Z" };
-  assert.deepEqual(after("circuit_closed", 5, { incident: ended }), [undefined, { open: 0, half_open: 0, closed: 1 }]);
-  assert.deepEqual(after("connection_unregistered", 6, { new_state: "unspecified" })[1], { open: 0, half_open: 0, closed: 0 });
+  assert.deepEqual(after("circuit_closed", 5, { incident: ended }), [undefined, { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 1 }]);
+  assert.deepEqual(after("connection_unregistered", 6, { new_state: "unspecified" })[1], { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 0 });
 });
 
 test("failures begin where their share rises", () => {
@@ -296,8 +303,85 @@ test("figures do not mislead", () => {
 
 test("the calls of an incident that has just ended do not make a circuit failing", () => {
   const at = (/** @type {number} */ seconds) => new Date(1_000 * seconds).toISOString();
-  const fails = (/** @type {number} */ failedAt, /** @type {number} */ now) => (
-    stillFails(circuit("a", { registered_at: at(0), changed_at: at(100), last_failure_at: at(failedAt) }), traffic(0.3), 1_000 * now)
+  const after = (/** @type {number} */ failedAt, /** @type {number} */ now) => (
+    conditionOf(circuit("a", { registered_at: at(0), changed_at: at(100), last_failure_at: at(failedAt) }), traffic(0.3), 1_000 * now)
   );
-  assert.deepEqual([fails(95, 110), fails(105, 110), fails(95, 200)], [false, true, true]);
+  assert.deepEqual([after(95, 110), after(105, 110), after(95, 200)], ["closed", "failing", "failing"]);
+});
+
+/** The time some seconds before `NOW`. @param {number} seconds */
+const earlier = (seconds) => new Date(NOW - 1_000 * seconds).toISOString();
+
+/**
+ * The traffic of 10 calls a second, of which those of some steps are rejected.
+ * @param {(age: number) => boolean} isRejected The newest step has the age 0.
+ */
+function rejecting(isRejected) {
+  const rejected = [...Array(60).keys()].map((step) => (isRejected(59 - step) ? 50 : 0));
+  const series = { calls: rejected.map((count) => 50 - count), failures: rejected.map(() => 0), rejected };
+  const rate = rejected.slice(-6).filter(Boolean).length * (10 / 6);
+  const figures = traffic(0, { calls_per_second: 10 - rate, rejected_per_second: rate, series });
+  return trafficIn({ header: { cluster_time: earlier(0) }, circuits: [figures], total: 1, incomplete: false, step_ms: 5_000 })[0];
+}
+
+test("the share of unsuccessful calls has the rejected ones, and begins with an incident or its end", () => {
+  const share = (/** @type {object} */ status, /** @type {(age: number) => boolean} */ isRejected) => (
+    shownFigures(circuit("a", status), rejecting(isRejected), NOW)?.unsuccessful
+  );
+  assert.equal(share({}, (age) => age % 2 === 0), 0.5);
+  assert.equal(share({ state: "open", incident: { started_at: earlier(9) } }, (age) => age < 2), 1);
+  assert.equal(share({ state: "open", incident: { started_at: earlier(900) } }, () => true), 1);
+  const ended = (/** @type {number} */ seconds) => ({ last_incident: { started_at: earlier(900), ended_at: earlier(seconds) } });
+  assert.equal(share(ended(9), (age) => age >= 2), 0);
+  assert.equal(share(ended(1), () => true), undefined, "no call after the end is known yet");
+});
+
+test("an incident that has ended keeps its circuit near the top for an hour", () => {
+  const model = new Model();
+  for (const identifier of ["a", "b", "c", "d"]) model.set(circuit(identifier));
+  model.set(circuit("e", { shedding: { share: 0.1 } }));
+  const ended = (/** @type {number} */ seconds) => /** @type {any} */ ({ id: 1, started_at: earlier(9_000), ended_at: earlier(seconds) });
+  model.remember({ name: { identifier: "b" }, incident: ended(3_700) });
+  model.remember({ name: { identifier: "c" }, incident: ended(600) });
+  model.apply(event("d", "circuit_closed", { revision: 2, incident: ended(43) }));
+  // The status of a node has no last incident.
+  model.set(circuit("d", { revision: 3 }));
+  assert.deepEqual(model.select(ALL, NOW).circuits.map(({ name }) => name.identifier), ["e", "d", "c", "a", "b"]);
+  assert.equal(model.counts(NOW).shedding, 1);
+});
+
+test("the chart shows when a circuit has shed calls", () => {
+  const shedding = (/** @type {number} */ seconds) => /** @type {any} */ ({ since: earlier(seconds) });
+  const events = [
+    event("a", "configured", { time: earlier(250), subtype: "shedding_ended", shedding: shedding(400) }),
+    event("a", "configured", { time: earlier(200), subtype: "shedding_started", shedding: shedding(200) }),
+    event("a", "failure", { time: earlier(180) }),
+    event("a", "circuit_opened", { time: earlier(150), new_state: "open" }),
+    event("a", "circuit_closed", { time: earlier(100), previous_state: "open", incident: { ended_at: earlier(100), shedding: shedding(200) } }),
+  ];
+  const found = stretches({ from: earlier(300), to: earlier(0), events, gaps: [] }, { state: "closed", shedding: shedding(20) });
+  const ages = found.filter(({ state }) => state === "shedding").map(({ from, to }) => [from, to].map((time) => (NOW - time) / 1_000));
+  assert.deepEqual(ages, [[300, 250], [200, 150], [20, 0]]);
+});
+
+test("reports of failures become one row, and push no other event out", () => {
+  const events = new RecentEvents();
+  const failure = (/** @type {number} */ revision) => event("a", "failure", { revision, count: 1, classes: { timeout: 1 } });
+  for (let revision = 2; revision < 5_000; revision += 1) events.add(failure(revision));
+  events.add(event("a", "circuit_opened", { revision: 5_000, cause: "probe", openings_in_a_row: 4 }));
+  for (const revision of [5_002, 5_001, 5_002]) events.add(failure(revision));
+  events.add(event("a", "registration", { revision: 1 }));
+  assert.deepEqual(events.rows.map(happened), [
+    "2 failed calls, timeout: 2",
+    "Opened again, because a probe failed (opening 4 in a row)",
+    "998 failed calls, timeout: 998",
+    "Registered",
+  ]);
+});
+
+test("a problem that several nodes list appears once", () => {
+  const problems = [{ kind: "webhook_failing", subject: "pager", message: "500" }, { kind: "backup_failing", subject: "", message: "full" }];
+  const nodes = /** @type {any[]} */ ([{ node_id: 1, status: { problems } }, { node_id: 2, status: { problems } }, { node_id: 3 }, { node_id: 4, status: {} }]);
+  const expected = ["Webhook pager fails", "Backups of node 1 fail", "Backups of node 2 fail", "Node 3 does not answer"];
+  assert.deepEqual(problemsOf(nodes).map(({ summary }) => summary), expected);
 });

@@ -2,8 +2,9 @@
 // cluster answers that, with the same rules by which it makes the change.
 
 import { RequestError, request } from "./api.js";
+import { Badge, useHealth } from "./badge.js";
 import { commandIn, escaped } from "./commands.js";
-import { Badge, Dialog, Duration, Expiry, Field, Name, Reason, Select, why } from "./dialog.js";
+import { Dialog, Duration, Expiry, Field, Name, Reason, Select, why } from "./dialog.js";
 import { counted, number, visible } from "./format.js";
 import { INHERIT, valuesOf } from "./policy.js";
 import { STATES } from "./state.js";
@@ -11,7 +12,6 @@ import { html, useEffect, useRef, useState } from "./ui.js";
 
 /** @typedef {import("./dialog.js").Done} Done */
 /** @typedef {import("./types.js").Circuit} Circuit */
-/** @typedef {import("./types.js").State} State */
 
 /** The actions, with the words on the button. @type {Record<string, [string, string]>} */
 const ACTIONS = {
@@ -77,7 +77,9 @@ export function Bulk({ query, scopes, close }) {
     const others = refused > 0 ? ` ${counted(refused, "circuit")} refused the options.` : "";
     return { text: `${counted(changed, "circuit")} changed.${others}` };
   };
-  const { search, scope, states } = query;
+  const { search, scope } = query;
+  // A command selects by state, and not by traffic.
+  const states = query.states.map((state) => (state in STATES ? state : "closed"));
   const words = search.split(/\s+/).filter(Boolean);
   const names = words.length > 0 ? `*${words.map(escaped).join("*")}*` : "";
   const options = scopes.map((each) => /** @type {[string, string]} */ ([`=${each}`, each === "" ? "No scope" : visible(each)]));
@@ -91,7 +93,7 @@ export function Bulk({ query, scopes, close }) {
       <fieldset class="field states">
         <legend>State</legend>
         ${Object.entries(STATES).map(([state, text]) => html`
-          <label><input type="checkbox" name="states" value=${state} defaultChecked=${states.includes(/** @type {State} */ (state))} /> ${text}</label>
+          <label><input type="checkbox" name="states" value=${state} defaultChecked=${states.some((each) => each === state)} /> ${text}</label>
         `)}
       </fieldset>
       <${Select} name="action" label="Change" options=${Object.entries(ACTIONS).map(([each, [text]]) => [each, text])} value=${action} />
@@ -131,6 +133,7 @@ function Options() {
 
 /** @param {Preview} props */
 function Found({ circuits, count, matched, refused, isComplete, problem }) {
+  const healthOf = useHealth(circuits.map(({ name }) => name));
   const others = matched - count - refused;
   /** @type {unknown} */
   let text = `${countText({ count })} would change${count > 0 ? ":" : "."}`;
@@ -142,7 +145,7 @@ function Found({ circuits, count, matched, refused, isComplete, problem }) {
       <p role="status" class=${problem ? "problem" : ""}>${text}</p>
       ${circuits.length > 0 && html`
         <ul tabindex="0" aria-label="Circuits that would change">
-          ${circuits.map(({ name, state }) => html`<li><${Badge} state=${state} /> <${Name} name=${name} /></li>`)}
+          ${circuits.map(({ name, state }) => html`<li><${Badge} condition=${healthOf(name)?.condition ?? state} /> <${Name} name=${name} /></li>`)}
           ${count > circuits.length && html`<li>and ${number(count - circuits.length)} more</li>`}
         </ul>
       `}

@@ -1,8 +1,8 @@
 // Draws the calls and the states of a circuit over time, with scale and legend.
 
 import { marks, scale } from "./axes.js";
+import { CONDITIONS } from "./condition.js";
 import { clock, counted, duration, number, rate, zone } from "./format.js";
-import { STATES } from "./state.js";
 import { totalOf } from "./traffic.js";
 import { html } from "./ui.js";
 
@@ -31,7 +31,7 @@ const OUTCOMES = /** @type {const} */ (["failed", "rejected", "slow", "succeeded
 function callsText(periods) {
   const [failed, rejected, slow, succeeded] = OUTCOMES.map((outcome) => periods.reduce((sum, period) => sum + period[outcome], 0));
   const more = [slow > 0 && `${number(slow)} slow`, rejected > 0 && `${number(rejected)} rejected`];
-  return [counted(succeeded + slow + failed, "call"), `${number(failed)} failed`, ...more].filter(Boolean).join(", ");
+  return [counted(succeeded + slow + failed + rejected, "call"), `${number(failed)} failed`, ...more].filter(Boolean).join(", ");
 }
 
 /** @param {{ calls: Calls, stretches: Stretch[], openings: number }} props */
@@ -86,5 +86,5 @@ export function Chart({ calls, stretches, openings }) {
 
 /** @param {Stretch["state"]} state */
 function stateText(state) {
-  return state === "gap" ? "Not known" : STATES[state];
+  return state === "gap" ? "Not known" : CONDITIONS[state];
 }

@@ -1,7 +1,9 @@
 // The page of one circuit: what is wrong, its chart, what can be done, its callers, policy and events.
 
 import { circuitPath } from "./api.js";
-import { Badge, Name } from "./dialog.js";
+import { Badge } from "./badge.js";
+import { conditionOf } from "./condition.js";
+import { Name } from "./dialog.js";
 import { FLEET_INTERVAL_MS, hostName } from "./fleet.js";
 import { ago, clock, counted, number, visible } from "./format.js";
 import { History } from "./history.js";
@@ -10,7 +12,7 @@ import { NEVER_OPENS, changeText, effectiveValues } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { ActionButton } from "./rights.js";
 import { classFigures, failures, happened, meaning, sheddingOf, windowFigures } from "./state.js";
-import { TRAFFIC_INTERVAL_MS, stillFails, trafficIn } from "./traffic.js";
+import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
 import { html, useEffect, useMemo, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
@@ -27,6 +29,8 @@ const INCIDENTS = { since_ms: 14 * 24 * HOUR_MS, limit: 10 };
 const INCIDENTS_INTERVAL_MS = 60_000;
 /** The number of replicas with failures that the page lists. */
 const REPLICAS = 20;
+/** The number of events that the page shows at first. */
+const FIRST_EVENTS = 8;
 
 /**
  * @param {{ live: import("./live.js").Live, update: Update | null, now: number, name: CircuitName,
@@ -43,7 +47,7 @@ export function CircuitPage({ live, update, now, name, isDev }) {
 
 /** @param {{ circuit: Circuit, events: CircuitEvent[], isLoading: boolean, now: number, isDev: boolean }} props */
 function Registered({ circuit, events, isLoading, now, isDev }) {
-  const { name, state, generation } = circuit;
+  const { name, generation } = circuit;
   /** @type {{ data?: import("./types.js").TrafficList }} */
   const { data: list } = usePolled(() => circuitPath(name, "traffic", { with_series: true }), TRAFFIC_INTERVAL_MS, generation);
   const traffic = useMemo(() => list && trafficIn(list).at(0), [list]);
@@ -51,7 +55,8 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
   const incidents = useEndedIncidents(name, events);
   const shedding = sheddingOf(circuit, traffic);
-  const isFailing = (shedding !== undefined && !circuit.mode) || stillFails(circuit, traffic, now);
+  const condition = conditionOf(circuit, traffic, now);
+  const isFailing = condition === "failing";
   const start = useStart(circuit, isFailing ? traffic : undefined);
   /** @type {["open" | "close" | "reset" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
@@ -65,8 +70,8 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   if (circuit.mode) actions.unshift(["release", "End the mode..."]);
   return html`
     <main>
-      <div class="title"><h1><${Name} name=${name} /></h1><${Badge} state=${state} isFailing=${isFailing} /></div>
-      <p class="meaning">${isFailing && !circuit.mode && !shedding ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, shedding }, now)}</p>
+      <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} /></div>
+      <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, shedding }, now)}</p>
       ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
       <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
       <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>
@@ -156,7 +161,7 @@ function Policy({ circuit }) {
     <section>
       <h2>Policy</h2>
       ${policy?.warnings?.map((text) => html`<p class="banner">Warning: ${text}</p>`)}
-      <table>
+      <table class="policy">
         <thead><tr><th scope="col">Option</th><th scope="col">Value</th><th scope="col">From</th></tr></thead>
         <tbody>
           ${policy && effectiveValues(policy, policy.own).map(({ option, text }) => html`
@@ -209,10 +214,12 @@ function Report({ circuit }) {
 }
 
 /**
- * @param {{ events: CircuitEvent[], isLoading: boolean, clients?: import("./types.js").Client[], now: number }} props
- *   `clients` give suspects a name.
+ * @param {{ events: import("./recent-events.js").EventRow[], isLoading: boolean,
+ *   clients?: import("./types.js").Client[], now: number }} props `clients` give suspects a name.
  */
 function Events({ events, isLoading, clients = [], now }) {
+  const [showsAll, setShowsAll] = useState(false);
+  const shown = showsAll ? events : events.slice(0, FIRST_EVENTS);
   const suspectHosts = (/** @type {CircuitEvent} */ { suspects = [] }) => {
     const found = clients.filter(({ sessions }) => sessions.some((session) => suspects.includes(session)));
     return found.length > 0 && html` (${found.map((client, i) => html`${i > 0 && ", "}${hostName(client)}`)})`;
@@ -222,7 +229,7 @@ function Events({ events, isLoading, clients = [], now }) {
       <h2>Recent events</h2>
       ${events.length === 0 && html`<p class="note">${isLoading ? "Loading..." : "The cluster no longer has events of this circuit."}</p>`}
       <ol class="events">
-        ${events.map((event) => html`
+        ${shown.map((event) => html`
           <li key=${event.revision}>
             <time datetime=${event.time} title=${ago(now - Date.parse(event.time))}>${clock(event.time)}</time>
             <span class=${event.type}>${happened(event)}${suspectHosts(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}</span>
@@ -230,6 +237,7 @@ function Events({ events, isLoading, clients = [], now }) {
           </li>
         `)}
       </ol>
+      ${shown.length < events.length && html`<p><button onClick=${() => setShowsAll(true)}>Show ${counted(events.length - shown.length, "older event")}</button></p>`}
     </section>
   `;
 }

@@ -1,14 +1,19 @@
 // A row of the list of circuits.
 
 import { circuitPage } from "./api.js";
-import { Badge, Name } from "./dialog.js";
-import { ago, clock, counted, percent, rate } from "./format.js";
+import { Badge } from "./badge.js";
+import { conditionOf, recentIncident, shownFigures } from "./condition.js";
+import { Name } from "./dialog.js";
+import { Share } from "./fleet.js";
+import { ago, clock, counted, percent, rate, roughly } from "./format.js";
 import { ActionButton } from "./rights.js";
 import { Sparkline } from "./sparkline.js";
-import { admits, failures, next, sheddingOf } from "./state.js";
-import { failingSince, isFailing, stillFails } from "./traffic.js";
+import { admits, failures, incidentCause, next, sheddingOf } from "./state.js";
+import { figuresOf } from "./traffic.js";
+import { useStart } from "./trouble.js";
 import { html, useMemo } from "./ui.js";
 
+/** @typedef {import("./traffic.js").Figures} Figures */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").Circuit} Circuit */
 
@@ -19,7 +24,7 @@ export const COLUMNS = Object.entries({
   reason: "Reason",
   since: "Since",
   calls: "Calls/s",
-  share: "Failed",
+  share: "Unsuccessful",
   spark: "Last 5 minutes",
   action: "Action",
 });
@@ -29,28 +34,28 @@ export const COLUMNS = Object.entries({
  *   Without `traffic`, `isKnown` says that the circuit has none.
  */
 export function Row({ circuit, traffic, isKnown, index, now }) {
-  const { name, state } = circuit;
+  const { name } = circuit;
   const [kind, label] = actionFor(circuit);
   const shedding = sheddingOf(circuit, traffic);
-  const failing = (shedding !== undefined && !circuit.mode) || stillFails(circuit, traffic, now);
-  const { start, reason } = trouble(circuit, failing ? traffic : undefined);
+  const condition = conditionOf(circuit, traffic, now);
+  const failing = condition === "failing";
+  const figures = shownFigures(circuit, traffic, now);
+  const { start, reason, hasEnded } = trouble(circuit, failing, useStart(circuit, failing ? traffic : undefined), now);
   const recent = traffic?.recent;
   const sparkline = useMemo(() => recent && html`<${Sparkline} calls=${recent} />`, [recent?.to]);
   return html`
     <div role="row" aria-rowindex=${index + 2} class="row" style=${{ top: `calc(var(--row) * ${index})` }}>
-      <span role="cell" class="state"><${Badge} state=${state} isFailing=${failing} /> <small>${next(circuit, now) || (shedding && admits(shedding)) || note(circuit, failing, traffic)}</small></span>
+      <span role="cell" class="state">
+        <${Badge} condition=${condition} /> <small>${next(circuit, now) || (shedding && admits(shedding)) || note(circuit, failing ? figures : undefined, traffic) || (hasEnded && "incident ended")}</small>
+      </span>
       <span role="cell" class="name"><a href=${circuitPage(name)}><${Name} name=${name} /></a></span>
       <span role="cell" class="reason" title=${reason}><bdi>${reason}</bdi></span>
       <span role="cell" class="since">
         ${start && html`${start.isEarlier && "> "}${ago(now - start.time)} ${!start.isEarlier && html`<small>${clock(start.time)}</small>`}`}
       </span>
-      <span role="cell" class="calls">
-        ${isKnown && html`<span>${rate(traffic?.calls_per_second ?? 0)}</span>`}
-        ${traffic && traffic.rejected_per_second > 0 && html` <small>${rate(traffic.rejected_per_second)}/s rejected</small>`}
-      </span>
+      <span role="cell" class="calls">${isKnown && html`<span>${rate(traffic ? figuresOf(traffic).perSecond : 0)}</span>`}</span>
       <span role="cell" class="share">
-        ${traffic && traffic.calls > 0 && html`<span class=${traffic.failures > 0 ? "problem" : ""}>${percent(traffic.failed_share)}</span>`}
-        ${traffic && traffic.slow_share > 0 && html` <small>${percent(traffic.slow_share)} slow</small>`}
+        ${figures && html`<${Share} share=${figures.unsuccessful} /> <small class=${figures.rejected > 0 ? "wide" : ""}>${parts(figures)}</small>`}
       </span>
       <span role="cell" class="spark">${sparkline}</span>
       <span role="cell" class="action">
@@ -61,34 +66,48 @@ export function Row({ circuit, traffic, isKnown, index, now }) {
 }
 
 /**
- * Since when something is wrong, and why. A healthy circuit has neither.
- * @param {Circuit} circuit
- * @param {Traffic} [traffic] Only if the circuit is failing.
- * @returns {{ start?: import("./traffic.js").Start, reason?: string }}
+ * What the share of unsuccessful calls does not say.
+ * @param {Figures} figures
  */
-function trouble({ state, mode, incident, last_reason: lastReason, changed_at: changedAt }, traffic) {
+function parts({ rejected, slow }) {
+  if (rejected > 0) return `${percent(rejected)} rejected`;
+  return slow > 0 ? `${percent(slow)} slow` : "";
+}
+
+/**
+ * Since when something is wrong and why, or else when the last incident ended. Most circuits have neither.
+ * @param {Circuit} circuit
+ * @param {boolean} failing
+ * @param {import("./traffic.js").Start | undefined} start Of the incident or of the failures.
+ * @param {number} now
+ * @returns {{ start?: import("./traffic.js").Start, reason?: string, hasEnded?: boolean }}
+ */
+function trouble(circuit, failing, start, now) {
+  const { state, mode, incident, last_reason: lastReason, changed_at: changedAt } = circuit;
   const at = (/** @type {string | undefined} */ time) => (time ? { time: Date.parse(time), isEarlier: false } : undefined);
-  if (incident) return { start: at(incident.started_at), reason: mode?.reason ?? incident.reason ?? lastReason };
+  if (incident) return { start, reason: mode?.reason ?? incident.reason ?? lastReason };
   if (mode) return { start: at(mode.set_at), reason: mode.reason };
   // Below feature level 7, the cluster has no incidents.
   if (state !== "closed") return { start: at(changedAt), reason: lastReason };
-  if (!traffic) return {};
-  return { start: traffic.recent && failingSince(traffic.recent, traffic), reason: lastReason };
+  if (failing) return { start, reason: lastReason };
+  const ended = recentIncident(circuit, now);
+  if (!ended) return {};
+  const reason = `Incident of ${roughly(ended.lastedMs)}: ${ended.incident.reason ?? incidentCause(ended.incident)}`;
+  return { start: at(ended.incident.ended_at), reason, hasEnded: true };
 }
 
 /**
  * What there is to say about a closed circuit.
  * @param {Circuit} circuit
- * @param {boolean} failing
+ * @param {Figures | undefined} failing The figures, if the circuit is failing.
  * @param {Traffic} [traffic]
  */
 function note(circuit, failing, traffic) {
   if (traffic?.stopped_clients) return `${counted(traffic.stopped_clients, "host")} stopped`;
   if (circuit.failure_count > 0 && !traffic?.failures) return `${failures(circuit)} failed in a row`;
-  if (!traffic || !isFailing(traffic)) return "";
-  if (!failing) return "has just closed";
-  if (traffic.failures > 0) return "calls fail";
-  return traffic.slow_share > 0 ? "calls are slow" : "calls were rejected";
+  if (!failing) return "";
+  if (failing.slow > failing.unsuccessful) return "calls are slow";
+  return failing.failed > 0 ? "calls fail" : "calls were rejected";
 }
 
 /**

@@ -5,7 +5,7 @@
 
 import { circuitPath, request } from "./api.js";
 import { COLUMNS, Row } from "./circuit-row.js";
-import { Badge } from "./dialog.js";
+import { CONDITIONS, WORST_FIRST } from "./condition.js";
 import { number, visible } from "./format.js";
 import { keyOf } from "./model.js";
 import { Paused } from "./poll.js";
@@ -14,18 +14,16 @@ import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
+/** @typedef {import("./condition.js").Condition} Condition */
 /** @typedef {import("./model.js").Query} Query */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").CircuitName} CircuitName */
-/** @typedef {import("./types.js").State} State */
 /** @typedef {import("./worker.js").Update} Update */
 
 /** Rows above and below the visible ones that are drawn. */
 const MARGIN = 6;
 /** Rows above and below the visible ones that the worker sends, so that scrolling needs no wait. */
 const RESERVE = 80;
-/** @type {State[]} */
-const ORDER = ["open", "half_open", "closed"];
 
 /**
  * @param {{ live: import("./live.js").Live, update: Update | null, now: number }} props
@@ -94,7 +92,7 @@ const ALL = { search: "", scope: null, states: [] };
 /** @returns {Query} */
 function queryInUrl() {
   const url = new URLSearchParams(location.search);
-  const states = ORDER.filter((state) => url.getAll("state").includes(state));
+  const states = WORST_FIRST.filter((state) => url.getAll("state").includes(state));
   return { search: url.get("search") ?? "", scope: url.get("scope"), states };
 }
 
@@ -108,7 +106,7 @@ function urlOf({ search, scope, states }) {
 
 /** @param {{ query: Query, list: NonNullable<Update["list"]>, change: (changes: Partial<Query>) => void }} props */
 function Filters({ query, list, change }) {
-  const toggle = (/** @type {State} */ state) => {
+  const toggle = (/** @type {Condition} */ state) => {
     const { states } = query;
     change({ states: states.includes(state) ? states.filter((each) => each !== state) : [...states, state] });
   };
@@ -116,6 +114,8 @@ function Filters({ query, list, change }) {
     const { value } = /** @type {HTMLSelectElement} */ (target);
     change({ scope: value === "all" ? null : value.slice(1) });
   };
+  // Only adaptive circuits shed.
+  const offered = WORST_FIRST.filter((state) => state !== "shedding" || list.counts[state] > 0 || query.states.includes(state));
   const scopeName = (/** @type {string} */ scope) => (scope === "" ? "No scope" : visible(scope));
   return html`
     <div class="filters">
@@ -130,9 +130,9 @@ function Filters({ query, list, change }) {
         </select>
       `}
       <span role="group" aria-label="State" class="states">
-        ${ORDER.map((state) => html`
+        ${offered.map((state) => html`
           <button aria-pressed=${query.states.includes(state)} onClick=${() => toggle(state)}>
-            <${Badge} state=${state} /> <span class="count">${number(list.counts[state])}</span>
+            <span class=${`badge ${list.counts[state] > 0 ? state : `${state} none`}`}>${CONDITIONS[state]}</span> <span class="count">${number(list.counts[state])}</span>
           </button>
         `)}
       </span>

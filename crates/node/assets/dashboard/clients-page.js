@@ -1,8 +1,10 @@
 // The pages of the fleet: all clients, and one service with its dependencies.
 
 import { circuitPage } from "./api.js";
-import { Badge, Name } from "./dialog.js";
-import { CALL_COLUMNS, FLEET_INTERVAL_MS, Missing, RECENT, Services, hostName, marked, serviceLink, serviceText } from "./fleet.js";
+import { Badge, useHealth } from "./badge.js";
+import { WORST_FIRST } from "./condition.js";
+import { Name } from "./dialog.js";
+import { CALL_COLUMNS, FLEET_INTERVAL_MS, Missing, RECENT, Services, Share, hostName, marked, serviceLink, serviceText, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, visible } from "./format.js";
 import { usePolled } from "./poll.js";
 import { table } from "./table.js";
@@ -74,14 +76,14 @@ function Replicas({ list, showAll, withService }) {
     const columns = [
       ["Host", hostName],
       ["Service", serviceLink],
+      ...CALL_COLUMNS,
       ["Version", ({ version }) => (version ? html`<bdi>${visible(version)}</bdi>` : null)],
       ["Token", ({ token }) => token || null],
       ["Node", ({ node_id: id }) => id],
       ["Last contact", ({ last_contact_at: at }) => ago(Date.parse(header.cluster_time) - Date.parse(at))],
-      ...CALL_COLUMNS,
       ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
     ];
-    return table("Replicas", columns.filter(([name]) => withService || name !== "Service"), clients);
+    return table("Replicas", columns.filter(([name]) => withService || name !== "Service"), worstFirst(clients));
   }, [list]);
   return html`
     <section>
@@ -89,7 +91,7 @@ function Replicas({ list, showAll, withService }) {
       ${rows}
       ${total > clients.length && html`
         <p class="note">
-          These are ${number(clients.length)} of ${number(total)}, those with failures first.${" "}
+          These are ${number(clients.length)} of ${number(total)}, the worst first.${" "}
           ${showAll && html`<button class="link" onClick=${showAll}>Show all</button>`}
         </p>
       `}
@@ -99,16 +101,22 @@ function Replicas({ list, showAll, withService }) {
 
 /** @param {import("./types.js").DependencyList} props */
 function Dependencies({ dependencies, total }) {
+  const healthOf = useHealth(dependencies.map(({ name }) => name));
+  const place = (/** @type {import("./types.js").Dependency} */ { name }) => WORST_FIRST.indexOf(healthOf(name)?.condition ?? "closed");
   return html`
     <section>
       <h2>Dependencies</h2>
       ${table("Dependencies", [
         ["Circuit", ({ name }) => html`<a href=${circuitPage(name)}><${Name} name=${name} /></a>`],
-        ["State", ({ state }) => (state === "unspecified" ? "not registered" : html`<${Badge} state=${state} />`)],
+        ["State", ({ name, state }) => (state === "unspecified" ? "not registered" : healthOf(name)?.condition && html`<${Badge} condition=${healthOf(name)?.condition} />`)],
+        ["Unsuccessful now, all services", ({ name }) => {
+          const share = healthOf(name)?.unsuccessful;
+          return share === undefined ? null : html`<${Share} share=${share} />`;
+        }],
         ["Incident since", ({ incident }) => incident && clock(incident.started_at)],
         ["Replicas", ({ replicas }) => number(replicas)],
         ...CALL_COLUMNS,
-      ], dependencies)}
+      ], worstFirst(dependencies).sort((a, b) => place(a) - place(b)))}
       ${total > dependencies.length && html`<p class="note">These are ${number(dependencies.length)} of ${number(total)}.</p>`}
     </section>
   `;

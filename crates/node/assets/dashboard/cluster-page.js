@@ -4,6 +4,7 @@ import { request } from "./api.js";
 import { Audit } from "./audit.js";
 import { bytes, counted, duration, number, visible } from "./format.js";
 import { effectiveValues, setValues, valuesOf } from "./policy.js";
+import { problemsOf } from "./problems.js";
 import { ActionButton } from "./rights.js";
 import { html, useEffect, useState } from "./ui.js";
 
@@ -80,6 +81,7 @@ function Summary({ nodes }) {
     : "There is no leader: circuits cannot change until a majority of the nodes is in contact.";
   return html`
     <p class=${leader ? "" : "problem"}>${text}</p>
+    ${problemsOf(nodes).map(({ summary, message }) => message && html`<p class="banner warning"><strong><bdi>${summary}</bdi></strong><br /><bdi>${message}</bdi></p>`)}
     ${answering.flatMap(({ header, warnings = [] }) => warnings.map((text) => html`<p class="problem">Node ${header.node_id}: ${text}.</p>`))}
     ${canUpgrade && html`<p>All nodes support feature level ${Math.min(...levels)}. <code>brama cluster upgrade</code> enables it.</p>`}
   `;

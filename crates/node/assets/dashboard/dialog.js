@@ -1,11 +1,9 @@
 // The parts of dialogs: a form that says what will happen, and who does it and why.
 
 import { visible } from "./format.js";
-import { STATES } from "./state.js";
 import { html, useEffect, useRef, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").CircuitName} CircuitName */
-/** @typedef {import("./types.js").State} State */
 
 /** @typedef {{ text: string, page?: string }} Done What was done, and the page to show then. */
 
@@ -21,11 +19,6 @@ export function Name({ name }) {
 /** @param {CircuitName} name */
 export function nameText({ scope, identifier }) {
   return scope === undefined ? visible(identifier) : `${visible(scope)} / ${visible(identifier)}`;
-}
-
-/** @param {{ state: State, isFailing?: boolean }} props `isFailing`: a closed circuit does not look healthy. */
-export function Badge({ state, isFailing }) {
-  return html`<span class=${`badge ${state}${isFailing ? " failing" : ""}`}>${STATES[state] ?? state}</span>`;
 }
 
 /**

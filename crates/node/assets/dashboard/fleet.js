@@ -2,6 +2,7 @@
 
 import { number, percent, visible } from "./format.js";
 import { table } from "./table.js";
+import { FAILING_SHARE } from "./traffic.js";
 import { html } from "./ui.js";
 import { browserPath } from "./urls.js";
 
@@ -13,25 +14,57 @@ import { browserPath } from "./urls.js";
 export const FLEET_INTERVAL_MS = 5_000;
 
 /** What the figures of `RecentCalls` cover. */
-export const RECENT = "Calls are those of this minute and the one before.";
+export const RECENT = "Calls are those of this minute and the one before. Unsuccessful ones failed or were rejected.";
+
+/** From this share of unsuccessful calls on, it is red. */
+const SEVERE_SHARE = 0.2;
 
 /**
  * The columns for recent calls.
  * @type {import("./table.js").Column<{ recent?: RecentCalls }>[]}
  */
 export const CALL_COLUMNS = [
-  ["Calls", ({ recent }) => number(recent?.calls ?? 0)],
-  ["Failed", ({ recent }) => (recent?.calls ? marked(recent.failures, percent(recent.failures / recent.calls)) : null)],
-  ["Rejected", ({ recent }) => marked(recent?.rejected ?? 0)],
+  ["Unsuccessful", ({ recent }) => (allCalls(recent) > 0 ? html`<${Share} share=${unsuccessfulShare(recent)} />` : null)],
+  ["Calls", ({ recent }) => number(allCalls(recent))],
+  ["Failed", ({ recent }) => number(recent?.failures ?? 0)],
+  ["Rejected", ({ recent }) => number(recent?.rejected ?? 0)],
 ];
+
+/** @param {RecentCalls} [recent] */
+function allCalls(recent) {
+  return recent ? recent.calls + recent.rejected : 0;
+}
+
+/** The share of all calls that failed or were rejected. @param {RecentCalls} [recent] */
+function unsuccessfulShare(recent) {
+  return recent ? (recent.failures + recent.rejected) / Math.max(1, allCalls(recent)) : 0;
+}
+
+/**
+ * Rows by their share of unsuccessful calls, after the suspects. Equal ones keep their order.
+ * @template {{ recent?: RecentCalls, suspect?: boolean }} T
+ * @param {T[]} rows
+ */
+export function worstFirst(rows) {
+  const weight = (/** @type {T} */ { recent, suspect }) => (suspect ? 1 : 0) + unsuccessfulShare(recent);
+  return rows.toSorted((a, b) => weight(b) - weight(a));
+}
+
+/**
+ * A share of unsuccessful calls, in a colour that says how much that is.
+ * @param {{ share: number }} props
+ */
+export function Share({ share }) {
+  const weight = share >= SEVERE_SHARE ? "problem" : "caution";
+  return html`<span class=${share >= FAILING_SHARE ? `portion ${weight}` : ""}>${percent(share)}</span>`;
+}
 
 /**
  * A figure that stands out unless its count is 0.
  * @param {number} count
- * @param {string} [text]
  */
-export function marked(count, text = number(count)) {
-  return count > 0 ? html`<strong class="problem">${text}</strong>` : text;
+export function marked(count) {
+  return count > 0 ? html`<strong class="problem">${number(count)}</strong>` : number(count);
 }
 
 /** @param {string} service */
@@ -54,10 +87,10 @@ export function Services({ services }) {
   return table("Services", [
     ["Service", serviceLink],
     ["Replicas", ({ replicas }) => number(replicas)],
-    ["With failures", ({ failing_replicas: count }) => marked(count)],
+    ["With failures", ({ failing_replicas: count }) => number(count)],
     ...CALL_COLUMNS,
     ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
-  ], services);
+  ], worstFirst(services));
 }
 
 /**

@@ -48,9 +48,9 @@ export function History({ circuit, recent, events, fitMs }) {
     const recorded = history?.events ?? [];
     const newer = events.filter(({ revision }) => revision > (recorded.at(-1)?.revision ?? 0)).reverse();
     const all = [...recorded, ...newer].filter(({ time }) => Date.parse(time) >= calls.from);
-    const states = stretches({ from, to, events: all, gaps: history?.gaps ?? [] }, circuit.state);
+    const states = stretches({ from, to, events: all, gaps: history?.gaps ?? [] }, circuit);
     return html`<${Chart} calls=${calls} stretches=${states} openings=${all.filter(({ type }) => type === "circuit_opened").length} />`;
-  }, [live, history, circuit.state, events[0]?.revision, events.length]);
+  }, [live, history, circuit.state, circuit.shedding?.since, events[0]?.revision, events.length]);
   return html`
     <section class="history">
       <div class="title">

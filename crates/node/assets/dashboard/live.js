@@ -5,7 +5,7 @@
 
 export class Live {
   /** @type {Request} */
-  #request = { view: null, visible: !document.hidden, paused: false };
+  #request = { view: null, names: [], visible: !document.hidden, paused: false };
   /** What arrived since the last frame. @type {Update | null} */
   #update = null;
   #port;
@@ -36,6 +36,11 @@ export class Live {
   /** @param {Request["view"]} view */
   show(view) {
     this.#send({ view });
+  }
+
+  /** Asks for the health of these circuits. @param {Request["names"]} names */
+  ask(names) {
+    this.#send({ names });
   }
 
   /** @param {boolean} paused */

@@ -1,12 +1,15 @@
 // The dashboard: header, navigation, and the page that the URL names.
 
+import { KnownHealth } from "./badge.js";
 import { CircuitPage } from "./circuit-page.js";
 import { CircuitsPage } from "./circuits-page.js";
 import { ClientsPage, ServicePage } from "./clients-page.js";
 import { ClusterPage } from "./cluster-page.js";
+import { CONDITIONS, WORST_FIRST } from "./condition.js";
 import { ActionDialog } from "./dialogs.js";
 import { serviceText } from "./fleet.js";
-import { clock, number } from "./format.js";
+import { clock, counted, number } from "./format.js";
+import { IncidentsPage } from "./incidents-page.js";
 import { Live } from "./live.js";
 import { Paused } from "./poll.js";
 import { Actions } from "./rights.js";
@@ -19,10 +22,12 @@ import { nodePath, ROOT } from "./urls.js";
 /** @typedef {import("./worker.js").Connection} Connection */
 /** @typedef {import("./worker.js").Update} Update */
 
-const PAGES = ["/", "/circuit", "/clients", "/service", "/cluster"];
+const PAGES = ["/", "/circuit", "/incidents", "/clients", "/service", "/cluster"];
 /** The node sends something every 5 seconds. */
 const SILENCE_MS = 8_000;
 const NOTICE_MS = 6_000;
+/** The number of problems that the banner names. */
+const NAMED_PROBLEMS = 3;
 
 /** @type {(update: Update) => void} */
 let receive = () => {};
@@ -39,13 +44,15 @@ function setTitle(change) {
 }
 
 /**
- * What people should see also while the tab is in the background: `2 open, 1 half-open`.
+ * What people should see also while the tab is in the background: `2 open, 1 failing`.
  * @param {Update} update
  */
-function alarmText({ connection, counts }) {
+function alarmText({ connection, counts, problems }) {
   if (connection.status === "lost") return connection.needsToken ? "signed out" : "no connection";
-  const parts = [counts.open > 0 && `${number(counts.open)} open`, counts.half_open > 0 && `${number(counts.half_open)} half-open`];
-  return parts.filter(Boolean).join(", ");
+  const unhealthy = WORST_FIRST.filter((condition) => condition !== "closed" && counts[condition] > 0);
+  const parts = unhealthy.map((condition) => `${number(counts[condition])} ${CONDITIONS[condition].toLowerCase()}`);
+  if (problems.length > 0) parts.push(counted(problems.length, "warning"));
+  return parts.join(", ");
 }
 
 function App() {
@@ -71,7 +78,7 @@ function App() {
   const pathname = nodePath(new URL(url).pathname);
   const service = searchParams.get("name") ?? "";
   useEffect(() => {
-    const titles = { "/circuit": searchParams.get("identifier"), "/service": serviceText(service), "/clients": "Clients", "/cluster": "Cluster" };
+    const titles = { "/circuit": searchParams.get("identifier"), "/service": serviceText(service), "/incidents": "Incidents", "/clients": "Clients", "/cluster": "Cluster" };
     setTitle({ page: /** @type {Record<string, string | null>} */ (titles)[pathname] ?? "" });
   }, [url]);
   const session = useSession();
@@ -103,6 +110,7 @@ function App() {
       <span class="cluster">${update?.connection.cluster?.name}</span>
       <nav>
         <a href=${ROOT} aria-current=${pathname === "/" && "page"}>Circuits</a>
+        <a href="${ROOT}incidents" aria-current=${pathname === "/incidents" && "page"}>Incidents</a>
         <a href="${ROOT}clients" aria-current=${pathname === "/clients" && "page"}>Clients</a>
         <a href="${ROOT}cluster" aria-current=${pathname === "/cluster" && "page"}>Cluster</a>
       </nav>
@@ -115,18 +123,22 @@ function App() {
       ${update?.connection.cluster?.warnings.map((text) => html`<p class="banner">Warning: ${text}.</p>`)}
       ${notice && html`<p class="banner notice">${notice}</p>`}
     </div>
-    <div class=${isLost ? "outdated" : ""}>
-      <${Actions.Provider} value=${actions}>
-        <${Paused.Provider} value=${pausedAt !== 0}>
-          ${pathname === "/circuit" && html`<${CircuitPage} name=${name} isDev=${isDev} ...${common} />`}
-          ${pathname === "/clients" && html`<${ClientsPage} live=${live} />`}
-          ${pathname === "/service" && html`<${ServicePage} key=${service} live=${live} service=${service} />`}
-          ${pathname === "/cluster" && html`<${ClusterPage} isPaused=${pausedAt !== 0} version=${changes} live=${live} />`}
-          ${pathname === "/" && html`<${CircuitsPage} ...${common} />`}
+    ${update && !isLost && pathname !== "/cluster" && html`<${Warnings} problems=${update.problems} />`}
+    <${KnownHealth.Provider} value=${{ live, health: update?.health }}>
+      <div class=${isLost ? "outdated" : ""}>
+        <${Actions.Provider} value=${actions}>
+          <${Paused.Provider} value=${pausedAt !== 0}>
+            ${pathname === "/circuit" && html`<${CircuitPage} name=${name} isDev=${isDev} ...${common} />`}
+            ${pathname === "/incidents" && html`<${IncidentsPage} live=${live} now=${now} />`}
+            ${pathname === "/clients" && html`<${ClientsPage} live=${live} />`}
+            ${pathname === "/service" && html`<${ServicePage} key=${service} live=${live} service=${service} />`}
+            ${pathname === "/cluster" && html`<${ClusterPage} isPaused=${pausedAt !== 0} version=${changes} live=${live} />`}
+            ${pathname === "/" && html`<${CircuitsPage} ...${common} />`}
+          <//>
         <//>
-      <//>
-    </div>
-    ${action && html`<${ActionDialog} action=${action} close=${finish} />`}
+      </div>
+      ${action && html`<${ActionDialog} action=${action} close=${finish} />`}
+    <//>
   `;
 }
 
@@ -159,6 +171,14 @@ function Problem({ connection, isLost }) {
       changed here.
     </p>
   `;
+}
+
+/** @param {{ problems: Update["problems"] }} props The page of the cluster has the details. */
+function Warnings({ problems }) {
+  if (problems.length === 0) return null;
+  const named = problems.slice(0, NAMED_PROBLEMS).map(({ summary }) => html`<bdi>${summary}</bdi>. `);
+  const more = problems.length - named.length;
+  return html`<p class="banner warning">${named}<a href="${ROOT}cluster">${more > 0 ? `${number(more)} more` : "Details"}</a></p>`;
 }
 
 /** The time of this machine, every second. */

@@ -2,8 +2,10 @@
 //
 // Circuits are replaced, never changed, so a copy of the table is a snapshot.
 
-import { HEALTHY, rank } from "./traffic.js";
+import { conditionOf, recentIncident, shownFigures } from "./condition.js";
+import { HEALTHY, currentFigures, rank } from "./traffic.js";
 
+/** @typedef {import("./condition.js").Condition} Condition */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -14,14 +16,15 @@ import { HEALTHY, rank } from "./traffic.js";
  * @typedef Query
  * @property {string} search Words that the name, the scope or the metadata contain.
  * @property {string | null} scope Only circuits of this scope; `""`: without one; `null`: all.
- * @property {State[]} states Only circuits in these states; empty: all.
+ * @property {Condition[]} states Only circuits in these conditions; empty: all.
  *
- * @typedef {Record<State, number>} Counts
+ * @typedef {Record<Condition, number>} Counts
  *
  * @typedef Selected
  * @property {Circuit[]} circuits Open ones first, then half-open ones, then closed ones. Of the closed
- *   ones, those with failed calls come first, then those with a mode.
- * @property {Counts} counts The circuits in each state, whatever states the query selects.
+ *   ones, those that shed come first, then the failing ones, those with a recent incident, those with
+ *   a few failed calls, and those with a mode.
+ * @property {Counts} counts The circuits in each condition, whatever conditions the query selects.
  *
  * @typedef {{ circuit: Circuit, text: string }} Entry `text` is what a search looks at.
  */
@@ -39,29 +42,52 @@ export class Model {
   #entries = new Map();
   /** @type {Entry[]} By scope, then by identifier. */
   #sorted = [];
-  /** @type {Counts} */
+  /** @type {Record<State, number>} */
   #counts = { open: 0, half_open: 0, closed: 0 };
+  /** The keys of the circuits that shed calls. @type {Set<string>} */
+  #shedding = new Set();
   /** The traffic of the circuits with the most failures, by key. @type {Map<string, Traffic>} */
-  #traffic = new Map();
-  /** The ranks of the circuits with failed calls. @type {Map<Entry, number>} */
-  #ranks = new Map();
+  traffic = new Map();
 
-  /** The number of circuits in each state. */
-  get counts() {
-    return { ...this.#counts };
-  }
-
-  get traffic() {
-    return this.#traffic;
-  }
-
-  set traffic(traffic) {
-    this.#traffic = traffic;
-    this.#ranks.clear();
-    for (const [key, figures] of traffic) {
-      const entry = this.#entries.get(key);
-      if (entry && rank(figures) < HEALTHY) this.#ranks.set(entry, rank(figures));
+  /**
+   * The number of circuits in each condition.
+   * @param {number} now Cluster time, in milliseconds.
+   * @returns {Counts}
+   */
+  counts(now) {
+    const counts = { ...this.#counts, shedding: 0, failing: 0 };
+    for (const { condition } of this.#assess(now).values()) {
+      counts.closed -= 1;
+      counts[condition] += 1;
     }
+    return counts;
+  }
+
+  /**
+   * `undefined`: the circuit is not registered.
+   * @param {CircuitName} name
+   * @param {number} now Cluster time, in milliseconds.
+   * @returns {import("./condition.js").Health | undefined}
+   */
+  health(name, now) {
+    const [circuit, traffic] = [this.get(name), this.traffic.get(keyOf(name))];
+    return circuit && { condition: conditionOf(circuit, traffic, now), unsuccessful: shownFigures(circuit, traffic, now)?.unsuccessful };
+  }
+
+  /**
+   * The conditions and ranks of the closed circuits that have traffic or shed calls.
+   * @param {number} now
+   */
+  #assess(now) {
+    /** @type {Map<Entry, { condition: Condition, rank: number }>} */
+    const found = new Map();
+    for (const key of [...this.traffic.keys(), ...this.#shedding]) {
+      const [entry, traffic] = [this.#entries.get(key), this.traffic.get(key)];
+      if (entry?.circuit.state !== "closed") continue;
+      const place = traffic ? rank(currentFigures(entry.circuit, traffic, now)) : HEALTHY;
+      found.set(entry, { condition: conditionOf(entry.circuit, traffic, now), rank: place });
+    }
+    return found;
   }
 
   get size() {
@@ -76,8 +102,9 @@ export class Model {
       copy.#entries.set(keyOf(entry.circuit.name), copied);
       copy.#sorted.push(copied);
     }
-    copy.#counts = this.counts;
-    copy.traffic = this.#traffic;
+    copy.#counts = { ...this.#counts };
+    copy.#shedding = new Set(this.#shedding);
+    copy.traffic = this.traffic;
     return copy;
   }
 
@@ -93,10 +120,13 @@ export class Model {
   set(circuit) {
     const entry = this.#entries.get(keyOf(circuit.name));
     this.#counts[circuit.state] += 1;
+    if (circuit.shedding) this.#shedding.add(keyOf(circuit.name));
+    else this.#shedding.delete(keyOf(circuit.name));
     if (entry) {
       this.#counts[entry.circuit.state] -= 1;
       if (entry.circuit.metadata !== circuit.metadata) entry.text = searchText(circuit);
-      entry.circuit = circuit;
+      // A node does not send the last incident with a circuit.
+      entry.circuit = { last_incident: entry.circuit.last_incident, ...circuit };
       return;
     }
     const added = { circuit, text: searchText(circuit) };
@@ -105,12 +135,22 @@ export class Model {
     this.#sorted.splice(this.#position(circuit.name), 0, added);
   }
 
+  /**
+   * Notes an incident that has ended, unless a newer one is known.
+   * @param {import("./types.js").CircuitIncident} ended
+   */
+  remember({ name, incident }) {
+    const circuit = this.get(name);
+    if (circuit && incident.ended_at && incident.id > (circuit.last_incident?.id ?? 0)) this.set({ ...circuit, last_incident: incident });
+  }
+
   /** @param {CircuitName} name */
   delete(name) {
     const circuit = this.get(name);
     if (!circuit) return;
     this.#counts[circuit.state] -= 1;
     this.#entries.delete(keyOf(name));
+    this.#shedding.delete(keyOf(name));
     this.#sorted.splice(this.#position(name), 1);
   }
 
@@ -120,11 +160,12 @@ export class Model {
    * @param {CircuitEvent & { name: CircuitName }} event
    */
   apply(event) {
-    const circuit = this.get(event.name);
     if (event.new_state === "unspecified") {
       this.delete(event.name);
       return false;
     }
+    if (event.incident) this.remember({ name: event.name, incident: event.incident });
+    const circuit = this.get(event.name);
     if (circuit && event.revision <= circuit.revision) return false;
     this.set(changed(circuit ?? unknown(event.name), event));
     return !circuit || (event.type === "configured" && !event.shedding) || event.type === "registration";
@@ -133,27 +174,34 @@ export class Model {
   /**
    * Selects circuits.
    * @param {Query} query
+   * @param {number} now Cluster time, in milliseconds.
    * @returns {Selected}
    */
-  select({ search, scope, states }) {
+  select({ search, scope, states }, now) {
     const words = search.toLowerCase().split(/\s+/).filter(Boolean);
-    /** @type {Record<State, Circuit[]>} */
-    const groups = { open: [], half_open: [], closed: [] };
-    // The closed circuits by their rank. The last group is for healthy ones without a mode.
-    const closed = Array.from({ length: HEALTHY + 2 }, () => /** @type {Circuit[]} */ ([]));
+    const assessed = this.#assess(now);
+    const counts = { open: 0, half_open: 0, shedding: 0, failing: 0, closed: 0 };
+    const group = () => /** @type {Circuit[]} */ ([]);
+    const groups = { open: group(), half_open: group(), shedding: group(), recovered: group(), stray: group(), mode: group(), healthy: group() };
+    const failingByRank = Array.from({ length: HEALTHY }, group);
     for (const entry of this.#sorted) {
       const { circuit, text } = entry;
       const inScope = scope === null || scope === (circuit.name.scope ?? "");
       if (!inScope || !words.every((word) => text.includes(word))) continue;
-      if (circuit.state === "closed") closed[this.#ranks.get(entry) ?? HEALTHY + (circuit.mode ? 0 : 1)].push(circuit);
-      else groups[circuit.state]?.push(circuit);
+      const { condition, rank } = assessed.get(entry) ?? { condition: circuit.state, rank: HEALTHY };
+      counts[condition] += 1;
+      if (states.length > 0 && !states.includes(condition)) continue;
+      if (condition === "failing") failingByRank[rank].push(circuit);
+      else if (condition !== "closed") groups[condition]?.push(circuit);
+      else if (recentIncident(circuit, now)) groups.recovered.push(circuit);
+      else if (rank < HEALTHY) groups.stray.push(circuit);
+      else groups[circuit.mode ? "mode" : "healthy"].push(circuit);
     }
-    groups.closed = groups.closed.concat(...closed);
-    const counts = { open: groups.open.length, half_open: groups.half_open.length, closed: groups.closed.length };
-    const isSelected = (/** @type {State} */ state) => states.length === 0 || states.includes(state);
-    /** @type {State[]} */
-    const order = ["open", "half_open", "closed"];
-    return { circuits: order.filter(isSelected).flatMap((state) => groups[state]), counts };
+    const { open, half_open: halfOpen, shedding, recovered, stray, mode, healthy } = groups;
+    // The times of a node have one format and one zone, so they sort as text.
+    const endOf = (/** @type {Circuit} */ circuit) => circuit.last_incident?.ended_at ?? "";
+    recovered.sort((a, b) => Number(endOf(a) < endOf(b)) - Number(endOf(a) > endOf(b)));
+    return { circuits: open.concat(halfOpen, shedding, ...failingByRank, recovered, stray, mode, healthy), counts };
   }
 
   /** The scopes of all circuits, sorted; `""` if some have none. */

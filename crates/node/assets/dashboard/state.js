@@ -156,7 +156,7 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
  * @param {import("./types.js").Incident} incident
  */
 export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding }) {
-  if (shedding) return `${shedding.cause}, ${percent(shedding.share)} of the calls admitted at first`;
+  if (shedding) return `shedding because of an ${shedding.cause}`;
   if (rule === "manual") return "opened by hand";
   return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
 }
@@ -175,7 +175,7 @@ const SHADOWS = {
 
 /**
  * An event in words, without its reason.
- * @param {CircuitEvent} event
+ * @param {import("./recent-events.js").EventRow} event
  * @returns {string}
  */
 export function happened(event) {
@@ -200,10 +200,12 @@ export function happened(event) {
       return "Removed, because it was not used";
     case "configured":
       return "Policy changed";
-    case "failure":
-      return [counted(count, "failed call"), classFigures(classes)].filter(Boolean).join(", ");
+    case "failure": {
+      const since = event.since && clock(event.since) !== clock(event.time) ? ` since ${clock(event.since)}` : "";
+      return [counted(count, "failed call") + since, classFigures(classes)].filter(Boolean).join(", ");
+    }
     case "circuit_opened": {
-      const again = openings_in_a_row > 1 ? `, ${openings_in_a_row} times in a row` : "";
+      const again = openings_in_a_row > 1 ? ` (opening ${openings_in_a_row} in a row)` : "";
       const figures = rule ? ruleFigures(rule) : `${counted(failure_count, "failure")} in a row`;
       if (cause === "threshold") return `Opened: ${figures}${again}`;
       if (cause === "expiry") return `Opened again, because it was half-open for too long${again}`;
@@ -227,12 +229,12 @@ export function happened(event) {
   }
 }
 
-/** @typedef {{ from: number, to: number, state: State | "gap" }} Stretch A time in one state, in milliseconds. */
+/** @typedef {{ from: number, to: number, state: State | "shedding" | "gap" }} Stretch A time in one state, in milliseconds. */
 
 /**
- * The states that clients obeyed, and the gaps.
+ * The states that clients obeyed, the shedding, and the gaps. Later ones cover earlier ones.
  * @param {Pick<CircuitHistory, "from" | "to" | "events" | "gaps">} history
- * @param {State} current
+ * @param {Pick<Circuit, "state" | "shedding" | "mode">} current
  * @returns {Stretch[]}
  */
 export function stretches({ from, to, events, gaps }, current) {
@@ -241,7 +243,7 @@ export function stretches({ from, to, events, gaps }, current) {
   /** @type {Stretch[]} */
   const found = [];
   let start = Date.parse(from);
-  let state = changes[0]?.previous_state ?? current;
+  let state = changes[0]?.previous_state ?? current.state;
   const add = (/** @type {number} */ until) => {
     // An unregistered circuit has no state.
     if (until > start && state !== "unspecified") found.push({ from: start, to: until, state });
@@ -252,5 +254,29 @@ export function stretches({ from, to, events, gaps }, current) {
     state = event.new_state;
   }
   add(end);
+  found.push(...sheddingStretches(Date.parse(from), end, events, current));
   return [...found, ...gaps.map((gap) => ({ from: Date.parse(gap.from), to: Date.parse(gap.to), state: /** @type {const} */ ("gap") }))];
+}
+
+/**
+ * @param {number} from
+ * @param {number} to
+ * @param {CircuitEvent[]} events The oldest first.
+ * @param {Pick<Circuit, "shedding" | "mode">} current
+ * @returns {Stretch[]}
+ */
+function sheddingStretches(from, to, events, current) {
+  /** The end of each shedding, by its start. @type {Map<string, number | undefined>} */
+  const ends = new Map();
+  /** @type {string | undefined} */
+  let lasting;
+  for (const { shedding, shadow, subtype, time, incident, mode, new_state: after, previous_state: before } of events) {
+    // Shedding can have begun before the first event, and a transition ends it.
+    const start = shadow ? undefined : shedding?.since ?? lasting ?? incident?.shedding?.since;
+    if (start === undefined || (!shedding && !mode && after === before && !incident?.ended_at)) continue;
+    lasting = shedding && subtype !== "shedding_ended" ? start : undefined;
+    if (ends.get(start) === undefined) ends.set(start, lasting ? undefined : Date.parse(time));
+  }
+  if (current.shedding && !current.mode) ends.set(current.shedding.since, undefined);
+  return [...ends].map(([start, end]) => ({ from: Math.max(from, Date.parse(start)), to: end ?? to, state: "shedding" }));
 }

@@ -2,6 +2,7 @@
 
 /** @typedef {import("./chart.js").Calls} Calls */
 /** @typedef {import("./chart.js").Period} Period */
+/** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitHistory} CircuitHistory */
 /** @typedef {import("./types.js").TrafficList} TrafficList */
 
@@ -10,18 +11,30 @@
  * @typedef {Omit<import("./types.js").CircuitTraffic, "series"> & { recent?: Calls }} Traffic
  *
  * @typedef {{ time: number, isEarlier: boolean }} Start `isEarlier`: it began at `time` or before.
+ *
+ * @typedef Figures What the callers of a circuit get.
+ * @property {number} perSecond All calls, also the rejected ones.
+ * @property {number} unsuccessful The share of these that failed or were rejected.
+ * @property {number} failed The share that failed.
+ * @property {number} rejected The share that was rejected.
+ * @property {number} slow The share that was slow.
+ * @property {number} [since] They begin at this time, and not 30 seconds ago.
  */
 
 /** The pause between two requests for traffic. */
 export const TRAFFIC_INTERVAL_MS = 2_500;
-/** From this share of failed or slow calls on, a circuit is failing. */
-const FAILING_SHARE = 0.01;
+/** From this share of unsuccessful or slow calls on, a circuit is failing. */
+export const FAILING_SHARE = 0.01;
 /** The shares between the ranks. Rows with about the same share then keep their places. */
 const RANK_SHARES = [0.5, 0.2, 0.05, FAILING_SHARE];
 /** The rank of a circuit without failures. */
 export const HEALTHY = RANK_SHARES.length + 1;
 /** How long a call counts in the figures: 30 seconds, a step, and the pause between requests. */
 const WINDOW_MS = 40_000;
+/** The time that the figures of a node cover. */
+const FIGURES_MS = 30_000;
+/** Clients report a call up to about this much later. */
+const REPORT_DELAY_MS = 1_500;
 /** Failures with a longer time between them do not belong together. */
 const MAX_PAUSE_MS = 60_000;
 
@@ -64,36 +77,76 @@ export function totalOf({ succeeded, slow, failed, rejected }) {
 }
 
 /**
- * The place of a closed circuit in the list: 0 for the worst ones, up to `HEALTHY`.
- * @param {Traffic} [traffic]
+ * The figures of the last 30 seconds.
+ * @param {Traffic} traffic
+ * @returns {Figures}
  */
-export function rank(traffic) {
-  if (!traffic) return HEALTHY;
-  const found = RANK_SHARES.findIndex((share) => traffic.failed_share + traffic.slow_share >= share);
-  if (found >= 0) return found;
-  // A closed circuit rejects the calls of a suspect, which then has no more failures.
-  if (traffic.rejected_per_second > 0) return RANK_SHARES.length - 1;
-  return traffic.failures > 0 ? RANK_SHARES.length : HEALTHY;
+export function figuresOf({ calls_per_second: made, rejected_per_second: rejected, failed_share: failed, slow_share: slow }) {
+  return { perSecond: made + rejected, ...shares(made + rejected, made * failed, rejected, made * slow) };
 }
 
 /**
- * Whether an operator should look at a closed circuit.
- * @param {Traffic} [traffic]
+ * @param {number} all
+ * @param {number} failed
+ * @param {number} rejected
+ * @param {number} slow
  */
-export function isFailing(traffic) {
-  return rank(traffic) < RANK_SHARES.length;
+function shares(all, failed, rejected, slow) {
+  const share = (/** @type {number} */ part) => (part > 0 ? part / all : 0);
+  return { unsuccessful: share(failed + rejected), failed: share(failed), rejected: share(rejected), slow: share(slow) };
 }
 
 /**
- * Whether a closed circuit fails now. After an incident, the traffic still has its calls for a while.
- * @param {import("./types.js").Circuit} circuit
- * @param {Traffic | undefined} traffic
+ * When an incident or a mode of a circuit began or ended, if its traffic can still have earlier calls.
+ * @param {Circuit} circuit
  * @param {number} now Cluster time, in milliseconds.
  */
-export function stillFails({ state, changed_at: changedAt, registered_at: registeredAt, last_failure_at: failedAt }, traffic, now) {
-  if (state !== "closed" || !isFailing(traffic)) return false;
-  if (!changedAt || changedAt === registeredAt || now - Date.parse(changedAt) > WINDOW_MS) return true;
-  return failedAt !== undefined && Date.parse(failedAt) > Date.parse(changedAt);
+export function changedAt({ incident, last_incident: last, changed_at: changed, registered_at: registered }, now) {
+  const times = incident ? [incident.started_at] : [last?.ended_at, changed !== registered && changed];
+  const time = Math.max(...times.map((at) => (at ? Date.parse(at) : -Infinity)));
+  return now - time <= WINDOW_MS ? time : undefined;
+}
+
+/**
+ * The figures of a circuit as it is now. If an incident has just begun or ended, the calls before
+ * that do not count: with them, a dead dependency would look mild, and a recovered one sick.
+ * @param {Circuit} circuit
+ * @param {Traffic} traffic
+ * @param {number} now Cluster time, in milliseconds.
+ * @returns {Figures}
+ */
+export function currentFigures(circuit, traffic, now) {
+  const [whole, changed, calls] = [figuresOf(traffic), changedAt(circuit, now), traffic.recent];
+  if (changed === undefined || !calls || calls.to - changed > FIGURES_MS + REPORT_DELAY_MS) return whole;
+  const after = calls.periods.filter(({ from }) => from >= changed + REPORT_DELAY_MS);
+  // Until a step has only later calls, the one with the change is the closest.
+  const periods = after.length > 0 ? after : calls.periods.filter(({ from }) => from + calls.step > changed);
+  if (periods.length === 0) return whole;
+  const sum = (/** @type {(period: Period) => number} */ count) => periods.reduce((total, period) => total + count(period), 0);
+  const [all, rejected] = [sum(totalOf), sum(({ rejected }) => rejected)];
+  // The series has no slow calls.
+  const slow = (all - rejected) * traffic.slow_share;
+  return { perSecond: whole.perSecond, ...shares(all, sum(({ failed }) => failed), rejected, slow), since: after.length > 0 ? changed : undefined };
+}
+
+/**
+ * The place of a closed circuit in the list: 0 for the worst ones, up to `HEALTHY`.
+ * @param {Figures} figures
+ */
+export function rank({ unsuccessful, rejected, slow }) {
+  const found = RANK_SHARES.findIndex((share) => unsuccessful + slow >= share);
+  if (found >= 0) return found;
+  // A closed circuit rejects the calls of a suspect, which is one replica of many.
+  if (rejected > 0) return RANK_SHARES.length - 1;
+  return unsuccessful > 0 ? RANK_SHARES.length : HEALTHY;
+}
+
+/**
+ * Whether an operator should look at a closed circuit with these figures.
+ * @param {Figures} figures
+ */
+export function isFailing(figures) {
+  return rank(figures) < RANK_SHARES.length;
 }
 
 /**
@@ -104,8 +157,8 @@ export function stillFails({ state, changed_at: changedAt, registered_at: regist
  * @returns {Start | undefined}
  */
 export function failingSince({ from, to, step, periods }, traffic) {
-  const { calls_per_second: made, rejected_per_second: rejected, failed_share: failed, slow_share: slow } = traffic;
-  const current = (made * (failed + slow) + rejected) / (made + rejected);
+  const { unsuccessful, slow } = figuresOf(traffic);
+  const current = unsuccessful + slow;
   const isBad = (/** @type {Period} */ period) => 1 - period.succeeded / totalOf(period) >= current / 4;
   let time = to;
   for (const period of periods.filter(isBad).reverse()) {

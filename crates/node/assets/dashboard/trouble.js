@@ -1,13 +1,14 @@
 // What is wrong with a circuit: since when, why, and for which replicas.
 
 import { circuitPath } from "./api.js";
-import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink } from "./fleet.js";
+import { recentIncident, shownFigures } from "./condition.js";
+import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
 import { incidentCause, ruleFigures } from "./state.js";
 import { table } from "./table.js";
-import { callsIn, failingSince } from "./traffic.js";
-import { html } from "./ui.js";
+import { callsIn, changedAt, failingSince, figuresOf } from "./traffic.js";
+import { html, useEffect, useState } from "./ui.js";
 
 /** @typedef {import("./traffic.js").Start} Start */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
@@ -17,6 +18,8 @@ import { html } from "./ui.js";
 
 const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
+/** A row that scrolls by in this time reads no history. */
+const SETTLE_MS = 500;
 /** The number of hosts that the summary names. */
 const NAMED_HOSTS = 5;
 
@@ -27,19 +30,28 @@ const NAMED_HOSTS = 5;
  * @returns {Start | undefined}
  */
 export function useStart({ name, incident }, failing) {
+  const recent = failing?.recent && failingSince(failing.recent, failing);
+  // The traffic is more exact, and the history goes further back: also beyond a restart of the node.
+  const isExact = recent && !recent.isEarlier && recent.time > (failing?.recent?.periods[0].from ?? Infinity);
+  const needsHistory = failing !== undefined && !incident && !isExact;
+  const [isSettled, setSettled] = useState(false);
+  useEffect(() => {
+    if (!needsHistory) return undefined;
+    const timer = setTimeout(() => setSettled(true), SETTLE_MS);
+    return () => clearTimeout(timer);
+  }, [needsHistory]);
   const path = () => circuitPath(name, "history", { since_ms: DAY_MS, step_ms: MINUTE_MS, max_events: 1 });
   /** @type {{ data?: import("./types.js").CircuitHistory }} */
-  const { data: history } = usePolled(failing ? path : null, MINUTE_MS);
+  const { data: history } = usePolled(needsHistory && isSettled ? path : null, MINUTE_MS);
   if (incident) return { time: Date.parse(incident.started_at), isEarlier: false };
-  if (!failing) return undefined;
-  // The traffic is more exact, and the history goes further back.
-  const recent = failing.recent && failingSince(failing.recent, failing);
-  const earlier = history && failingSince(callsIn(history), failing);
-  return earlier && (!recent || earlier.time + MINUTE_MS <= recent.time) ? earlier : recent;
+  const earlier = failing && history && failingSince(callsIn(history), failing);
+  if (!earlier) return recent;
+  return !recent || earlier.time + MINUTE_MS <= recent.time ? earlier : { ...recent, isEarlier: false };
 }
 
 /**
- * The summary at the top of the page. A healthy circuit has only its traffic.
+ * The summary at the top of the page. A healthy circuit has only its traffic, and an incident that
+ * has just ended.
  * @param {{ circuit: Circuit, traffic?: Traffic, isFailing: boolean, start?: Start, callers?: CallerList,
  *   now: number }} props
  */
@@ -47,13 +59,15 @@ export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
   const { incident, last_reason: lastReason } = circuit;
   const hasTrouble = incident !== undefined || isFailing;
   const since = start && `${clock(start.time)}${start.isEarlier ? " or earlier" : ""} (${roughly(now - start.time)})`;
+  const ended = recentIncident(circuit, now);
   /** @type {[string, unknown][]} */
   const rows = [
     [incident ? "Incident since" : "Failing since", since],
     ["Why", hasTrouble && (incident ? why(incident) : lastReason && html`<bdi>${lastReason}</bdi>`)],
     ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
-    ["So far", incident && `${counted(incident.failures, "call")} failed, ${number(incident.rejected)} rejected`],
-    ["Traffic", trafficText(traffic)],
+    ["So far", incident && losses(incident)],
+    ["Traffic", trafficText(circuit, traffic, now)],
+    ["Last incident", ended && html`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}. Cause: ${why(ended.incident)}`],
   ];
   return html`
     <dl class=${`summary ${incident ? "incident" : ""} ${hasTrouble ? "trouble" : ""}`}>
@@ -63,28 +77,35 @@ export function Trouble({ circuit, traffic, isFailing, start, callers, now }) {
 }
 
 /** @param {Incident} incident */
-function why(incident) {
+function losses({ failures, rejected }) {
+  return `${counted(failures, "call")} failed, ${number(rejected)} rejected`;
+}
+
+/** The rule and the reason that began an incident. @param {Incident} incident */
+export function why(incident) {
   return html`${incidentCause(incident)}${incident.reason && html`: <bdi>${incident.reason}</bdi>`}`;
 }
 
 /** @param {CallerList} callers */
 function hosts({ failing, total_failing: count, total }) {
-  const named = failing.slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspect)"}`);
+  const named = worstFirst(failing).slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspect)"}`);
   const more = count > named.length ? ` and ${number(count - named.length)} more` : "";
   return html`${number(count)} of ${counted(Math.max(total, count), "replica")}: ${named}${more}`;
 }
 
-/** @param {Traffic} [traffic] */
-function trafficText(traffic) {
-  if (!traffic || traffic.calls + traffic.rejected_per_second === 0) return "No calls in the last 30 seconds";
-  const { calls, calls_per_second: made, failed_share: failed, slow_share: slow, rejected_per_second: rejected } = traffic;
-  const parts = [
-    `${rate(made)} calls a second`,
-    calls > 0 && `${percent(failed)} failed`,
-    slow > 0 && `${percent(slow)} slow`,
-    rejected > 0 && `${rate(rejected)} rejected a second`,
-  ];
-  return parts.filter(Boolean).join(", ");
+/**
+ * @param {Circuit} circuit
+ * @param {Traffic | undefined} traffic
+ * @param {number} now
+ */
+function trafficText(circuit, traffic, now) {
+  if (!traffic || figuresOf(traffic).perSecond === 0) return "No calls in the last 30 seconds";
+  const calls = `${rate(figuresOf(traffic).perSecond)} calls a second`;
+  const figures = shownFigures(circuit, traffic, now);
+  if (!figures) return `${calls}. None has failed since ${clock(changedAt(circuit, now) ?? now)}`;
+  const { unsuccessful, failed, rejected, slow, since } = figures;
+  const outcome = rejected > 0 ? `unsuccessful (${percent(failed)} failed, ${percent(rejected)} rejected)` : "failed";
+  return `${calls}, ${percent(unsuccessful)} ${outcome}${since ? ` since ${clock(since)}` : ""}${slow > 0 ? `, ${percent(slow)} slow` : ""}`;
 }
 
 /**
@@ -103,7 +124,7 @@ export function Callers({ callers, problem }) {
           ...CALL_COLUMNS,
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
           ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`],
-        ], callers.failing)}
+        ], worstFirst(callers.failing))}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
         ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspect has stopped calling, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
       </section>

@@ -59,6 +59,7 @@
  * @property {Record<string, number>} [last_classes]
  * @property {ModeStatus} [mode] Absent: `normal`.
  * @property {Incident} [incident] With a mode, it is about the state underneath.
+ * @property {Incident} [last_incident] The last one that has ended. The dashboard adds it.
  * @property {Shedding} [shedding] With a mode: what the circuit would admit.
  *
  * @typedef {{ share: number, cause: string, reason: string, since: string, capacity?: number }} Shedding
@@ -68,6 +69,11 @@
  * @typedef {{ id: number, started_at: string, ended_at?: string, rule: string, class?: string,
  *   figure: number, window_calls: number, reason?: string, failures: number, rejected: number,
  *   shedding?: Shedding }} Incident
+ *
+ * @typedef {{ name: CircuitName, incident: Incident }} CircuitIncident
+ *
+ * @typedef {{ incidents: CircuitIncident[], ongoing: number, next_before_revision: number,
+ *   gaps: HistoryGap[] }} IncidentList
  *
  * @typedef CircuitEvent
  * @property {number} revision
@@ -176,6 +182,7 @@
  * @property {string} disk
  * @property {number} [disk_free_bytes]
  * @property {string[]} [warnings] An older node has none.
+ * @property {{ kind: string, subject: string, message: string }[]} [problems] An older node has none.
  * @property {number} feature_level
  * @property {number} newest_feature_level
  * @property {{ node_id: number, client_address: string, away_ms?: number,

@@ -7,9 +7,12 @@
 // tab -> worker: `Request`      worker -> tab: `Update`
 
 import { problemOf, readCircuit, request, RequestError, send } from "./api.js";
+import { REMEMBERED_MS } from "./condition.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
-import { isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
+import { problemsOf } from "./problems.js";
+import { RecentEvents } from "./recent-events.js";
+import { figuresOf, isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -23,6 +26,7 @@ import { isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
  *
  * @typedef Request
  * @property {ListView | CircuitView | null} view What the tab shows.
+ * @property {CircuitName[]} names The circuits whose health the tab shows.
  * @property {boolean} visible Whether the tab is in the foreground.
  * @property {boolean} paused Whether the tab shows the circuits as they were when it paused.
  * @property {boolean} [closed] The tab is closed.
@@ -40,11 +44,13 @@ import { isFailing, TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
  * @typedef Update
  * @property {Connection} connection
  * @property {import("./model.js").Counts} counts Of all circuits, also while the tab is hidden or paused.
+ * @property {import("./problems.js").Problem[]} problems
+ * @property {Map<string, import("./condition.js").Health>} [health] That of `names`, by key.
  * @property {{ first: number, total: number, circuits: Circuit[], counts: import("./model.js").Counts,
  *   scopes: string[], registered: number, traffic: (import("./traffic.js").Traffic | undefined)[],
  *   hasAllTraffic: boolean }} [list] `traffic` has an element for each of `circuits`.
- * @property {{ key: string, circuit: Circuit | undefined, events: CircuitEvent[], isLoading: boolean }}
- *   [circuit]
+ * @property {{ key: string, circuit: Circuit | undefined, events: import("./recent-events.js").EventRow[],
+ *   isLoading: boolean }} [circuit]
  */
 
 /** The shortest time between two updates of the tabs. */
@@ -54,8 +60,10 @@ const SILENCE_MS = 12_000;
 /** The number of circuits whose traffic is read with its series, and the most without it. */
 const [TRAFFIC_SERIES, TRAFFIC_FIGURES] = [100, 1_000];
 const MAX_RETRY_MS = 5_000;
-/** The number of recent events that a tab shows. */
-const MAX_EVENTS = 100;
+/** The pause between two requests for the status of all nodes, and for traffic that only titles show. */
+const SLOW_INTERVAL_MS = 10_000;
+/** The most incidents that are read at the start. Later ones come with events. */
+const MAX_INCIDENTS = 1_000;
 /** How often the figures of a circuit that no event contains are read again. */
 const REFRESH_INTERVAL_MS = 1_000;
 /** With more circuits to read again than this, all of them are. */
@@ -97,12 +105,17 @@ const tabs = new Set();
 const shown = new Map();
 /** Whether the model has the traffic of each circuit that has some. */
 let hasAllTraffic = false;
+/** @type {import("./problems.js").Problem[]} */
+let problems = [];
+
+/** Cluster time, in milliseconds. */
+const clusterTime = () => Date.now() + connection.clockOffset;
 
 /** A tab of the browser. */
 class Tab {
   /** @type {Request} */
-  #request = { view: null, visible: true, paused: false };
-  /** The circuits when the tab paused. @type {{ model: Model, scopes: string[] } | null} */
+  #request = { view: null, names: [], visible: true, paused: false };
+  /** The circuits when the tab paused. @type {{ model: Model, scopes: string[], now: number } | null} */
   #frozen = null;
   /** What the title of the tab was last made of. */
   #title = "";
@@ -117,11 +130,6 @@ class Tab {
     return this.#request.visible;
   }
 
-  get needsTraffic() {
-    const { view, visible, paused } = this.#request;
-    return view?.kind === "list" && visible && !paused;
-  }
-
   get view() {
     return this.#request.view;
   }
@@ -131,11 +139,12 @@ class Tab {
     if (request.closed) tabs.delete(this);
     else tabs.add(this);
     if (request.paused !== this.#request.paused) {
-      this.#frozen = request.paused ? { model: model.copy(), scopes } : null;
+      this.#frozen = request.paused ? { model: model.copy(), scopes, now: clusterTime() } : null;
     }
     this.#request = request;
     follow();
     followTraffic();
+    followProblems();
     updateShown();
     this.update(true);
   }
@@ -145,21 +154,26 @@ class Tab {
    * @param {boolean} isRequested Whether the tab asks for it, which a paused one does, too.
    */
   update(isRequested) {
-    const { view, visible, paused } = this.#request;
-    const { counts } = model;
-    const title = `${counts.open} ${counts.half_open} ${connection.status}`;
+    const { view, names, visible, paused } = this.#request;
+    const counts = model.counts(clusterTime());
+    const title = `${Object.values({ ...counts, closed: 0 })} ${problems.length} ${connection.status}`;
     // Of a hidden tab, people see only the title.
     if (!tabs.has(this) || (!visible && title === this.#title)) return;
     this.#title = title;
     /** @type {Update} */
-    const update = { connection, counts };
+    const update = { connection, counts, problems };
     if (!visible || (paused && !isRequested)) {
       this.port.postMessage(update);
       return;
     }
+    const source = this.#frozen ?? { model, scopes, now: clusterTime() };
+    update.health = new Map();
+    for (const name of names) {
+      const health = source.model.health(name, source.now);
+      if (health) update.health.set(keyOf(name), health);
+    }
     if (view?.kind === "list") {
-      const source = this.#frozen ?? { model, scopes };
-      const { circuits, counts } = source.model.select(view.query);
+      const { circuits, counts } = source.model.select(view.query, source.now);
       const first = Math.max(0, Math.min(view.first, circuits.length - view.count));
       const part = circuits.slice(first, first + view.count);
       update.list = {
@@ -177,8 +191,8 @@ class Tab {
       const details = shown.get(key);
       update.circuit = {
         key,
-        circuit: (this.#frozen?.model ?? model).get(view.name),
-        events: details?.events ?? [],
+        circuit: source.model.get(view.name),
+        events: details?.events.rows ?? [],
         isLoading: connection.status === "connecting" || (details?.isLoading ?? false),
       };
     }
@@ -188,8 +202,7 @@ class Tab {
 
 /** The recent events of a circuit that a tab shows. */
 class Details {
-  /** The newest first. @type {CircuitEvent[]} */
-  events = [];
+  events = new RecentEvents();
   isLoading = true;
   #end = new AbortController();
 
@@ -205,8 +218,7 @@ class Details {
 
   /** @param {CircuitEvent} event */
   add(event) {
-    if (!HISTORY.includes(event.type) || this.events.some(({ revision }) => revision === event.revision)) return;
-    this.events = [event, ...this.events].sort((a, b) => b.revision - a.revision).slice(0, MAX_EVENTS);
+    if (HISTORY.includes(event.type)) this.events.add(event);
   }
 
   /** Reads the events that the cluster still has. */
@@ -346,6 +358,9 @@ async function watch(onSynced) {
           scopes = model.scopes();
           setConnection({ status: "live", problem: undefined, needsToken: false, ...clock(event.data.synced.time) });
           resume(event.data.synced.cluster_id);
+          readIncidents();
+          followTraffic();
+          followProblems();
           onSynced();
         } else if (event.type === "progress") {
           setConnection({ hasQuorum: event.data.progress.has_quorum, ...clock(event.data.progress.time) });
@@ -369,7 +384,7 @@ async function resume(id) {
   // At the start, the events can arrive before the circuits.
   if (clusterId !== "") {
     for (const details of shown.values()) {
-      if (id !== clusterId) details.events = [];
+      if (id !== clusterId) details.events = new RecentEvents();
       details.load();
     }
   }
@@ -385,10 +400,10 @@ async function resume(id) {
 
 /**
  * The difference between the clocks of the cluster and of this machine.
- * @param {string} clusterTime
+ * @param {string} time Cluster time.
  */
-function clock(clusterTime) {
-  return { clockOffset: Date.parse(clusterTime) - Date.now() };
+function clock(time) {
+  return { clockOffset: Date.parse(time) - Date.now() };
 }
 
 /** @param {CircuitEvent} event */
@@ -407,18 +422,44 @@ function apply(event) {
   if (isIncomplete || details) refresh(name);
 }
 
-let isFollowingTraffic = false;
+/**
+ * A function that begins to read something again and again, unless it is doing so. No event
+ * announces such things. The reading ends with the last tab or with the connection.
+ * @param {() => Promise<void>} read
+ * @param {number} intervalMs The pause while a tab is visible.
+ */
+function repeated(read, intervalMs) {
+  let isRunning = false;
+  return async () => {
+    if (isRunning) return;
+    isRunning = true;
+    let readAt = -Infinity;
+    while (tabs.size > 0 && connection.status === "live") {
+      if (isWatched() || performance.now() - readAt >= SLOW_INTERVAL_MS) {
+        readAt = performance.now();
+        // The stream of events shows whether the node is gone.
+        await read().catch(() => {});
+      }
+      await sleep(intervalMs);
+    }
+    isRunning = false;
+  };
+}
 
-/** Reads the traffic as long as a tab shows the list. No event announces it. */
-async function followTraffic() {
-  if (isFollowingTraffic) return;
-  isFollowingTraffic = true;
-  while ([...tabs].some((tab) => tab.needsTraffic)) {
-    // The stream of events shows whether the node is gone.
-    await readTraffic().catch(() => {});
-    await sleep(TRAFFIC_INTERVAL_MS);
-  }
-  isFollowingTraffic = false;
+const followTraffic = repeated(readTraffic, TRAFFIC_INTERVAL_MS);
+const followProblems = repeated(readProblems, SLOW_INTERVAL_MS);
+
+async function readProblems() {
+  problems = problemsOf((await request("GET", "/v1/nodes")).nodes);
+  updateTabs();
+}
+
+/** Reads the incidents that have ended before the stream began. */
+async function readIncidents() {
+  // Without them, the list lacks only its hints at earlier incidents.
+  const list = await request("GET", `/v1/incidents?since_ms=${REMEMBERED_MS}&limit=${MAX_INCIDENTS}`).catch(() => undefined);
+  for (const ended of list?.incidents ?? []) model.remember(ended);
+  updateTabs();
 }
 
 /** Reads the traffic of the circuits that sort first. A tab reads that of its other rows. */
@@ -426,7 +467,7 @@ async function readTraffic() {
   const list = await request("GET", `/v1/traffic?limit=${TRAFFIC_SERIES}&with_series=true`);
   const first = trafficIn(list);
   hasAllTraffic = list.total <= first.length;
-  const hasMoreFailing = !hasAllTraffic && isFailing(first.at(-1));
+  const hasMoreFailing = !hasAllTraffic && isFailing(figuresOf(first[first.length - 1]));
   const more = hasMoreFailing ? trafficIn(await request("GET", `/v1/traffic?limit=${TRAFFIC_FIGURES}`)) : [];
   model.traffic = new Map([...more, ...first].map((traffic) => [keyOf(traffic.name), traffic]));
   updateTabs();

@@ -130,6 +130,7 @@ const PATHS: &[(&str, Rule)] = &[
     // The files of the dashboard, with the form to sign in.
     ("/", Rule::PUBLIC),
     ("/circuit", Rule::PUBLIC),
+    ("/incidents", Rule::PUBLIC),
     ("/cluster", Rule::PUBLIC),
     ("/clients", Rule::PUBLIC),
     ("/service", Rule::PUBLIC),

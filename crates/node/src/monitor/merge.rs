@@ -25,6 +25,13 @@ pub(crate) fn recent_failures(client: &v1::Client) -> u64 {
     client.recent.map_or(0, |recent| recent.failures)
 }
 
+/// The part of all calls that failed or were rejected, from 0 to 1.
+pub(crate) fn unsuccessful_share(recent: Option<v1::RecentCalls>) -> f64 {
+    let recent = recent.unwrap_or_default();
+    let all = recent.calls.saturating_add(recent.rejected).max(1);
+    recent.failures.saturating_add(recent.rejected) as f64 / all as f64
+}
+
 pub(crate) fn is_connected(client: &v1::Client, now: ClusterTime) -> bool {
     client.watching || time_of(client.last_contact_at).ms_until(now) < CONNECTED_MS
 }

@@ -201,7 +201,7 @@ async fn a_caller_without_credentials_gets_only_what_is_public() {
     }
     let health = call(nobody().await, "/grpc.health.v1.Health/Check").await;
     assert_eq!(health.code(), Code::Ok, "{health:?}");
-    for path in ["/livez", "/readyz", "/", "/circuit", "/cluster"] {
+    for path in ["/livez", "/readyz", "/", "/circuit", "/incidents", "/cluster"] {
         let (status, answer) = cluster.https("GET", path, "").await;
         assert_eq!(status, 200, "{path}: {answer}");
         assert!(

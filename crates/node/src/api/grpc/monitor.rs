@@ -38,6 +38,16 @@ const MAX_GROUPS: usize = 1000;
 const FAILING_MS: u64 = 5 * 60_000;
 const BEFORE_INCIDENT_MS: u64 = 60_000;
 
+/// The part of all calls that failed or were rejected, from 0 to 1.
+fn unsuccessful_share(traffic: &v1::CircuitTraffic) -> f64 {
+    // Without rejections, equal shares stay exactly equal.
+    if traffic.rejected_per_second <= 0.0 {
+        return traffic.failed_share;
+    }
+    let (made, rejected) = (traffic.calls_per_second, traffic.rejected_per_second);
+    (made * traffic.failed_share + rejected) / (made + rejected)
+}
+
 #[tonic::async_trait]
 impl Monitor for Api {
     async fn list_incidents(
@@ -78,10 +88,8 @@ impl Monitor for Api {
                     })
                     .collect();
                 found.sort_unstable_by(|(a, of_a), (b, of_b)| {
-                    let by_failures = of_b.failed_share.total_cmp(&of_a.failed_share);
-                    let by_rejected = (of_b.rejected_per_second > 0.0).cmp(&(of_a.rejected_per_second > 0.0));
-                    by_failures
-                        .then(by_rejected)
+                    unsuccessful_share(of_b)
+                        .total_cmp(&unsuccessful_share(of_a))
                         .then(of_b.calls.cmp(&of_a.calls))
                         .then_with(|| a.cmp(b))
                 });
@@ -128,8 +136,9 @@ impl Monitor for Api {
         let response = blocking(move || {
             let mut clients = merge::clients(known.clients);
             clients.sort_unstable_by(|a, b| {
-                let is_healthy = |client| merge::recent_failures(client) == 0;
-                (is_healthy(a), &a.service, &a.host, &a.id).cmp(&(is_healthy(b), &b.service, &b.host, &b.id))
+                merge::unsuccessful_share(b.recent)
+                    .total_cmp(&merge::unsuccessful_share(a.recent))
+                    .then_with(|| (&a.service, &a.host, &a.id).cmp(&(&b.service, &b.host, &b.id)))
             });
             let services = merge::services(clients.iter()).take(MAX_GROUPS).collect();
             v1::ListClientsResponse {
@@ -227,7 +236,9 @@ impl Monitor for Api {
                 let is_closed = machine
                     .health(name)
                     .is_none_or(|circuit| circuit.state() == StateName::Closed);
-                (is_closed, Reverse(dependency.recent.unwrap_or_default().failures))
+                // The bits of floats that are not negative have their order.
+                let share = merge::unsuccessful_share(dependency.recent).to_bits();
+                (is_closed, Reverse(share))
             });
             let total = found.len() as u64;
             let dependencies = found.into_iter().take(MAX_GROUPS).map(|(name, mut dependency)| {

@@ -21,7 +21,7 @@ use crate::access::AccessControl;
 use crate::errors::problem::Problem;
 
 /// The pages. The same file shows each of them.
-const PAGES: [&str; 5] = ["/", "/circuit", "/clients", "/service", "/cluster"];
+const PAGES: [&str; 6] = ["/", "/circuit", "/incidents", "/clients", "/service", "/cluster"];
 const PAGE: &str = include_str!("../../../assets/dashboard/index.html");
 /// The placeholder in [`PAGE`] for the name of the folder.
 const HASH: &str = "HASH";
@@ -42,6 +42,7 @@ const FILES: &[(&str, &str)] = files!(
     "api.js"
     "audit.js"
     "axes.js"
+    "badge.js"
     "bulk-dialog.js"
     "chart.js"
     "circuit-page.js"
@@ -50,6 +51,7 @@ const FILES: &[(&str, &str)] = files!(
     "clients-page.js"
     "cluster-page.js"
     "commands.js"
+    "condition.js"
     "dialog.js"
     "dialogs.js"
     "event-stream.js"
@@ -57,11 +59,14 @@ const FILES: &[(&str, &str)] = files!(
     "format.js"
     "history.js"
     "icon.svg"
+    "incidents-page.js"
     "live.js"
     "main.js"
     "model.js"
     "policy.js"
     "poll.js"
+    "problems.js"
+    "recent-events.js"
     "rights.js"
     "sign-in.js"
     "sparkline.js"

@@ -1,0 +1,27 @@
+// What is wrong with Brama itself: nodes, webhooks and backups.
+
+import { visible } from "./format.js";
+
+/** @typedef {{ summary: string, message?: string }} Problem `summary` has a few words. */
+
+/**
+ * Each problem once, although several nodes list those of webhooks.
+ * @param {import("./types.js").ClusterNode[]} nodes
+ * @returns {Problem[]}
+ */
+export function problemsOf(nodes) {
+  /** @type {Map<string, string | undefined>} */
+  const messages = new Map();
+  for (const { node_id: id, status } of nodes) {
+    if (!status) messages.set(`Node ${id} does not answer`, undefined);
+    for (const { kind, subject, message } of status?.problems ?? []) {
+      const summaries = new Map([
+        ["webhook_failing", `Webhook ${visible(subject)} fails`],
+        ["webhook_paused", `Webhook ${visible(subject)} is paused`],
+        ["backup_failing", `Backups of node ${id} fail`],
+      ]);
+      messages.set(summaries.get(kind) ?? `Node ${id}: ${kind.replaceAll("_", " ")} ${visible(subject)}`.trim(), message);
+    }
+  }
+  return [...messages].map(([summary, message]) => ({ summary, message }));
+}
