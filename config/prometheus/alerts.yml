@@ -1,30 +1,62 @@
 # Alerts for Prometheus. The jobs are `brama` and `brama-circuits`, as in prometheus.yml.
-# docs/metrics.md explains the metrics, docs/operations.md what to do.
+# docs/metrics.md explains the metrics, docs/operations.md what to do. `critical` is for a pager.
 groups:
   # Your dependencies. The labels `scope` and `circuit` name the circuit. Each node has all circuits;
   # one without a majority can be out of date, so it does not count.
   - name: brama-circuits
     rules:
-      # Failed probes do not end an incident, so the alert lasts. With a mode, an operator decides.
-      - alert: BramaCircuitOpen
+      # The start of the incident, which failed probes do not end. With a mode, an operator decides.
+      - record: circuit:brama_circuit_incident_start_timestamp_seconds:min
         expr: >-
-          time() - min by (scope, circuit) (
+          min by (scope, circuit) (
             brama_circuit_incident_start_timestamp_seconds
             unless on (scope, circuit) brama_circuit_mode
             unless on (instance) (brama_raft_has_quorum == 0 and on () max(brama_raft_has_quorum) == 1)
           )
-        for: 30s
+      # Begins with an incident of 30 seconds, or with the third one in 10 minutes. Ends after 5
+      # minutes without any, so a circuit that flaps has one alert. Each pause would reset a `for`.
+      # The value is -1 if it flaps, else the seconds of the incident, and 0 after its end.
+      - alert: BramaCircuitOpen
+        expr: >-
+          (
+            0 * (changes(circuit:brama_circuit_incident_start_timestamp_seconds:min[10m]) >= 2) - 1
+            or clamp_min(time() - circuit:brama_circuit_incident_start_timestamp_seconds:min, 1)
+            or 0 * last_over_time(circuit:brama_circuit_incident_start_timestamp_seconds:min[5m])
+          )
+          and last_over_time(circuit:brama_circuit_incident_start_timestamp_seconds:min[5m])
+          and on (scope, circuit) (
+            circuit:brama_circuit_incident_start_timestamp_seconds:min
+              == circuit:brama_circuit_incident_start_timestamp_seconds:min offset 30s
+            or changes(circuit:brama_circuit_incident_start_timestamp_seconds:min[10m]) >= 2
+            or ALERTS{alertname="BramaCircuitOpen"}
+          )
+          unless on (scope, circuit) brama_circuit_mode
         labels: { severity: critical }
         annotations:
-          summary: "Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }} has been open for {{ humanizeDuration $value }}"
-      # The failures are too few for the policy, come from too few replicas, or a mode lets calls pass.
+          summary: >-
+            Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }}
+            {{ if lt $value 0.0 }}opens again and again{{ else if gt $value 0.0 }}has been open for
+            {{ humanizeDuration $value }}{{ else }}was open within the last 5 minutes{{ end }}
+      # The share of calls that failed or were rejected in 5 minutes, if there were at least 20.
+      - record: circuit:brama_circuit_unsuccessful_calls:ratio_rate5m
+        expr: >-
+          max by (scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[5m])))
+          / (max by (scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total[5m]))) >= 20)
+      # The failures are too few for the policy, some replicas have stopped calling, or a mode lets
+      # calls pass. Begins above 10 % and ends below 5 %. After an incident it waits, because
+      # BramaCircuitOpen may follow. The calls of a circuit that is forced open do not count.
       - alert: BramaCircuitFailing
         expr: >-
-          max by (scope, circuit) (increase(brama_circuit_calls_total{outcome="failure"}[5m]))
-          / (max by (scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total{outcome!="rejected"}[5m]))) >= 20)
-          > 0.1
-          and on (scope, circuit) increase(brama_circuit_calls_total{outcome="failure"}[1m]) > 0
-          unless on (scope, circuit) (brama_circuit_incident_start_timestamp_seconds unless on (scope, circuit) brama_circuit_mode)
+          (
+            circuit:brama_circuit_unsuccessful_calls:ratio_rate5m > 0.1
+            and on (scope, circuit) increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[1m]) > 0
+            unless last_over_time(circuit:brama_circuit_incident_start_timestamp_seconds:min[3m])
+          or
+            circuit:brama_circuit_unsuccessful_calls:ratio_rate5m > 0.05
+            and on (scope, circuit) ALERTS{alertname="BramaCircuitFailing", alertstate="firing"}
+          )
+          unless on (scope, circuit) ALERTS{alertname="BramaCircuitOpen"}
+          unless on (scope, circuit) last_over_time(brama_circuit_mode{mode="forced_open"}[5m])
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -51,6 +83,18 @@ groups:
         for: 10s
         labels: { severity: critical }
         annotations: { summary: "Brama has no leader, so circuits cannot change" }
+      # The nodes have lost their data, or were restored: circuits, webhooks and revocations of tokens
+      # may be gone. Lasts for an hour, if Prometheus has seen another id within a week.
+      - alert: BramaNewCluster
+        expr: >-
+          group by (job, cluster, cluster_id) (last_over_time(brama_node_info{cluster_id!=""}[5m]))
+          unless on (job, cluster, cluster_id) last_over_time(brama_node_info[7d] offset 1h)
+          and on (job, cluster) count by (job, cluster) (
+            group by (job, cluster, cluster_id) (last_over_time(brama_node_info{cluster_id!=""}[7d]))
+          ) > 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has the new id {{ $labels.cluster_id }}: it was restored, or has lost its state"
       # One more failure may stop the cluster.
       - alert: BramaNodeNotReady
         expr: brama_ready == 0 or up{job="brama"} == 0

@@ -9,6 +9,9 @@ global:
 
 rule_files: [alerts.yml]
 
+# To reach a pager, run Alertmanager as in docs/metrics.md, and remove the `#` of the next line.
+#alerting: { alertmanagers: [{ static_configs: [{ targets: ["127.0.0.1:9093"] }] }] }
+
 scrape_configs:
   # The nodes, and sums over all circuits.
   - job_name: brama

@@ -1,21 +1,22 @@
-// From `brama init` to an alert that names a circuit, with the files and commands that it gives.
+// From `brama init` to a pager, with the files and commands that it and the manual give.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdtemp } from "node:fs/promises";
+import { mkdtemp, readFile, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
 import { binary, Cluster, freePortRange } from "../dashboard/cluster.js";
+import { Alertmanager, ROUTING_KEY } from "./alertmanager.js";
 import { Prometheus, until } from "./prometheus.js";
 
 const run = promisify(execFile);
-/** With the characters that a label and a template must escape. */
-const NAME = 'pay "api" \\ {{ 1 }} é';
+/** With the characters that a label, a template and Slack must escape. */
+const NAME = 'pay "api" \\ {{ 1 }} é <!here>';
 
-test("after brama init, Prometheus fires an alert that names the circuit", async (t) => {
+test("after brama init, an alert that names the circuit reaches the pager, and ends there", async (t) => {
   const folder = await mkdtemp(join(tmpdir(), "brama-init-"));
   const files = join(folder, "brama");
   const port = await freePortRange();
@@ -26,7 +27,9 @@ test("after brama init, Prometheus fires an alert that names the circuit", async
   const cluster = new Cluster(folder, nodes);
   /** @type {Prometheus[]} */
   const started = [];
+  const alertmanager = new Alertmanager();
   t.after(async () => {
+    await alertmanager.stop();
     await started[0]?.stop();
     await cluster.stop();
   });
@@ -38,6 +41,10 @@ test("after brama init, Prometheus fires an alert that names the circuit", async
   const [, createToken] = /brama (token create .*)/.exec(advice) ?? assert.fail(advice);
   await brama(...createToken.split(" "));
   assert.match(advice, /prometheus --config.file=brama\/prometheus.yml/);
+  await alertmanager.start(files);
+  const config = await readFile(join(files, "prometheus.yml"), "utf8");
+  const alerting = config.replace("#alerting:", "alerting:").replace("127.0.0.1:9093", alertmanager.address);
+  await writeFile(join(files, "prometheus.yml"), alerting);
   await run("promtool", ["check", "config", join(files, "prometheus.yml")]);
   const prometheus = await Prometheus.start(files);
   started.push(prometheus);
@@ -55,6 +62,20 @@ test("after brama init, Prometheus fires an alert that names the circuit", async
       && alert.labels.circuit === NAME && alert.labels.scope === "shop";
   });
 
+  // A busy machine can cause other alerts.
+  const pages = () => alertmanager.received.pagerduty.filter(({ payload }) => payload.summary.includes(NAME));
+  await until("the pager is triggered", async () => pages().length > 0);
+  const [{ routing_key: key, event_action: action, payload }] = pages();
+  assert.deepEqual([key, action, payload.severity], [ROUTING_KEY, "trigger", "critical"]);
+  assert.ok(payload.summary.startsWith(`Circuit shop / ${NAME} has been open for `), payload.summary);
+
   await brama("close", ...circuit);
-  await until("the alert ends", async () => (await prometheus.firing("BramaCircuitOpen")).length === 0);
+  await until("the pager's incident is resolved", async () => pages().at(-1).event_action === "resolve");
+  assert.deepEqual(await prometheus.firing("BramaCircuitOpen"), []);
+  assert.equal(new Set(pages().map((page) => page.dedup_key)).size, 1);
+
+  await brama("mode", "forced-open", ...circuit);
+  const text = `Circuit shop / ${NAME.replace("<!here>", "&lt;!here&gt;")} is still forced_open`;
+  await until("a warning reaches Slack", async () => alertmanager.received.slack.some(({ attachments }) => attachments[0].text.includes(text)));
+  assert.equal(pages().at(-1).event_action, "resolve");
 });

@@ -155,6 +155,13 @@ test("each alert fires when its cause is there", { skip: !process.env.FAULTS }, 
   await expect("BramaNoLeader");
   await expect("BramaTimersStuck");
 
+  // All nodes lose their data.
+  await cluster.kill(limited);
+  victim.command.splice(-2);
+  for (const node of cluster.nodes) await rm(join(cluster.folder, `node${node.id}`), { recursive: true });
+  for (const node of cluster.nodes) cluster.begin(node);
+  await expect("BramaNewCluster");
+
   // tests.yml has the metrics of clusters with these causes.
   const rules = await readFile(new URL("tests.yml", import.meta.url), "utf8");
   for (const name of rules.match(/(?<=alertname: )\w+/g) ?? []) tested.add(name);

@@ -24,16 +24,17 @@ export class Prometheus {
 
   /**
    * Starts it with prometheus.yml and alerts.yml of a folder. In these files, the intervals and the
-   * waiting times of alerts become a second.
+   * waiting times of alerts become a second, and the alert of an incident outlasts it by 5 seconds.
    * @param {string} folder
    */
   static async start(folder) {
     for (const file of [join(folder, "prometheus.yml"), join(folder, "alerts.yml")]) {
-      await writeFile(file, (await readFile(file, "utf8")).replaceAll(/(_interval| for): \w+/g, "$1: 1s"));
+      const text = (await readFile(file, "utf8")).replaceAll(/(_interval| for): \w+/g, "$1: 1s");
+      await writeFile(file, text.replaceAll("offset 30s", "offset 1s").replaceAll(":min[5m]", ":min[5s]"));
     }
     const address = `127.0.0.1:${(await freePorts(1))[0]}`;
     const flags = [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/prometheus-data`];
-    flags.push(`--web.listen-address=${address}`, "--log.level=error");
+    flags.push(`--web.listen-address=${address}`, "--log.level=error", "--rules.alert.resend-delay=1s");
     return new Prometheus(spawn("prometheus", flags, { stdio: ["ignore", "ignore", "inherit"] }), `http://${address}`);
   }
 

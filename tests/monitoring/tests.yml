@@ -67,7 +67,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: { severity: warning, circuit: search }
-            exp_annotations: { summary: "28% of the calls of circuit search fail" }
+            exp_annotations: { summary: "88% of the calls of circuit search fail" }
       - { alertname: BramaCircuitForced, eval_time: 50m }
       - alertname: BramaCircuitForced
         eval_time: 65m
@@ -108,3 +108,36 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: "3" }
             exp_annotations: { summary: "3 has written no backup for 35m 0s" }
+  # Rejected calls count, unless an operator has forced the circuit open.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="zone", outcome="rejected"}', values: "0+30x20" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="zone", outcome="success"}', values: "0+70x20" }
+      - { series: 'brama_circuit_calls_total{instance="1", circuit="held", outcome="rejected"}', values: "0+30x20" }
+      - { series: 'brama_circuit_mode{instance="1", circuit="held", mode="forced_open"}', values: "1x20" }
+    alert_rule_test:
+      - alertname: BramaCircuitFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: warning, circuit: zone }
+            exp_annotations: { summary: "30% of the calls of circuit zone fail" }
+  # The cluster `lost` is down for two hours and returns with another id. `kept` restarts, one node of
+  # `late` waits without an id, and `first` is installed.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_node_info{job="brama", instance="1", cluster="lost", cluster_id="aa"}', values: "1x90 stale" }
+      - { series: 'brama_node_info{job="brama", instance="1", cluster="lost", cluster_id="bb"}', values: "_x210 1x90" }
+      - { series: 'brama_node_info{job="brama", instance="2", cluster="lost", cluster_id="bb"}', values: "_x212 1x88" }
+      - { series: 'brama_node_info{job="brama", instance="3", cluster="kept", cluster_id="cc"}', values: "1x90 stale _x118 1x90" }
+      - { series: 'brama_node_info{job="brama", instance="4", cluster="late", cluster_id="dd"}', values: "1x300" }
+      - { series: 'brama_node_info{job="brama", instance="5", cluster="late"}', values: "_x210 1x90" }
+      - { series: 'brama_node_info{job="brama", instance="6", cluster="first", cluster_id="ee"}', values: "_x210 1x90" }
+    alert_rule_test:
+      - { alertname: BramaNewCluster, eval_time: 10m }
+      - { alertname: BramaNewCluster, eval_time: 200m }
+      - alertname: BramaNewCluster
+        eval_time: 215m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: brama, cluster: lost, cluster_id: bb }
+            exp_annotations: { summary: "Cluster lost has the new id bb: it was restored, or has lost its state" }
+      - { alertname: BramaNewCluster, eval_time: 275m }
