@@ -17,7 +17,7 @@ from pathlib import Path
 
 from containers import Image, Network
 from control_plane import CORE, ControlPlane
-from kubelet import Kubelet
+from kubelet import ASSIGNED, Kubelet
 from support import PROJECT, WORK, CheckError, Page, attempt, expect, run, shell, step, wait_for
 
 CHART = PROJECT / "packaging/helm/brama"
@@ -33,6 +33,7 @@ KUBECTL = """kubectl() {
   esac
 }
 """
+UPGRADE = f"helm upgrade brama {CHART} --reset-then-reuse-values"
 ALL_VALUES = {
     "voters": 5,
     "learners": 2,
@@ -48,8 +49,11 @@ ALL_VALUES = {
     "priorityClassName": "high",
     "podAnnotations": {"a": "b"},
     "podLabels": {"a": "b"},
+    "removedNodes": [2],
+    "backupClaim": "shared",
+    "extraEnv": [{"name": "A", "valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}],
     "extraVolumes": [{"name": "backups", "persistentVolumeClaim": {"claimName": "backups"}}],
-    "extraVolumeMounts": [{"name": "backups", "mountPath": "/var/backups/brama"}],
+    "extraVolumeMounts": [{"name": "backups", "mountPath": "/backups"}],
 }
 
 
@@ -65,6 +69,7 @@ def main() -> None:
     cluster = Cluster(Kubelet(api, network, Image.of_binary(binary)))
     for name, check in [
         ("install", cluster.install),
+        ("changes that lose the majority", cluster.refuse_changes),
         ("rolling restart", cluster.restart),
     ]:
         with step(name):
@@ -73,14 +78,18 @@ def main() -> None:
         return
     for name, check in [
         ("upgrade", cluster.upgrade),
+        ("default policy and limits", cluster.configure),
         ("renew certificates", cluster.renew_certificates),
         ("learners", cluster.add_and_remove_learner),
         ("evictions", cluster.evict),
         ("probes without a majority", cluster.lose_majority),
         ("lost volumes", cluster.lose_volumes),
+        ("backups", cluster.back_up),
         ("recover and restore", cluster.recover_and_restore),
         ("add voters", cluster.add_voters),
+        ("remove voters", cluster.remove_voters),
         ("one node without TLS", cluster.install_plain),
+        ("an assigned user id", cluster.install_with_assigned_user),
     ]:
         with step(name):
             check()
@@ -98,9 +107,18 @@ def check_templates() -> None:
         ("nodeIds.brama-7=8", "nodeIds names brama-7"),
         ("voters=1,nodeIds.brama-0=2", "the only voter"),
         ("config.node.id=1", "config.node.id cannot be set"),
+        ("extraEnv[0].name=BRAMA_NODE__ID", "extraEnv cannot set BRAMA_NODE__ID"),
     ]:
         result = attempt("helm", "template", "brama", CHART, "--set", values)
         expect(result.returncode != 0 and problem in result.stderr, f"{values}: {result.stderr}")
+    on_openshift = ["helm", "template", "brama", str(CHART), "--api-versions=security.openshift.io/v1"]
+    expect("65532" not in run(*on_openshift), "OpenShift would refuse the ids")
+    expect("fsGroup: 7" in run(*on_openshift, "--set=podSecurityContext.fsGroup=7"), "an own id is dropped")
+
+
+def expect_refused(command: str, problem: str) -> None:
+    result = attempt("bash", "-c", KUBECTL + command)
+    expect(result.returncode != 0 and problem in result.stderr, f"{command}: {result.stderr}")
 
 
 def sh(script: str) -> str:
@@ -129,6 +147,27 @@ class Cluster:
         for pod in VOTERS:
             served_certificate(pod)
         expect(not self.kubelet.exits, f"nodes have ended: {self.kubelet.exits}")
+
+    def refuse_changes(self) -> None:
+        for values, problem in [
+            ("voters=1", "removedNodes={2,3}"),
+            ("voters=1,removedNodes={3}", "stops the nodes 2,"),
+            ("voters=1,maintenance=true", "stops the nodes 2, 3"),
+            ("nodeIds.brama-0=4,nodeIds.brama-1=5", "replaces the nodes 1, 2 at once"),
+            ("dataDir=other", "also set maintenance=true"),
+            ("clusterName=other", "clusterName cannot change"),
+            ("clusterDomain=local", "clusterDomain cannot change"),
+            ("tls.enabled=false", "config.security.mode=migrate"),
+        ]:
+            expect_refused(f"{UPGRADE} --set '{values}'", problem)
+        expect_refused(f"helm template brama {CHART} --dry-run=server --set voters=1", "stops the nodes")
+        sh(f"{UPGRADE} --dry-run=server --set 'voters=1,removedNodes={{2,3}}'")
+
+    def configure(self) -> None:
+        with self.writing(restarts=[]):
+            sh(*self.page.take("Change the default policy or the limits"))
+        limits = sh("kubectl exec brama-1 -- brama cluster limits --json")
+        expect("500000" in limits, limits)
 
     def restart(self) -> None:
         restart, self.upgrade_commands = self.page.take("Restart and upgrade")
@@ -193,6 +232,7 @@ class Cluster:
                 self.expect_refusal(name)
                 sh(script)
             self.expect_members(voters)
+        expect_refused(f"{UPGRADE} --set nodeIds=null", "Keep nodeIds.brama-0=5")
         with self.writing(restarts=VOTERS):
             sh("kubectl rollout restart statefulset/brama; kubectl rollout status statefulset/brama")
 
@@ -207,25 +247,76 @@ class Cluster:
         wait_for("the node's advice", lambda: "cluster remove" in (WORK / f"{name}.log").read_text())
         expect(not self.kubelet.pods[name].probe("readinessProbe"), "a node without its data is ready")
 
+    def back_up(self) -> None:
+        [once] = self.page.take("Back up")
+        sh(once)
+        good = Path("brama.backup").read_bytes()
+        expect_refused(once.replace("backup - |", "backup - --from /missing |"), "/missing")
+        expect(Path("brama.backup").read_bytes() == good, "a failed backup has destroyed the last one")
+        sh("kubectl exec brama-2 -- brama register regular")
+        enable, copy = self.page.take("Back up regularly")
+        sh(enable)
+        listing = copy.splitlines()[0]
+        wait_for("a backup of each node", lambda: sh(listing).count(".backup") == len(VOTERS))
+        sh(copy)
+        expect("regular" in run("brama", "inspect", "newest.backup"), "the copy lacks a circuit")
+
     def recover_and_restore(self) -> None:
-        stop, recover, restore, start = self.page.take("Restore, or recover from a lost majority")
-        sh(*self.page.take("Back up"))
+        steps = self.page.take("Restore, or recover from a lost majority")
+        stop, recover, from_folder, from_file, empty, start, discard = steps
+
+        def begin_again(folder: str, script: str, names: set[str]) -> None:
+            sh(stop.replace("data2", folder) + script + start)
+            self.expect_members(voters={1, 2, 3})
+            listed = sh("kubectl exec brama-1 -- brama list")
+            expect(set(re.findall("regular|newer", listed)) == names, f"{script}: {listed}")
+            if script != empty:
+                run("brama", "list", *self.client)
+                for pod in VOTERS:
+                    self.expect_circuits(pod)
+
+        # The first restore finds the backups of one cluster only.
         sh("kubectl exec brama-2 -- brama register newer")
         for name in ("brama-0", "brama-1"):
             self.lose_volume(name)
-        for script, has_newer in [(stop + recover, True), (stop.replace("data2", "data3") + restore, False)]:
-            sh(script + start)
-            self.expect_members(voters={1, 2, 3})
-            listed = run("brama", "list", *self.client)
-            expect(("newer" in listed) == has_newer, listed)
-            for pod in VOTERS:
-                self.expect_circuits(pod)
+        begin_again("data2", from_folder, {"regular"})
+        begin_again("data3", recover, {"regular", "newer"})
+        sh(discard)
+        expect(not (self.kubelet.pods["brama-2"].folders["data"] / "data").exists(), "old data is left")
+        expect_refused("kubectl exec brama-2 -- brama discard /var/lib/brama/data3 --yes", "data3")
+
+        # All volumes are lost, and Kubernetes starts the pods again.
+        (WORK / "brama-0.log").write_text("")
+        sh("kubectl delete pvc data-brama-{0,1,2} --wait=false; kubectl delete pod brama-{0,1,2}")
+        wait_for("a node that waits", lambda: "--empty" in (WORK / "brama-0.log").read_text())
+        expect(not self.kubelet.pods["brama-0"].probe("readinessProbe"), "an empty cluster is ready")
+        begin_again("data4", empty, set())
+        begin_again("data5", from_file, set())
 
     def add_voters(self) -> None:
         with self.writing(restarts=[]):
             sh(*self.page.take("Add voters"))
         self.expect_members(voters={1, 2, 3, 11, 12})
         self.expect_circuits("brama-4")
+
+    def remove_voters(self) -> None:
+        expect_refused(f"{UPGRADE} --set voters=3,nodeIds=null", "removedNodes={11,12}")
+        sh(*self.page.take("Remove voters"))
+        self.expect_members(voters={1, 2, 3})
+
+    def install_with_assigned_user(self) -> None:
+        [flag] = re.findall(r"--set podSecurityContext\S+", (PROJECT / "docs/kubernetes.md").read_text())
+        values = "tls.secretName=brama-tls,config.backup.dir=/var/lib/brama/backups"
+        variable = "extraEnv[0].name=BRAMA_BACKUP__KEEP,extraEnv[0].value=17"
+        notes = sh(f"helm install any {CHART} {flag} --set {values} --set-string '{variable}'")
+        expect("WARNING: the backups are on the data volumes" in notes, notes)
+        settings = sh("""kubectl rollout status statefulset/any-brama
+            kubectl exec any-brama-0 -- brama register any
+            kubectl exec any-brama-1 -- brama backup - | brama backup any.backup --from -
+            kubectl exec any-brama-0 -- brama config show""")
+        expect(re.search(r"backup.keep +17", settings), settings)
+        owner = (self.kubelet.pods["any-brama-0"].folders["data"] / "data").stat().st_uid
+        expect(owner == ASSIGNED["runAsUser"], f"the node runs as {owner}")
 
     def install_plain(self) -> None:
         sh(f"""helm install plain {CHART} --set voters=1,tls.enabled=false

@@ -17,6 +17,8 @@ from control_plane import CORE, ControlPlane, Json
 from support import WORK
 
 NODE = "machine"
+# What a platform such as OpenShift gives to a pod that asks for no ids.
+ASSIGNED = dict.fromkeys(["runAsUser", "runAsGroup", "fsGroup"], 1_000_680_000)
 SLICES = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
 # In seconds. Pods are probed more often than the chart asks until they are ready, so an update
 # leaves them less time to catch up than a real one.
@@ -80,7 +82,8 @@ class Pod:
         self.uid: str = manifest["metadata"]["uid"]
         self.spec: Json = manifest["spec"]
         [self.container_spec] = self.spec["containers"]
-        self.group: int = self.spec["securityContext"]["fsGroup"]
+        self.ids: Json = ASSIGNED | self.spec["securityContext"]
+        self.group: int = self.ids["fsGroup"]
         self.is_deleted = False
         self.is_ready: bool | None = None
         self.process: subprocess.Popen[bytes] | None = None
@@ -98,7 +101,7 @@ class Pod:
                 self.env[variable["name"]] = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
             else:
                 self.env[variable["name"]] = self._expand(variable.get("value", ""))
-        user = "{runAsUser}:{runAsGroup}".format(**self.spec["securityContext"])
+        user = "{runAsUser}:{runAsGroup}".format(**self.ids)
         mounts = [
             Mount(mount["mountPath"], self.folders[mount["name"]], not mount.get("readOnly"))
             for mount in self.container_spec["volumeMounts"]

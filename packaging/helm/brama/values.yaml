@@ -8,13 +8,20 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Nodes with a vote: 1, 3, 5 or 7. To change it later, see "Add voters" in the manual.
+# Nodes with a vote: 1, 3, 5 or 7. To change it later, see "Add voters" and
+# "Remove voters" in the manual.
 voters: 3
 # Nodes without a vote. They serve clients, and do not count for the majority.
 learners: 0
 # Pods that join the running cluster with a new id, such as `brama-1: 4`. The other voters have the
 # ids 1, 2, 3.., and the other learners 101, 102..
 nodeIds: {}
+# The ids of voters for which `brama cluster remove` has run. `voters` cannot be lowered without them.
+removedNodes: []
+
+# A PersistentVolumeClaim for regular backups, which all pods mount at /var/backups/brama. It needs
+# the access mode ReadWriteMany, and other storage than the data. Empty: no backups.
+backupClaim: ""
 
 # The folder of the node's data on each volume. A restore needs a new one.
 dataDir: data
@@ -33,9 +40,10 @@ tls:
   secretName: ""
 
 # Settings of all nodes, by section and key of docs/configuration.md. A change restarts the pods.
+# `defaults` and the first four `limits` apply only when the cluster is created.
 #   config:
-#     defaults: {max_attempts: 3, expiry: 30s}
-#     backup: {dir: /var/lib/brama/backups}
+#     history: {max_bytes: 4294967296}
+#     backup: {every: 30m, keep: 48}
 config:
   log:
     format: json
@@ -64,6 +72,7 @@ priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
 
+# On OpenShift, the chart leaves out the three ids. Elsewhere, `null` does that.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -73,6 +82,9 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
-# For example a volume for backups, or a Secret with a public certificate.
+# Variables of the nodes, as in a container:
+#   extraEnv: [{name: SSL_CERT_FILE, value: /etc/webhook-ca/ca.crt}]
+extraEnv: []
+# For example a ConfigMap with a CA, or a Secret with a public certificate.
 extraVolumes: []
 extraVolumeMounts: []

@@ -24,6 +24,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ .Values.tls.secretName | default (printf "%s-tls" (include "brama.name" .)) }}
 {{- end -}}
 
+{{/* JSON: the value `nodeIds`, without the entries that an upgrade has set to null. */}}
+{{- define "brama.nodeIds" -}}
+{{- $ids := dict -}}
+{{- range $pod, $id := .Values.nodeIds }}{{ if $id }}{{ $_ := set $ids $pod $id }}{{ end }}{{ end -}}
+{{- toJson $ids -}}
+{{- end -}}
+
 {{/* JSON: the node id of each pod. */}}
 {{- define "brama.ids" -}}
 {{- $name := include "brama.name" . -}}
@@ -34,13 +41,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- range $ordinal := until (int .Values.learners) -}}
   {{- $_ := set $ids (printf "%s-learner-%d" $name $ordinal) (add $ordinal 101) -}}
 {{- end -}}
-{{- range $pod, $id := .Values.nodeIds -}}
+{{- range $pod, $id := include "brama.nodeIds" . | fromJson -}}
   {{- if not (hasKey $ids $pod) -}}
     {{- fail (printf "nodeIds names %s, but the pods are %s" $pod (keys $ids | sortAlpha | join ", ")) -}}
   {{- end -}}
   {{- $_ := set $ids $pod (int64 $id) -}}
 {{- end -}}
-{{- if and (eq (int .Values.voters) 1) (hasKey (.Values.nodeIds | default dict) (printf "%s-0" $name)) -}}
+{{- if and (eq (int .Values.voters) 1) (hasKey (include "brama.nodeIds" . | fromJson) (printf "%s-0" $name)) -}}
   {{- fail "nodeIds names the only voter, which has no cluster to join" -}}
 {{- end -}}
 {{- $owners := dict -}}
@@ -51,6 +58,23 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
   {{- $_ := set $owners (toString $id) $pod -}}
 {{- end -}}
 {{- toJson $ids -}}
+{{- end -}}
+
+{{/*
+The value `podSecurityContext`. OpenShift assigns user and group, and refuses the ids of the chart.
+A release whose pods have these ids keeps them, because they own its files.
+*/}}
+{{- define "brama.securityContext" -}}
+{{- $context := deepCopy (.Values.podSecurityContext | default dict) -}}
+{{- $set := dict -}}
+{{- $assigns := .Capabilities.APIVersions.Has "security.openshift.io/v1" -}}
+{{- if $assigns }}{{ $set = lookup "apps/v1" "StatefulSet" .Release.Namespace (include "brama.name" .) }}{{ end -}}
+{{- $assigns = and $assigns (not (and $set.status $set.status.replicas (dig "spec" "template" "spec" "securityContext" "runAsUser" 0 $set))) -}}
+{{- range $key := list "runAsUser" "runAsGroup" "fsGroup" -}}
+  {{- $id := index $context $key -}}
+  {{- if or (kindIs "invalid" $id) (and $assigns (eq (int64 $id) 65532)) }}{{ $_ := unset $context $key }}{{ end -}}
+{{- end -}}
+{{- toYaml $context -}}
 {{- end -}}
 
 {{/* The value `config` as environment variables. */}}
@@ -68,4 +92,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/* The value `extraEnv`. */}}
+{{- define "brama.extraEnv" -}}
+{{- range .Values.extraEnv -}}
+{{- if regexMatch "^(POD_NAME|BRAMA_CONFIG|BRAMA_(NODE|CLUSTER)__.*)$" .name -}}
+  {{- fail (printf "extraEnv cannot set %s: the chart chooses it for each pod" .name) -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.extraEnv }}{{ toYaml . }}{{ end -}}
 {{- end -}}

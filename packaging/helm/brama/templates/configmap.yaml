@@ -24,7 +24,7 @@ data:
 
     [cluster]
     name = "{{ $.Values.clusterName }}"
-    {{- if or (hasKey ($.Values.nodeIds | default dict) $pod) (hasPrefix (printf "%s-learner-" $name) $pod) }}
+    {{- if or (hasKey (include "brama.nodeIds" $ | fromJson) $pod) (hasPrefix (printf "%s-learner-" $name) $pod) }}
     join = [
       {{- range $ordinal := until (int $.Values.voters) }}
       {{- if ne $pod (printf "%s-%d" $name $ordinal) }}

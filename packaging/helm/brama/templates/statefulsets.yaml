@@ -1,3 +1,4 @@
+{{- include "brama.guard" . }}
 {{- $name := include "brama.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled }}
 {{- range $role, $replicas := dict "voter" (int .Values.voters) "learner" (int .Values.learners) }}
@@ -33,7 +34,7 @@ spec:
       enableServiceLinks: false
       # A node hands over leadership and stops within 5 seconds.
       terminationGracePeriodSeconds: 30
-      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      securityContext: {{- include "brama.securityContext" . | nindent 8 }}
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -85,7 +86,12 @@ spec:
             - name: BRAMA_TOKEN_FILE
               value: /var/lib/brama/{{ .Values.dataDir }}/owner.token
             {{- end }}
+            {{- if and .Values.backupClaim (not (dig "backup" "dir" "" (.Values.config | default dict))) }}
+            - name: BRAMA_BACKUP__DIR
+              value: /var/backups/brama
+            {{- end }}
             {{- with include "brama.settings" . | trim }}{{ nindent 12 . }}{{ end }}
+            {{- with include "brama.extraEnv" . }}{{ nindent 12 . }}{{ end }}
           ports:
             - {name: client, containerPort: 7401}
             - {name: peer, containerPort: 7411}
@@ -125,6 +131,9 @@ spec:
             {{- if .Values.maintenance }}
             - {name: tmp, mountPath: /tmp}
             {{- end }}
+            {{- if .Values.backupClaim }}
+            - {name: backup-claim, mountPath: /var/backups/brama}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: pods
@@ -138,6 +147,11 @@ spec:
         {{- end }}
         {{- if .Values.maintenance }}
         - {name: tmp, emptyDir: {}}
+        {{- end }}
+        {{- with .Values.backupClaim }}
+        - name: backup-claim
+          persistentVolumeClaim:
+            claimName: {{ quote . }}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
