@@ -141,7 +141,7 @@ impl Command {
             Self::CreateToken(create) if create.rights.first_limit().is_some() => FeatureLevel::EIGHTH,
             Self::Bulk(bulk) if matches!(bulk.action, BulkAction::Unregister { .. }) => FeatureLevel::EIGHTH,
             Self::CreateToken(_) | Self::RevokeToken(_) | Self::RecordAction(_) => FeatureLevel::FIFTH,
-            Self::Webhook(_) => FeatureLevel::SEVENTH,
+            Self::Webhook(webhook) => webhook.action.needs(),
             Self::RaiseFeatureLevel { level } => *level,
             Self::Configure(configure) if configure.if_revision.is_some() => {
                 FeatureLevel::FOURTH.max(configure.global.needs())

@@ -88,6 +88,8 @@ impl FeatureLevel {
     /// - If the table of sessions is full, reports of new sessions count at least once.
     /// - The state machine, not the node, counts unpicked failures in a long run.
     /// - A command changes the limits of the cluster, and tokens have limits of their own.
+    /// - Webhooks have a minimum duration and the format of PagerDuty, and send the end of each
+    ///   start.
     /// - A bulk command can unregister circuits.
     pub const EIGHTH: Self = Self(8);
     /// The newest level that this program supports.
@@ -175,6 +177,8 @@ features! {
     has_fleet_rules: EIGHTH,
     /// With `min_reporters`, a rate must hold without the worst clients.
     rates_exclude_worst: EIGHTH,
+    /// A webhook gets the incidents that last when it begins to select them, and their ends.
+    webhooks_follow_incidents: EIGHTH,
     /// A full table of sessions refuses no report.
     accepts_session_overflow: EIGHTH,
 }

@@ -90,4 +90,7 @@ pub(crate) struct OngoingIncident {
     /// The totals of the circuit at the start.
     pub(crate) failures_before: u64,
     pub(crate) rejected_before: u64,
+    /// The ids of the webhooks that have got its start, and no longer select its circuit.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(crate) webhooks: Vec<u64>,
 }

@@ -8,6 +8,7 @@
 mod eighth;
 mod limits;
 mod seventh;
+mod webhooks;
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
@@ -188,6 +189,11 @@ fn lines(level: FeatureLevel) -> String {
         machine.freeze().write_to(&mut snapshot).unwrap();
         add("snapshot", snapshot, &());
     }
+    if level >= FeatureLevel::EIGHTH {
+        let (batch, snapshot) = webhooks::encodings(level);
+        add("batch", batch, &());
+        add("snapshot", snapshot, &());
+    }
     lines
 }
 
@@ -217,8 +223,8 @@ fn every_variant_is_pinned() {
     let with_limits = || with_seventh().chain(limits::commands(newest));
     check::<Command>(with_limits());
     check::<crate::webhook::Action>(with_seventh());
-    check::<crate::webhook::Step>(with_seventh());
-    check::<crate::webhook::Format>(with_seventh());
+    check::<crate::webhook::Step>(with_seventh().chain(webhooks::commands(newest)));
+    check::<crate::webhook::Format>(with_seventh().chain(webhooks::commands(newest)));
     check::<IfExists>(commands(newest));
     check::<Due>(commands(newest));
     check::<Expiry>(commands(newest));

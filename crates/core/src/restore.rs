@@ -22,7 +22,7 @@ impl Frozen {
         }
         state.sweeps.oldest_circuit_activity = now.max(state.time);
         for webhook in state.webhooks.iter_mut() {
-            webhook.is_paused = true;
+            webhook.restored(state.time, now.max(state.time), state.feature_level);
         }
         self
     }

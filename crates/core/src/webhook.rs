@@ -5,22 +5,23 @@
 //! ```
 //!
 //! The leader seals a message in the log before it sends it. So every leader sends the same
-//! changes under the same id, until one records the delivery.
+//! changes, until one records the delivery.
+
+mod backlog;
+mod change;
+mod follow;
 
 use std::fmt;
 use std::sync::Arc;
 
-use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
+pub use self::backlog::Webhook;
+pub use self::change::{Change, Gap, Notice, Subject};
 use crate::caller::Caller;
-use crate::circuit::Circuit;
-use crate::event::{Event, ModeChange};
-use crate::ids::{CircuitName, Name};
-use crate::incident::Incident;
-use crate::mode::Mode;
+use crate::feature_level::FeatureLevel;
+use crate::ids::{CircuitId, Name};
 use crate::selector::Selector;
-use crate::shared_metadata::SharedMetadata;
 use crate::time::ClusterTime;
 
 /// The most webhooks of a cluster.
@@ -29,18 +30,21 @@ pub const MAX_WEBHOOKS: usize = 16;
 pub const MAX_URL_BYTES: usize = 2048;
 /// The most changes in a message.
 pub const MAX_MESSAGE_CHANGES: usize = 1000;
-/// The size of the changes in a message, and of those that wait. A webhook is one record of a
-/// snapshot, so both must fit into one.
-const MAX_MESSAGE_BYTES: u64 = 512 * 1024;
-const MAX_BACKLOG_BYTES: u64 = 3 * 1024 * 1024;
+/// The longest routing key, in bytes.
+pub const MAX_ROUTING_KEY_BYTES: usize = 255;
+/// The longest minimum duration: a day.
+pub const MAX_MIN_DURATION_MS: u64 = 24 * 3_600_000;
 
-/// Where messages go, and the key that signs them. `Debug` shows neither.
+/// Where messages go, and their keys. `Debug` shows none of these.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
     /// With `http` or `https`.
     pub url: Arc<str>,
     /// Random.
     pub key: [u8; 32],
+    /// The integration key of a service of PagerDuty. Only [`Format::PagerDuty`] has one.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub routing_key: Option<Arc<str>>,
 }
 
 impl fmt::Debug for Receiver {
@@ -57,6 +61,8 @@ pub enum Format {
     Json,
     /// For an incoming webhook of Slack.
     Slack,
+    /// For the Events API v2 of PagerDuty. It gets no changes of modes.
+    PagerDuty,
 }
 
 /// What an administrator says about a webhook.
@@ -68,6 +74,9 @@ pub struct Settings {
     pub format: Format,
     /// The circuits. Without states and modes.
     pub selector: Selector,
+    /// It gets an incident when that has lasted this long, and nothing of shorter ones.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub min_duration_ms: u64,
 }
 
 /// See [`Command::Webhook`](crate::Command::Webhook).
@@ -85,7 +94,7 @@ pub struct WebhookCommand {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Action {
-    /// Adds it. It gets the changes from then on.
+    /// Adds it. It gets the changes from then on, and from level 8 on the incidents that last.
     Add(Settings),
     /// Removes it. Succeeds also if it does not exist.
     Remove,
@@ -93,7 +102,8 @@ pub enum Action {
     Pause,
     /// Ends a pause.
     Resume {
-        /// Replace all that is not delivered by a gap.
+        /// Replace what is not delivered by a gap. From level 8 on, the ends of delivered starts
+        /// stay, unless they have stayed before.
         drop_backlog: bool,
     },
     /// A step of the leader. It has no effect if the webhook or the message is another one by now.
@@ -117,50 +127,47 @@ pub enum Step {
     Delivered,
     /// It has not, for this reason.
     Failed(Arc<str>),
+    /// The message is done, but the receiver has refused some of its changes for good.
+    Refused {
+        /// Their number.
+        changes: u64,
+        /// Why, if it has accepted nothing after them.
+        problem: Option<Arc<str>>,
+    },
+    /// Adds the incidents that have reached the minimum duration. See [`Webhook::release_at`].
+    Release,
+    /// See [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
+    Swept {
+        /// Where the sweep continues. `None`: it has ended.
+        next: Option<CircuitId>,
+    },
 }
 
-/// What a message says about one circuit.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Change {
-    /// The revision of its event.
-    pub revision: u64,
-    /// The time of its event.
-    pub time: ClusterTime,
-    /// The circuit.
-    pub name: CircuitName,
-    /// The metadata of the circuit.
-    pub metadata: SharedMetadata,
-    /// The mode of the circuit after the change.
-    pub mode: Mode,
-    /// What has changed.
-    pub subject: Subject,
-    /// The reason of its event.
-    pub reason: Option<Arc<str>>,
-    /// Who caused it, if a command did.
-    pub actor: Option<Arc<str>>,
+impl Action {
+    /// The first field that level 7 does not have.
+    pub(crate) fn newer_field(&self) -> Option<&'static str> {
+        match self {
+            Self::Add(settings) if settings.format == Format::PagerDuty => Some("format"),
+            Self::Add(settings) if settings.receiver.routing_key.is_some() => Some("routing_key"),
+            Self::Add(settings) if settings.min_duration_ms > 0 => Some("min_duration_ms"),
+            Self::Progress {
+                step: Step::Refused { .. } | Step::Release | Step::Swept { .. },
+                ..
+            } => Some("step"),
+            _ => None,
+        }
+    }
+
+    /// See [`Command::needs`](crate::Command::needs).
+    pub(crate) fn needs(&self) -> FeatureLevel {
+        match self.newer_field() {
+            Some(_) => FeatureLevel::EIGHTH,
+            None => FeatureLevel::SEVENTH,
+        }
+    }
 }
 
-/// What has changed.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Subject {
-    /// An incident has begun or ended.
-    Incident(Incident),
-    /// A mode was set or has ended.
-    Mode(ModeChange),
-}
-
-/// Changes that were dropped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Gap {
-    /// Their number.
-    pub missed: u64,
-    /// The time of the first one.
-    pub from: ClusterTime,
-    /// The time of the last one.
-    pub to: ClusterTime,
-}
-
-/// What is sent in one request. It never changes.
+/// What the leader sends next, in as many requests as it needs. Only a restore changes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Message {
     /// When it was sealed.
@@ -171,168 +178,10 @@ pub struct Message {
     pub changes: Vec<Arc<Change>>,
 }
 
-/// A webhook with its backlog. Its clone is O(1).
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Webhook {
-    /// Unique.
-    pub name: Name,
-    /// The revision of the event that added it.
-    pub id: u64,
-    /// What the administrator has said.
-    pub settings: Arc<Settings>,
-    /// When it was added.
-    pub created_at: ClusterTime,
-    /// Whether nothing is sent.
-    pub is_paused: bool,
-    /// The number of messages that were sealed.
-    pub sequence: u64,
-    /// The last of them, until it is delivered.
-    pub message: Option<Arc<Message>>,
-    /// The number of changes that were dropped since it was added.
-    pub missed: u64,
-    /// When a receiver last accepted a message.
-    pub delivered_at: Option<ClusterTime>,
-    /// Since when deliveries fail, and the last reason.
-    pub failing: Option<(ClusterTime, Arc<str>)>,
-    /// What was dropped before `waiting`.
-    gap: Option<Gap>,
-    waiting: Vector<Arc<Change>>,
-    waiting_bytes: u64,
-}
-
 /// All webhooks of a cluster, sorted by name. Its clone is O(1).
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Webhooks {
     sorted: Arc<Vec<Webhook>>,
-}
-
-impl Change {
-    /// More than the size of its encoding.
-    fn cost_bytes(&self) -> u64 {
-        let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
-        let name = self.name.scope.as_ref().map_or(0, |scope| scope.len()) + self.name.identifier.len();
-        let metadata = self
-            .metadata
-            .iter()
-            .map(|(key, value)| key.len() + value.len() + 4);
-        let subject = match &self.subject {
-            Subject::Incident(incident) => incident.cost_bytes(),
-            Subject::Mode(_) => 16,
-        };
-        (64 + name + metadata.sum::<usize>() + subject + text(&self.reason) + text(&self.actor)) as u64
-    }
-}
-
-impl Webhook {
-    pub(crate) fn new(name: Name, id: u64, settings: Settings, created_at: ClusterTime) -> Self {
-        Self {
-            name,
-            id,
-            settings: Arc::new(settings),
-            created_at,
-            is_paused: false,
-            sequence: 0,
-            message: None,
-            missed: 0,
-            delivered_at: None,
-            failing: None,
-            gap: None,
-            waiting: Vector::new(),
-            waiting_bytes: 0,
-        }
-    }
-
-    /// The number of changes that are not delivered yet.
-    pub fn backlog(&self) -> usize {
-        self.waiting.len() + self.message.as_ref().map_or(0, |message| message.changes.len())
-    }
-
-    /// Whether it has a message to seal or to send.
-    pub fn is_due(&self) -> bool {
-        !self.is_paused && (self.message.is_some() || self.gap.is_some() || !self.waiting.is_empty())
-    }
-
-    /// A full backlog drops its oldest changes: the newest ones say what is failing now.
-    fn push(&mut self, change: Arc<Change>) {
-        self.waiting_bytes = self.waiting_bytes.saturating_add(change.cost_bytes());
-        self.waiting.push_back(change);
-        while self.waiting_bytes > MAX_BACKLOG_BYTES
-            && let Some(oldest) = self.pop()
-        {
-            self.miss(Gap::of(&oldest));
-        }
-    }
-
-    fn pop(&mut self) -> Option<Arc<Change>> {
-        let oldest = self.waiting.pop_front()?;
-        self.waiting_bytes = self.waiting_bytes.saturating_sub(oldest.cost_bytes());
-        Some(oldest)
-    }
-
-    fn miss(&mut self, gap: Gap) {
-        self.missed = self.missed.saturating_add(gap.missed);
-        self.gap = Some(gap.with(self.gap));
-    }
-
-    pub(crate) fn drop_backlog(&mut self) {
-        if let Some(message) = self.message.take() {
-            self.gap = message.gap.map(|gap| gap.with(self.gap)).or(self.gap);
-            message
-                .changes
-                .iter()
-                .for_each(|change| self.miss(Gap::of(change)));
-        }
-        while let Some(change) = self.pop() {
-            self.miss(Gap::of(&change));
-        }
-    }
-
-    pub(crate) fn advance(&mut self, step: &Step, now: ClusterTime) {
-        match (step, self.message.is_some()) {
-            (Step::Seal, false) if self.is_due() => {
-                let (mut changes, mut bytes) = (Vec::new(), 0);
-                while changes.len() < MAX_MESSAGE_CHANGES
-                    && bytes < MAX_MESSAGE_BYTES
-                    && let Some(change) = self.pop()
-                {
-                    bytes += change.cost_bytes();
-                    changes.push(change);
-                }
-                self.sequence = self.sequence.saturating_add(1);
-                self.message = Some(Arc::new(Message {
-                    sealed_at: now,
-                    gap: self.gap.take(),
-                    changes,
-                }));
-            }
-            (Step::Delivered, true) => {
-                (self.message, self.failing, self.delivered_at) = (None, None, Some(now))
-            }
-            (Step::Failed(problem), true) => {
-                let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
-                self.failing = Some((since, problem.clone()));
-            }
-            _ => {}
-        }
-    }
-}
-
-impl Gap {
-    fn of(change: &Change) -> Self {
-        Self {
-            missed: 1,
-            from: change.time,
-            to: change.time,
-        }
-    }
-
-    fn with(self, other: Option<Self>) -> Self {
-        other.map_or(self, |other| Self {
-            missed: self.missed.saturating_add(other.missed),
-            from: self.from.min(other.from),
-            to: self.to.max(other.to),
-        })
-    }
 }
 
 impl Webhooks {
@@ -366,31 +215,5 @@ impl Webhooks {
 
     pub(crate) fn remove(&mut self, name: &str) {
         Arc::make_mut(&mut self.sorted).retain(|webhook| webhook.name != name);
-    }
-
-    /// Adds the change that an event reports, if it reports one, to the webhooks of its circuit.
-    pub(crate) fn notify(&mut self, event: &Event, circuit: &Circuit) {
-        let selects = |webhook: &Webhook| circuit.matches(&webhook.settings.selector);
-        let Some(details) = event.details.as_deref().filter(|_| self.iter().any(selects)) else {
-            return;
-        };
-        let subject = match (details.incident.as_deref(), details.mode) {
-            (Some(incident), _) => Subject::Incident(incident.clone()),
-            (None, Some(change)) => Subject::Mode(change),
-            (None, None) => return,
-        };
-        let change = Arc::new(Change {
-            revision: event.revision,
-            time: event.time,
-            name: circuit.name.clone(),
-            metadata: circuit.metadata.clone(),
-            mode: circuit.mode(),
-            subject,
-            reason: event.reason.clone(),
-            actor: details.caller.actor.clone(),
-        });
-        for webhook in self.iter_mut().filter(|webhook| selects(webhook)) {
-            webhook.push(change.clone());
-        }
     }
 }

@@ -1,6 +1,8 @@
 //! Incidents, and the backlogs of webhooks.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+#[path = "incidents/receivers.rs"]
+mod receivers;
 mod support;
 
 use brama_core::command::{Caller, SetMode};
@@ -62,8 +64,10 @@ fn add(name: &str, scope: Option<&str>) -> Command {
         receiver: Receiver {
             url: "https://example.com/secret".into(),
             key: [1; 32],
+            routing_key: None,
         },
         format: Format::Json,
+        min_duration_ms: 0,
         selector: Selector {
             scope: scope.map(Pattern::new),
             ..Selector::default()
@@ -202,9 +206,13 @@ fn a_sealed_message_stays_the_same_until_it_is_delivered() {
 }
 
 #[test]
-fn a_full_backlog_becomes_a_gap_and_fits_into_a_snapshot() {
+fn at_level_7_a_full_backlog_becomes_a_gap_and_fits_into_a_snapshot() {
     let circuit = "a".repeat(255);
-    let mut driver = with_circuits(&[&circuit]);
+    let mut driver = Driver::new();
+    driver.ok(Command::RaiseFeatureLevel {
+        level: FeatureLevel::SEVENTH,
+    });
+    driver.ok(register(&circuit, policy()));
     driver.ok(add("w", None));
     let from = driver.now();
     for change in 0..3000 {

@@ -125,6 +125,7 @@ pub struct Node {
     /// Closes all client connections, even with calls in flight.
     cut_connections: CancellationToken,
     history: NodeHistory,
+    webhooks: Arc<webhooks::Sender>,
     /// Health checks, and the tasks of [`Node::spawn_monitor`].
     monitors: TaskTracker,
     server: TaskTracker,
@@ -207,6 +208,7 @@ impl Node {
         let node = Self {
             replica: replica.clone(),
             history: history.clone(),
+            webhooks: webhooks::Sender::new(replica.clone(), &config),
             client_address,
             security: security.clone(),
             ready,
@@ -261,6 +263,7 @@ impl Node {
             notifier.clone(),
             fleet,
             history.clone(),
+            node.webhooks.clone(),
             &config,
             subscribers,
             stats,
@@ -301,11 +304,7 @@ impl Node {
         let monitor = monitor_health(checks, health, set_ready, set_quorum, node.stop_monitors.clone());
         node.monitors
             .spawn(replica.supervise("health", node.stop_monitors.clone(), monitor));
-        let deliver = webhooks::run(
-            replica.clone(),
-            config.cluster.name.as_str().into(),
-            node.stop_timers.clone(),
-        );
+        let deliver = node.webhooks.clone().run(node.stop_timers.clone());
         node.tasks
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
@@ -370,8 +369,9 @@ impl Node {
 
     /// Reads the certificates in `[security]` again, and uses them for new connections. If they
     /// cannot be used, the node logs the problem and goes on with those that it has. It also reads
-    /// them by itself every 10 seconds.
+    /// them by itself every 10 seconds. The same holds for the CAs that webhooks trust.
     pub async fn reload_certificates(&self) {
+        self.webhooks.reload_certificates();
         self.security.reload().await;
     }
 

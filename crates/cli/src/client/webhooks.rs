@@ -1,11 +1,13 @@
 //! The commands of `brama webhook`, which manage the receivers of incidents.
 
 use std::io::{BufRead as _, Read as _, Write as _};
+use std::time::Duration;
 
 use brama_core::webhook::MAX_URL_BYTES;
 use brama_proto::v1;
 use clap::{Args, Subcommand, ValueEnum};
 
+use super::args::parse_milliseconds;
 use super::caller::{self, CallerArgs};
 use super::connection::Connection;
 use super::format;
@@ -45,6 +47,12 @@ pub(crate) struct Add {
     /// Only circuits that match, e.g. scope=shop,name=pay* or metadata.team=pay
     #[arg(long, value_name = "CONDITIONS", value_parser = parse_selector, default_value = "all")]
     select: v1::Selector,
+    /// Report an incident when it has lasted this long, and nothing of shorter ones, e.g. 30s
+    #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
+    min_duration: Option<u64>,
+    /// Integration key of the PagerDuty service; - reads it from standard input, after the URL
+    #[arg(long, value_name = "KEY", required_if_eq("format", "pagerduty"))]
+    routing_key: Option<String>,
     #[command(flatten)]
     caller: CallerArgs,
     #[command(flatten)]
@@ -73,7 +81,7 @@ pub(crate) struct Change {
 
 #[derive(Args, Debug)]
 pub(crate) struct Resume {
-    /// Drop the changes that wait; the receiver gets a gap instead
+    /// Drop the changes that wait; the receiver gets a gap, and learns which incidents last
     #[arg(long)]
     drop_backlog: bool,
     #[command(flatten)]
@@ -86,6 +94,8 @@ enum Format {
     Json,
     /// A message for an incoming webhook of Slack
     Slack,
+    /// Alerts for the Events API v2 of PagerDuty
+    Pagerduty,
 }
 
 pub(crate) async fn run(command: Webhook) -> CommandResult {
@@ -147,10 +157,16 @@ async fn add(args: Add) -> CommandResult {
     let format = match args.format {
         Format::Json => v1::WebhookFormat::Json,
         Format::Slack => v1::WebhookFormat::Slack,
+        Format::Pagerduty => v1::WebhookFormat::Pagerduty,
     };
     let request = v1::AddWebhookRequest {
-        name: args.name,
-        url: if args.url == "-" { read_url()? } else { args.url },
+        name: args.name.clone(),
+        url: or_read(args.url, "URL")?,
+        routing_key: args
+            .routing_key
+            .map(|key| or_read(key, "routing key"))
+            .transpose()?,
+        min_duration_ms: args.min_duration,
         format: format.into(),
         selector: Some(args.select),
         actor: args.caller.actor(),
@@ -160,16 +176,38 @@ async fn add(args: Add) -> CommandResult {
     if !args.connection.json {
         eprint_line("added; its messages are signed with this secret, which is shown only now:");
     }
-    print_done(&args.connection, &response, &response.secret)
+    print_done(&args.connection, &response, &response.secret)?;
+    match args.min_duration {
+        Some(1..) => check_min_duration(&args.connection, &args.name).await,
+        _ => Ok(()),
+    }
 }
 
-fn read_url() -> Result<String, CommandError> {
+/// A node of 0.7.0 ignores the field.
+async fn check_min_duration(connection: &Connection, name: &str) -> CommandResult {
+    let listed = connection.call(v1::ListWebhooksRequest::default()).await?;
+    let is_ignored = |webhook: &v1::Webhook| webhook.name == name && webhook.min_duration_ms.is_none();
+    if listed.webhooks.iter().any(is_ignored) {
+        let problem = "the webhook was added without --min-duration, which this node does not know: remove it, \
+                       and add it again after `brama cluster upgrade`";
+        return Err(CommandError::new(ExitCode::General, problem));
+    }
+    Ok(())
+}
+
+/// The argument, or for `-` the next line of standard input.
+fn or_read(argument: String, what: &str) -> Result<String, CommandError> {
+    if argument != "-" {
+        return Ok(argument);
+    }
     let mut line = String::new();
     std::io::stdin()
         .lock()
         .take(2 * MAX_URL_BYTES as u64)
         .read_line(&mut line)
-        .map_err(|error| CommandError::usage(format!("cannot read the URL from standard input: {error}")))?;
+        .map_err(|error| {
+            CommandError::usage(format!("cannot read the {what} from standard input: {error}"))
+        })?;
     Ok(line.trim().to_owned())
 }
 
@@ -181,13 +219,21 @@ async fn list(connection: &Connection) -> CommandResult {
     let now = format::cluster_time(response.header.as_ref());
     let row = |webhook: &v1::Webhook| {
         let state = match &webhook.problem {
-            _ if webhook.paused => "paused".to_owned(),
+            Some(problem) if webhook.paused => format!("paused; last problem: {problem}"),
+            None if webhook.paused => "paused".to_owned(),
             Some(problem) => format!(
                 "failing since {}: {problem}",
                 format::ago(webhook.failing_since.as_ref(), now)
             ),
             None => "ok".to_owned(),
         };
+        let mut circuits = visible(&webhook.selector.clone().unwrap_or_default());
+        if let Some(ms) = webhook.min_duration_ms {
+            circuits += &format!(
+                " (after {})",
+                humantime::format_duration(Duration::from_millis(ms))
+            );
+        }
         [
             webhook.name.clone(),
             webhook
@@ -195,7 +241,7 @@ async fn list(connection: &Connection) -> CommandResult {
                 .as_str_name()
                 .trim_start_matches("WEBHOOK_FORMAT_")
                 .to_lowercase(),
-            visible(&webhook.selector.clone().unwrap_or_default()),
+            circuits,
             webhook.backlog.to_string(),
             webhook.missed.to_string(),
             format::ago(webhook.last_delivered_at.as_ref(), now),

@@ -4,6 +4,8 @@
 mod receiver;
 #[path = "../support/mod.rs"]
 mod support;
+mod webhook_deliveries;
+mod webhook_proxy;
 mod webhooks;
 
 use brama_harness::processes::Cluster;

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 use serde_json::Value;
 
@@ -15,6 +16,10 @@ use crate::support::eventually;
 pub(crate) enum Behaviour {
     /// Responds with this status line, and these headers after it.
     Respond(String),
+    /// Responds with 413 to a body of more bytes than this, and else with 200.
+    Limit(usize),
+    /// Responds with this status line to a body with this text, and else with 202.
+    Refuse(&'static str, &'static str),
     Hang,
     Stop,
 }
@@ -24,10 +29,11 @@ pub(crate) struct Received {
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) body: String,
     pub(crate) is_accepted: bool,
+    pub(crate) at: Instant,
 }
 
 pub(crate) struct Receiver {
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     state: Arc<Mutex<(Behaviour, Vec<Received>)>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -60,6 +66,7 @@ impl Received {
             headers,
             body: String::from_utf8(body).unwrap(),
             is_accepted: false,
+            at: Instant::now(),
         })
     }
 }
@@ -75,7 +82,15 @@ impl Receiver {
             for mut stream in listener.incoming().flatten() {
                 let request = Received::read(&stream);
                 let (behaviour, received) = &mut *shared.lock().unwrap();
-                let is_accepted = matches!(behaviour, Behaviour::Respond(line) if line.starts_with('2'));
+                let body = request.as_ref().map_or("", |request| &request.body);
+                let behaviour = match *behaviour {
+                    Behaviour::Limit(bytes) if body.len() > bytes => status("413 Too Large"),
+                    Behaviour::Limit(_) => status("200 OK"),
+                    Behaviour::Refuse(line, text) if body.contains(text) => status(line),
+                    Behaviour::Refuse(..) => status("202 Accepted"),
+                    _ => behaviour.clone(),
+                };
+                let is_accepted = matches!(&behaviour, Behaviour::Respond(line) if line.starts_with('2'));
                 received.extend(request.map(|request| Received {
                     is_accepted,
                     ..request
@@ -86,7 +101,7 @@ impl Receiver {
                         _ = write!(stream, "HTTP/1.1 {line}\r\nContent-Length: 8\r\n\r\ninternal")
                     }
                     Behaviour::Hang => hanging.push(stream),
-                    Behaviour::Stop => return,
+                    _ => return,
                 }
             }
         });
@@ -107,6 +122,23 @@ impl Receiver {
 
     pub(crate) fn received(&self) -> Vec<Received> {
         self.state.lock().unwrap().1.clone()
+    }
+
+    /// The bodies that it has accepted, without repetitions. Checks that an id always has the same
+    /// body.
+    pub(crate) fn accepted(&self) -> Vec<Value> {
+        let mut bodies = BTreeMap::new();
+        let mut accepted = Vec::new();
+        for request in self.received() {
+            let (body, is_known) = bodies
+                .entry(request.headers["webhook-id"].clone())
+                .or_insert((request.body.clone(), false));
+            assert_eq!(*body, request.body);
+            if request.is_accepted && !std::mem::replace(is_known, true) {
+                accepted.push(request.json());
+            }
+        }
+        accepted
     }
 
     pub(crate) fn wait_for(&self, is_wanted: impl Fn(&Received) -> bool) -> Received {

@@ -1,7 +1,5 @@
 //! Webhooks, with receivers on loopback.
 
-use std::collections::BTreeMap;
-
 use brama_harness::processes::Cluster;
 use serde_json::{Value, json};
 
@@ -9,21 +7,12 @@ use crate::receiver::{Behaviour, Receiver, status};
 use crate::support::{DevCluster, eventually, three_nodes};
 use crate::{run, try_run};
 
-/// Type and circuit of the accepted changes. Checks that an id always has the same body.
+/// Type and circuit of the accepted changes.
 fn accepted(receiver: &Receiver) -> Value {
-    let mut bodies = BTreeMap::new();
-    let mut changes = Vec::new();
-    for request in receiver.received() {
-        let (body, is_known) = bodies
-            .entry(request.headers["webhook-id"].clone())
-            .or_insert((request.body.clone(), false));
-        assert_eq!(*body, request.body);
-        if request.is_accepted && !std::mem::replace(is_known, true) {
-            changes.extend(request.json()["data"]["changes"].as_array().unwrap().clone());
-        }
-    }
-    changes
+    let messages = receiver.accepted();
+    messages
         .iter()
+        .flat_map(|message| message["data"]["changes"].as_array().unwrap())
         .map(|change| json!([change["type"], change["name"]["identifier"]]))
         .collect()
 }

@@ -8,9 +8,23 @@ use crate::incident::{Incident, OngoingIncident, Trigger};
 use crate::state::StateName;
 
 impl Circuit {
+    /// The incident that lasts, as it is stored.
+    pub(crate) fn ongoing_incident(&self) -> Option<&Arc<OngoingIncident>> {
+        self.controls.as_ref()?.incident.as_ref()
+    }
+
+    /// Sets [`OngoingIncident::webhooks`].
+    pub(crate) fn set_incident_webhooks(&mut self, webhooks: Vec<u64>) {
+        self.change_controls(|controls| {
+            if let Some(ongoing) = &mut controls.incident {
+                Arc::make_mut(ongoing).webhooks = webhooks;
+            }
+        });
+    }
+
     /// The incident that lasts, with its current counts.
     pub(crate) fn incident(&self) -> Option<Incident> {
-        let ongoing = self.controls.as_ref()?.incident.as_deref()?;
+        let ongoing = self.ongoing_incident()?;
         let failures = self.failed_calls().saturating_sub(ongoing.failures_before);
         Some(Incident {
             failures: failures.saturating_add(ongoing.at_start.failures),
@@ -67,6 +81,7 @@ impl Circuit {
                     at_start: incident.clone(),
                     failures_before: self.failed_calls(),
                     rejected_before: self.totals.rejected,
+                    webhooks: Vec::new(),
                 });
                 self.change_controls(|controls| controls.incident = Some(ongoing));
                 Some(incident)

@@ -5,7 +5,9 @@ use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
 use crate::event::{Event, EventSubkind};
 use crate::event_log::EventLog;
+use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
+use crate::metadata::Metadata;
 use crate::tables::cluster_state::ClusterState;
 use crate::time::ClusterTime;
 use crate::webhook::Webhooks;
@@ -15,7 +17,7 @@ use crate::webhook::Webhooks;
 pub(super) struct EventRecorder<'a> {
     log: &'a mut EventLog,
     webhooks: &'a mut Webhooks,
-    has_incidents: bool,
+    level: FeatureLevel,
     limits: Limits,
     time: ClusterTime,
     counters: &'a mut ApplyCounters,
@@ -33,7 +35,7 @@ impl<'a> EventRecorder<'a> {
             time: state.time,
             log: &mut state.events,
             webhooks: &mut state.webhooks,
-            has_incidents: state.feature_level.has_incidents(),
+            level: state.feature_level,
             counters,
             digest,
         }
@@ -43,14 +45,22 @@ impl<'a> EventRecorder<'a> {
     /// webhooks follow. `failures`: see [`Circuit::follow_incident`].
     pub(super) fn record_change(&mut self, mut event: Event, circuit: &mut Circuit, failures: u64) {
         (event.revision, event.time) = (self.log.revision() + 1, self.time);
-        if self.has_incidents
+        let ongoing = circuit.ongoing_incident();
+        let followers = ongoing.map_or_else(Vec::new, |ongoing| ongoing.webhooks.clone());
+        if self.level.has_incidents()
             && event.subkind != Some(EventSubkind::ModeChanged)
             && let Some(incident) = circuit.follow_incident(&event, failures)
         {
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
         }
-        self.webhooks.notify(&event, circuit);
+        self.webhooks.notify(&event, circuit, &followers, self.level);
         self.record(event, Some(circuit));
+    }
+
+    /// Replaces the metadata of a registered circuit, by which webhooks select it.
+    pub(super) fn set_metadata(&mut self, circuit: &mut Circuit, metadata: &Metadata) {
+        let before = std::mem::replace(&mut circuit.metadata, metadata.clone().into());
+        self.webhooks.follow_metadata(circuit, &before, self.level);
     }
 
     /// Appends an event with the next revision and the time of the log entry. `circuit` is the

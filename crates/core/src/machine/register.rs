@@ -105,7 +105,7 @@ impl Machine {
             let differs = before != after || *circuit.metadata != register.metadata;
             if differs {
                 circuit.policy_source = source;
-                circuit.metadata = register.metadata.clone().into();
+                events.set_metadata(circuit, &register.metadata);
                 let event = Event {
                     details: details.boxed(),
                     ..circuit.event(EventKind::Configured, Cause::Request)

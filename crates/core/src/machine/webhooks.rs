@@ -2,13 +2,15 @@
 
 use super::Machine;
 use crate::command::RecordAction;
+use crate::ids::CircuitName;
 use crate::reply::{Answer, Refusal, Reply};
-use crate::webhook::{Action, MAX_WEBHOOKS, Webhook, WebhookCommand, Webhooks};
+use crate::webhook::{Action, Change, MAX_WEBHOOKS, Step, Webhook, WebhookCommand, Webhooks};
 
 impl Machine {
     pub(super) fn change_webhook(&mut self, command: &WebhookCommand) -> Answer {
         let WebhookCommand { name, action, caller } = command;
         let (now, revision) = (self.state.time, self.state.events.revision() + 1);
+        let level = self.state.feature_level;
         let webhooks = &mut self.state.webhooks;
         let count = webhooks.iter().len();
         let found = webhooks.iter_mut().find(|webhook| webhook.name == *name);
@@ -18,7 +20,7 @@ impl Machine {
                 if let Some(webhook) =
                     found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence))
                 {
-                    webhook.advance(step, now);
+                    webhook.advance(step, &self.circuits, now, level);
                 }
                 return Ok(Reply::Done);
             }
@@ -31,7 +33,11 @@ impl Machine {
                 ));
             }
             (Action::Add(settings), None) => {
-                webhooks.add(Webhook::new(name.clone(), revision, settings.clone(), now));
+                let mut webhook = Webhook::new(name.clone(), revision, settings.clone(), now);
+                if level.webhooks_follow_incidents() {
+                    webhook.release(&self.circuits, now, level);
+                }
+                webhooks.add(webhook);
                 ("add", Reply::Done)
             }
             (Action::Remove, None) => return Ok(Reply::WebhookRemoved { existed: false }),
@@ -49,7 +55,7 @@ impl Machine {
             (Action::Resume { drop_backlog }, Some(webhook)) => {
                 webhook.is_paused = false;
                 if *drop_backlog {
-                    webhook.drop_backlog();
+                    webhook.drop_backlog(level);
                 }
                 ("resume", Reply::Done)
             }
@@ -64,5 +70,19 @@ impl Machine {
     /// All webhooks. O(1).
     pub fn webhooks(&self) -> &Webhooks {
         &self.state.webhooks
+    }
+
+    /// The starts that a receiver needs after the changes of a message with a gap: of the lasting
+    /// incidents in the gap, or after a [notice](crate::webhook::Gap::notice) of all. It leaves
+    /// out those in the backlog. `webhook` is one of this state. O(n).
+    pub fn starts_after_gap(&self, webhook: &Webhook) -> Vec<Change> {
+        webhook.starts_after_gap(&self.circuits)
+    }
+
+    /// The next circuits whose alerts PagerDuty must resolve after a notice, and the step that
+    /// records it. They have no incident, but may have had one that the cluster has lost. `None`:
+    /// there is nothing to do now. `webhook` is one of this state. Reads a few thousand circuits.
+    pub fn next_of_sweep(&self, webhook: &Webhook) -> Option<(Vec<CircuitName>, Step)> {
+        webhook.next_of_sweep(&self.circuits)
     }
 }

@@ -82,9 +82,11 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             receiver: Receiver {
                 url: "https://example.com/a".into(),
                 key: [7; 32],
+                routing_key: None,
             },
             format,
             selector: Selector::default(),
+            min_duration_ms: 0,
         })
     };
     // The second event adds this webhook.

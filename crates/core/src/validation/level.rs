@@ -56,7 +56,7 @@ impl Command {
             Self::CreateToken(create) => create.rights.first_limit().unwrap_or("token").to_owned(),
             Self::RevokeToken(_) => "token".to_owned(),
             Self::SetLimits(_) => "limits".to_owned(),
-            Self::Webhook(_) => "webhook".to_owned(),
+            Self::Webhook(webhook) => webhook.action.newer_field().unwrap_or("webhook").to_owned(),
             Self::Report(batch) => {
                 let slow = batch.items.iter().position(|item| item.summary.slow > 0);
                 format!("items[{}].summary.slow", slow.unwrap_or_default())

@@ -3,7 +3,9 @@
 use super::access::check_plain_name;
 use super::check_reason;
 use crate::reply::Refusal;
-use crate::webhook::{Action, MAX_URL_BYTES, Settings, Step, WebhookCommand};
+use crate::webhook::{
+    Action, Format, MAX_MIN_DURATION_MS, MAX_ROUTING_KEY_BYTES, MAX_URL_BYTES, Settings, Step, WebhookCommand,
+};
 
 impl WebhookCommand {
     pub(super) fn validate(&self) -> Result<(), Refusal> {
@@ -12,7 +14,12 @@ impl WebhookCommand {
         match &self.action {
             Action::Add(settings) => settings.validate(),
             Action::Progress {
-                step: Step::Failed(problem),
+                step:
+                    Step::Failed(problem)
+                    | Step::Refused {
+                        problem: Some(problem),
+                        ..
+                    },
                 ..
             } => check_reason(Some(problem)),
             _ => Ok(()),
@@ -28,6 +35,11 @@ impl Settings {
                 format!("must have at most {MAX_URL_BYTES} bytes"),
             ));
         }
+        self.validate_routing_key()
+            .map_err(|problem| Refusal::invalid("routing_key", problem))?;
+        if self.min_duration_ms > MAX_MIN_DURATION_MS {
+            return Err(Refusal::invalid("min_duration_ms", "must be at most 24 hours"));
+        }
         if !self.selector.states.is_empty() || !self.selector.modes.is_empty() {
             let problem =
                 "cannot have states or modes: a webhook gets both the start and the end of an incident";
@@ -36,5 +48,21 @@ impl Settings {
         self.selector
             .validate()
             .map_err(|refusal| refusal.within("selector"))
+    }
+
+    /// The error has no part of the key.
+    fn validate_routing_key(&self) -> Result<(), &'static str> {
+        let is_key = |key: &str| {
+            (1..=MAX_ROUTING_KEY_BYTES).contains(&key.len())
+                && key.bytes().all(|byte| byte.is_ascii_graphic())
+        };
+        match (self.format == Format::PagerDuty, &self.receiver.routing_key) {
+            (true, None) => Err("is missing: the format pagerduty needs the integration key of a service"),
+            (true, Some(key)) if !is_key(key) => {
+                Err("must have 1 to 255 characters of ASCII, without spaces")
+            }
+            (false, Some(_)) => Err("is only for the format pagerduty"),
+            _ => Ok(()),
+        }
     }
 }

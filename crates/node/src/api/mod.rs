@@ -39,6 +39,7 @@ use crate::history::NodeHistory;
 use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
+use crate::webhooks;
 
 /// How long the response to a change waits until this node has applied the change.
 const MAX_CATCH_UP: Duration = Duration::from_millis(200);
@@ -59,6 +60,7 @@ pub struct Api {
     fleet: Arc<Fleet>,
     history: NodeHistory,
     monitor: Monitor,
+    webhooks: Arc<webhooks::Sender>,
     event_messages: EventMessageCache,
     warnings: Warnings,
     /// Also counts the errors inside report streams, which the client port does not see.
@@ -83,6 +85,7 @@ impl Api {
         notifier: EventNotifier,
         fleet: Arc<Fleet>,
         history: NodeHistory,
+        webhooks: Arc<webhooks::Sender>,
         config: &Config,
         subscribers: SubscriberLimit,
         stats: Arc<RequestStats>,
@@ -104,6 +107,7 @@ impl Api {
             notifier,
             fleet,
             history,
+            webhooks,
             cluster_name: config.cluster.name.as_str().into(),
             cluster_id: Arc::default(),
             subscribers,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
+use serde::de::Error as _;
 
 use brama_proto::convert::{OFF, has_months, parse_number_or_off, parse_rate};
 
@@ -14,6 +15,7 @@ use super::keys::{self, Kind};
 use super::raw::Raw;
 use super::settings::{Setting, settings};
 use super::validate::validate;
+use super::webhooks::without_credentials;
 
 /// The layers of a configuration. The caller passes the environment, so nothing here depends on the
 /// process.
@@ -151,7 +153,13 @@ fn file_layer(path: &Path) -> Result<Layer, ConfigError> {
         source: Box::new(source),
     };
     // Parse strictly first, because only this error shows the line.
-    toml::from_str::<Raw>(&text).map_err(in_file)?;
+    toml::from_str::<Raw>(&text).map_err(|error| {
+        let hidden = toml::from_str::<Raw>(&without_credentials(&text)).err();
+        // If the stars have hidden the mistake, only its message is left.
+        in_file(hidden.unwrap_or_else(|| {
+            toml::de::Error::custom(format!("in the credentials of a URL: {}", error.message()))
+        }))
+    })?;
     let values = toml::from_str(&text).map_err(in_file)?;
     Ok(Layer {
         origin: format!("file {}", path.display()),

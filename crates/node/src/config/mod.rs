@@ -27,6 +27,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod validate;
+mod webhooks;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -40,6 +41,7 @@ pub use error::ConfigError;
 pub use layers::{Loaded, Override, Sources, load};
 pub use security::{SecurityConfig, SecurityMode};
 pub use settings::Setting;
+pub use webhooks::{Proxy, WebhooksConfig};
 
 /// The validated configuration of a node.
 #[derive(Clone, Debug)]
@@ -66,6 +68,8 @@ pub struct Config {
     pub security: Option<SecurityConfig>,
     /// `[history]`
     pub history: HistoryConfig,
+    /// `[webhooks]`
+    pub webhooks: WebhooksConfig,
 }
 
 /// `[node]`: this node's identity and addresses.

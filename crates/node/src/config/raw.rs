@@ -11,6 +11,7 @@ use super::backup::RawBackup;
 use super::defaults::RawDefaults;
 use super::raw_options::RawDurationOrOff;
 use super::security::RawSecurity;
+use super::webhooks::RawWebhooks;
 
 /// The whole file.
 #[derive(Debug, Default, Deserialize)]
@@ -27,6 +28,7 @@ pub(super) struct Raw {
     pub(super) http: RawHttp,
     pub(super) security: Option<RawSecurity>,
     pub(super) history: RawHistory,
+    pub(super) webhooks: RawWebhooks,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -47,6 +47,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         http,
         security,
         history,
+        webhooks,
     } = config;
     let file = |path: fn(&SecurityConfig) -> &PathBuf| Some(path(security.as_ref()?).display().to_string());
     let public = security
@@ -126,6 +127,9 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "backup.history" => backup.dir.is_some().then(|| backup.history.to_string()),
         "history.keep" => Some(history.keep.map_or_else(|| OFF.to_owned(), text)),
         "history.max_bytes" => Some(history.max_bytes.to_string()),
+        "webhooks.dashboard_url" => webhooks.dashboard_url.clone(),
+        "webhooks.https_proxy" => webhooks.https_proxy.as_ref().map(ToString::to_string),
+        "webhooks.no_proxy" => Some(webhooks.no_proxy.join(",")),
         _ => {
             let name = key.strip_prefix("defaults.")?;
             let option = OPTIONS.iter().find(|option| option.name == name)?;

@@ -86,6 +86,10 @@ const COMPLETE: &str = r#"
     [http]
     allowed_hosts = ["brama.internal", "10.0.0.7", "[fd00::7]"]
     idle_timeout = "11m"
+    [webhooks]
+    dashboard_url = "https://brama.example.com/"
+    https_proxy = "http://proxy.example.com:3128"
+    no_proxy = ["example.com", "10.0.0.0/8"]
     [backup]
     dir = "/var/backups/brama"
     every = "2h"

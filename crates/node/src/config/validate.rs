@@ -53,6 +53,7 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
         http: validator.http(raw.http)?,
         security,
         history,
+        webhooks: validator.webhooks(raw.webhooks)?,
     })
 }
 

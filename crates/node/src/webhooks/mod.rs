@@ -2,13 +2,19 @@
 //!
 //! | file | purpose |
 //! | --- | --- |
-//! | [`payload`] | writes a message as JSON or for Slack |
+//! | [`delivery`] | decides what one webhook does next, and when |
+//! | [`outbox`] | splits a message into small requests |
+//! | [`payload`] | writes a request as JSON, for Slack or for PagerDuty |
+//! | [`post`](mod@post) | signs a request, and makes one attempt to send it |
+//! | [`connect`] | opens a connection, with TLS and through a proxy |
 //! | [`target`] | checks URLs and addresses |
-//! | [`post`](mod@post) | signs a message, and makes one attempt to send it |
 //!
 //! Backlogs and messages are replicated: see [`brama_core::webhook`]. Each webhook has its own
 //! delivery, so a receiver that hangs delays no other one. No log line has a URL or a key.
 
+mod connect;
+mod delivery;
+mod outbox;
 mod payload;
 mod post;
 mod target;
@@ -18,209 +24,129 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use brama_core::Command;
-use brama_core::command::Caller;
-use brama_core::webhook::{Action, MAX_MESSAGE_CHANGES, Message, Step, Webhook, WebhookCommand};
+use brama_core::webhook::Webhook;
 use brama_raft::Replica;
 
+use self::connect::Connector;
+use self::delivery::Delivery;
 use self::payload::Source;
 use self::post::{Problem, post};
 pub(crate) use self::target::Target;
+use crate::config::Config;
 
 /// The shortest time between two looks at the backlogs.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// A message is sealed when no change has come for `LINGER`, at the latest after `MAX_LINGERS`.
-const LINGER: Duration = Duration::from_millis(100);
-const MAX_LINGERS: u32 = 5;
-/// The time for one attempt.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a failed attempt doubles between these.
-const MIN_PAUSE: Duration = Duration::from_millis(250);
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// The time for one attempt. Standard Webhooks recommends 15 to 30 seconds.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Ends with `stop`.
-pub(crate) async fn run(replica: Replica, cluster_name: Arc<str>, stop: CancellationToken) {
-    let mut leadership = replica.leadership();
-    loop {
-        let is_leader = leadership.borrow_and_update().term.is_some();
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead(&replica, &cluster_name), if is_leader => {}
-        }
-    }
+/// Sends the messages of this node.
+pub(crate) struct Sender {
+    replica: Replica,
+    cluster_name: String,
+    dashboard_url: Option<String>,
+    /// Of the port for clients.
+    scheme: &'static str,
+    connector: Connector,
 }
 
-/// Runs a delivery for each webhook that has something to send. Never ends.
-async fn lead(replica: &Replica, cluster_name: &str) {
-    let mut applied = replica.applied();
-    let mut deliveries = FuturesUnordered::new();
-    let mut running = HashSet::new();
-    loop {
-        applied.borrow_and_update();
-        let webhooks = replica.read(|machine| machine.webhooks().clone());
-        for webhook in webhooks
-            .iter()
-            .filter(|webhook| webhook.is_due() && running.insert(webhook.id))
-        {
-            let delivery = Delivery {
-                replica,
-                cluster_name,
-                id: webhook.id,
-            };
-            deliveries.push(delivery.run());
-        }
-        drop(webhooks);
-        let changed = async {
-            sleep(CHECK_INTERVAL).await;
-            applied.changed().await
-        };
-        tokio::select! {
-            Some(id) = deliveries.next() => { running.remove(&id); }
-            _ = changed => {}
-        }
-    }
-}
-
-struct Delivery<'a> {
-    replica: &'a Replica,
-    cluster_name: &'a str,
-    /// Of the webhook.
-    id: u64,
-}
-
-impl Delivery<'_> {
-    /// Sends messages until there are no more, or the webhook is paused or removed. Returns its id.
-    async fn run(self) -> u64 {
-        // The last leader may have delivered more than this node has applied.
-        while self.replica.linearize(Instant::now() + TIMEOUT).await.is_err() {
-            sleep(MIN_PAUSE).await;
-        }
-        let mut pause = MIN_PAUSE;
-        while let Some(webhook) = self.due() {
-            let Some(message) = &webhook.message else {
-                self.linger(webhook.backlog()).await;
-                self.record(&webhook, Step::Seal).await;
-                continue;
-            };
-            let name = webhook.name.as_str();
-            match self.send(&webhook, message).await {
-                Ok(()) => {
-                    if webhook.failing.is_some() {
-                        tracing::info!(webhook = name, "the webhook delivers again");
-                    }
-                    self.record(&webhook, Step::Delivered).await;
-                    pause = MIN_PAUSE;
-                }
-                Err(problem) => {
-                    let problem: Arc<str> = problem.to_string().into();
-                    if webhook.failing.as_ref().is_none_or(|(_, last)| *last != problem) {
-                        tracing::warn!(
-                            webhook = name,
-                            "the webhook cannot deliver, and keeps trying: {problem}"
-                        );
-                        self.record(&webhook, Step::Failed(problem)).await;
-                    }
-                    sleep(pause).await;
-                    pause = MAX_PAUSE.min(pause * 2);
-                }
-            }
-        }
-        self.id
-    }
-
-    /// The webhook, if it has something to send.
-    fn due(&self) -> Option<Webhook> {
-        let is_due = |webhook: &&Webhook| webhook.id == self.id && webhook.is_due();
-        self.replica
-            .read(|machine| machine.webhooks().iter().find(is_due).cloned())
-    }
-
-    /// Waits while more changes arrive, so that they become one message.
-    async fn linger(&self, mut backlog: usize) {
-        for _ in 0..MAX_LINGERS {
-            if backlog >= MAX_MESSAGE_CHANGES {
-                return;
-            }
-            sleep(LINGER).await;
-            let before = std::mem::replace(&mut backlog, self.due().map_or(0, |webhook| webhook.backlog()));
-            if backlog <= before {
-                return;
-            }
-        }
-    }
-
-    async fn send(&self, webhook: &Webhook, message: &Message) -> Result<(), Problem> {
-        // With the time, because a restored cluster repeats the numbers.
-        let id = format!(
-            "msg_{}_{}_{:x}",
-            webhook.id,
-            webhook.sequence,
-            message.sealed_at.as_micros()
-        );
-        let body = payload::message(
-            webhook.settings.format,
-            &source(self.replica, self.cluster_name, webhook),
-            message,
-        );
-        post(&webhook.settings.receiver, &id, body, Instant::now() + TIMEOUT).await
-    }
-
-    /// Returns when this node has applied the step. Proposing it twice is the same as once.
-    async fn record(&self, webhook: &Webhook, step: Step) {
-        let command = Command::Webhook(Box::new(WebhookCommand {
-            name: webhook.name.clone(),
-            action: Action::Progress {
-                id: webhook.id,
-                sequence: webhook.sequence,
-                step,
+impl Sender {
+    pub(crate) fn new(replica: Replica, config: &Config) -> Arc<Self> {
+        Arc::new(Self {
+            replica,
+            cluster_name: config.cluster.name.clone(),
+            dashboard_url: config.webhooks.dashboard_url.clone(),
+            scheme: if config.security.is_some() {
+                "https"
+            } else {
+                "http"
             },
-            caller: Caller::default(),
-        }));
+            connector: Connector::new(config.webhooks.clone()),
+        })
+    }
+
+    /// Ends with `stop`.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut leadership = self.replica.leadership();
         loop {
-            match self
-                .replica
-                .propose(command.clone(), Instant::now() + TIMEOUT)
-                .await
-            {
-                Ok((_, applied)) => return self.replica.catch_up(applied, TIMEOUT).await,
-                Err(error) => tracing::debug!(%error, "cannot record the step of a webhook; retrying"),
+            let is_leader = leadership.borrow_and_update().term.is_some();
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                changed = leadership.changed() => if changed.is_err() { return },
+                () = self.lead(), if is_leader => {}
             }
-            sleep(MIN_PAUSE).await;
+        }
+    }
+
+    /// Runs a delivery for each webhook. Never ends.
+    async fn lead(&self) {
+        let mut applied = self.replica.applied();
+        let mut deliveries = FuturesUnordered::new();
+        let mut running = HashSet::new();
+        loop {
+            applied.borrow_and_update();
+            let ids: Vec<_> = self
+                .replica
+                .read(|machine| machine.webhooks().iter().map(|webhook| webhook.id).collect());
+            for id in ids.into_iter().filter(|id| running.insert(*id)) {
+                deliveries.push(Delivery::new(self, id).run());
+            }
+            tokio::select! {
+                Some(id) = deliveries.next() => { running.remove(&id); }
+                () = next_change(&mut applied) => {}
+            }
+        }
+    }
+
+    /// The next connection reads the trusted CAs again.
+    pub(crate) fn reload_certificates(&self) {
+        self.connector.forget_roots();
+    }
+
+    /// Sends a test message, once.
+    pub(crate) async fn send_test(&self, webhook: &Webhook, deadline: Instant) -> Result<(), Problem> {
+        let deadline = crate::history::part_of(deadline, TIMEOUT);
+        for body in payload::test(&self.source(webhook), self.replica.now()) {
+            let id = format!("msg_test_{:032x}", rand::random::<u128>());
+            let sent = post(&self.connector, &webhook.settings.receiver, &id, body, deadline).await;
+            sent.map_err(|failure| failure.problem)?;
+        }
+        Ok(())
+    }
+
+    fn source(&self, webhook: &Webhook) -> Source {
+        // Not this node's own address: each leader must write the same body.
+        let first_voter = || {
+            let voters = self
+                .replica
+                .status()
+                .members
+                .into_iter()
+                .filter(|member| member.voter);
+            let first = voters.min_by_key(|member| member.node_id)?;
+            Some(format!("{}://{}", self.scheme, first.client_address))
+        };
+        Source {
+            cluster: self.cluster_name.clone(),
+            cluster_id: self
+                .replica
+                .cluster_id()
+                .map(|id| id.to_string())
+                .unwrap_or_default(),
+            webhook: webhook.name.clone(),
+            settings: webhook.settings.clone(),
+            dashboard_url: self.dashboard_url.clone().or_else(first_voter),
         }
     }
 }
 
-/// Sends a test message, once.
-pub(crate) async fn send_test(
-    replica: &Replica,
-    cluster_name: &str,
-    webhook: &Webhook,
-    deadline: Instant,
-) -> Result<(), Problem> {
-    let id = format!("msg_test_{:032x}", rand::random::<u128>());
-    let body = payload::test(
-        webhook.settings.format,
-        &source(replica, cluster_name, webhook),
-        replica.now(),
-    );
-    post(
-        &webhook.settings.receiver,
-        &id,
-        body,
-        crate::history::part_of(deadline, TIMEOUT),
-    )
-    .await
-}
-
-fn source<'a>(replica: &Replica, cluster: &'a str, webhook: &'a Webhook) -> Source<'a> {
-    Source {
-        cluster,
-        cluster_id: replica.cluster_id().map(|id| id.to_string()).unwrap_or_default(),
-        webhook: &webhook.name,
-    }
+/// Waits until the node has applied more than `applied` has seen.
+async fn next_change<T>(applied: &mut watch::Receiver<T>) {
+    sleep(CHECK_INTERVAL).await;
+    // The channel closes when the node stops, which also ends the deliveries.
+    let _ = applied.changed().await;
 }

@@ -4,8 +4,36 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use http::Uri;
 
-/// The metadata service of AWS over IPv6, which is not link-local.
-const AWS_METADATA: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
+/// The error for a host that a webhook must not reach.
+pub(super) const FORBIDDEN: &str =
+    "cannot have a link-local address, or the host of a cloud's metadata service";
+
+/// Metadata services outside the link-local ranges.
+const METADATA_V4: [Ipv4Addr; 4] = [
+    // Alibaba Cloud, Volcengine, the WireServer of Azure, Oracle Cloud Classic.
+    Ipv4Addr::new(100, 100, 100, 200),
+    Ipv4Addr::new(100, 96, 0, 96),
+    Ipv4Addr::new(168, 63, 129, 16),
+    Ipv4Addr::new(192, 0, 0, 192),
+];
+const METADATA_V6: [Ipv6Addr; 7] = [
+    // AWS for machines and for pods, Google Cloud, Oracle Cloud, Alibaba Cloud, Scaleway, Akamai.
+    Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
+    Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23),
+    Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254),
+    Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe),
+    Ipv6Addr::new(0xfd00, 0x100, 0, 0, 0, 0, 0x100, 0x200),
+    Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42),
+    Ipv6Addr::new(0xfd00, 0xa9fe, 0xa9fe, 0, 0, 0, 0, 1),
+];
+/// Their names, which a proxy may resolve although the node cannot.
+const METADATA_NAMES: [&str; 5] = [
+    "metadata.google.internal",
+    "metadata.goog",
+    "metadata.tencentyun.com",
+    "instance-data",
+    "instance-data.ec2.internal",
+];
 
 /// The parts of a URL. It has no `Debug`, so that it cannot be logged.
 pub(crate) struct Target {
@@ -45,8 +73,8 @@ impl Target {
             _ => return Err("must have a port from 1 to 65535"),
         };
         let host = authority.host().trim_matches(['[', ']']);
-        if host.parse().is_ok_and(is_link_local) {
-            return Err("cannot have a link-local address");
+        if is_forbidden_host(host) {
+            return Err(FORBIDDEN);
         }
         Ok(Self {
             is_encrypted,
@@ -62,24 +90,37 @@ impl Target {
 }
 
 /// Whether a webhook may connect to the addresses that a name resolves to. Clouds serve the
-/// credentials of a machine at link-local addresses, so one of these refuses the name.
+/// credentials of a machine at some addresses, so one of these refuses the name.
 pub(super) fn are_allowed(resolved: &[SocketAddr]) -> bool {
-    !resolved.iter().any(|address| is_link_local(address.ip()))
+    !resolved.iter().any(|address| is_forbidden(address.ip()))
 }
 
-fn is_link_local(address: IpAddr) -> bool {
+fn is_forbidden_host(host: &str) -> bool {
+    let without_zone = host.split('%').next().unwrap_or(host);
+    let name = without_zone.trim_end_matches('.');
+    name.parse().is_ok_and(is_forbidden)
+        || METADATA_NAMES
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(name))
+}
+
+fn is_forbidden(address: IpAddr) -> bool {
     let address = match address {
-        IpAddr::V4(address) => return address.is_link_local(),
+        IpAddr::V4(address) => return address.is_link_local() || METADATA_V4.contains(&address),
         IpAddr::V6(address) => address,
     };
-    // These lead to the IPv4 address in their last 32 bits: mapped, compatible, and NAT64.
-    let has_ipv4 = matches!(
-        address.segments(),
-        [0, 0, 0, 0, 0, 0 | 0xffff, ..] | [0x64, 0xff9b, ..]
-    );
+    let leads_to = match address.segments() {
+        // Compatible, mapped, translated, and NAT64.
+        [0, 0, 0, 0, 0, 0 | 0xffff, ..] | [0, 0, 0, 0, 0xffff, 0, ..] | [0x64, 0xff9b, ..] => {
+            Some(address.to_bits() as u32)
+        }
+        // 6to4.
+        [0x2002, ..] => Some((address.to_bits() >> 80) as u32),
+        _ => None,
+    };
     address.is_unicast_link_local()
-        || address == AWS_METADATA
-        || (has_ipv4 && Ipv4Addr::from_bits(address.to_bits() as u32).is_link_local())
+        || METADATA_V6.contains(&address)
+        || leads_to.is_some_and(|bits| is_forbidden(Ipv4Addr::from_bits(bits).into()))
 }
 
 #[cfg(test)]
@@ -87,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn link_local_addresses_are_refused_in_every_form() {
+    fn metadata_addresses_are_refused_in_every_form() {
         let allowed = |addresses: &[&str]| {
             let resolved = addresses
                 .iter()
@@ -103,6 +144,14 @@ mod tests {
             "::169.254.0.1",
             "64:ff9b::a9fe:a9fe",
             "fd00:ec2::254",
+            "fd00:ec2::23",
+            "fd20:ce::254",
+            "100.100.100.200",
+            "168.63.129.16",
+            "192.0.0.192",
+            "::ffff:100.100.100.200",
+            "::ffff:0:169.254.169.254",
+            "2002:a9fe:a9fe::1",
         ] {
             assert!(!allowed(&[address]), "{address}");
             assert!(!allowed(&["192.0.2.1", address]), "{address}");
@@ -112,6 +161,8 @@ mod tests {
             "::1",
             "10.0.0.1",
             "169.253.0.1",
+            "100.100.100.201",
+            "fd00:42::1",
             "2001:db8::a9fe:a9fe"
         ]));
     }
@@ -142,6 +193,9 @@ mod tests {
             "http://example.com/a b",
             "http://169.254.169.254/",
             "http://[fe80::1]/",
+            "https://[fe80::1%25eth0]/",
+            "https://100.100.100.200/",
+            "https://Metadata.Google.Internal./",
         ] {
             assert!(parts(url).is_err(), "{url}");
         }

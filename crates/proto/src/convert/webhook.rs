@@ -14,7 +14,8 @@ pub fn webhook_format(number: i32) -> Result<Format, Refusal> {
     match v1::WebhookFormat::try_from(number) {
         Ok(v1::WebhookFormat::Unspecified | v1::WebhookFormat::Json) => Ok(Format::Json),
         Ok(v1::WebhookFormat::Slack) => Ok(Format::Slack),
-        Err(_) => Err(Refusal::invalid("format", "must be json or slack")),
+        Ok(v1::WebhookFormat::Pagerduty) => Ok(Format::PagerDuty),
+        Err(_) => Err(Refusal::invalid("format", "must be json, slack or pagerduty")),
     }
 }
 
@@ -22,6 +23,7 @@ impl From<&Webhook> for v1::Webhook {
     fn from(webhook: &Webhook) -> Self {
         let format = match webhook.settings.format {
             Format::Slack => v1::WebhookFormat::Slack,
+            Format::PagerDuty => v1::WebhookFormat::Pagerduty,
             _ => v1::WebhookFormat::Json,
         };
         let failing = webhook.failing.as_ref();
@@ -36,6 +38,7 @@ impl From<&Webhook> for v1::Webhook {
             last_delivered_at: webhook.delivered_at.map(timestamp),
             failing_since: failing.map(|(since, _)| timestamp(*since)),
             problem: failing.map(|(_, problem)| problem.to_string()),
+            min_duration_ms: Some(webhook.settings.min_duration_ms).filter(|ms| *ms > 0),
         }
     }
 }

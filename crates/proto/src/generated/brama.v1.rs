@@ -8752,7 +8752,7 @@ pub mod monitor_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A webhook, without its URL and its secret.
+/// A webhook, without its URL, its secret and its routing key.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Webhook {
     #[prost(string, tag = "1")]
@@ -8778,6 +8778,9 @@ pub struct Webhook {
     pub failing_since: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(string, optional, tag = "10")]
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// See AddWebhookRequest.
+    #[prost(uint64, optional, tag = "11")]
+    pub min_duration_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AddWebhookRequest {
@@ -8797,6 +8800,13 @@ pub struct AddWebhookRequest {
     pub actor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "6")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// The integration key of a service, for WEBHOOK_FORMAT_PAGERDUTY only. No response has it.
+    #[prost(string, optional, tag = "7")]
+    pub routing_key: ::core::option::Option<::prost::alloc::string::String>,
+    /// Report an incident when it has lasted this long, and nothing of shorter ones. At most 24 hours.
+    /// Needs feature level 8.
+    #[prost(uint64, optional, tag = "8")]
+    pub min_duration_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddWebhookResponse {
@@ -8851,7 +8861,7 @@ pub struct PauseWebhookRequest {
 pub struct ResumeWebhookRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Drop the backlog. The receiver gets a gap instead.
+    /// Drop the backlog. The receiver gets a gap, and what it needs to know which incidents last.
     #[prost(bool, tag = "2")]
     pub drop_backlog: bool,
     /// See RegisterRequest.
@@ -8891,6 +8901,8 @@ pub enum WebhookFormat {
     Json = 1,
     /// A message for an incoming webhook of Slack.
     Slack = 2,
+    /// Events for the Events API v2 of PagerDuty. Needs feature level 8.
+    Pagerduty = 3,
 }
 impl WebhookFormat {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8902,6 +8914,7 @@ impl WebhookFormat {
             Self::Unspecified => "WEBHOOK_FORMAT_UNSPECIFIED",
             Self::Json => "WEBHOOK_FORMAT_JSON",
             Self::Slack => "WEBHOOK_FORMAT_SLACK",
+            Self::Pagerduty => "WEBHOOK_FORMAT_PAGERDUTY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8910,6 +8923,7 @@ impl WebhookFormat {
             "WEBHOOK_FORMAT_UNSPECIFIED" => Some(Self::Unspecified),
             "WEBHOOK_FORMAT_JSON" => Some(Self::Json),
             "WEBHOOK_FORMAT_SLACK" => Some(Self::Slack),
+            "WEBHOOK_FORMAT_PAGERDUTY" => Some(Self::Pagerduty),
             _ => None,
         }
     }

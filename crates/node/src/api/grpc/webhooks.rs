@@ -16,7 +16,7 @@ use brama_proto::{convert, v1};
 use super::{open, selector};
 use crate::api::Api;
 use crate::errors;
-use crate::webhooks::{self, Target};
+use crate::webhooks::Target;
 
 #[tonic::async_trait]
 impl Webhooks for Api {
@@ -31,9 +31,11 @@ impl Webhooks for Api {
             receiver: Receiver {
                 url: message.url.into(),
                 key,
+                routing_key: message.routing_key.map(Into::into),
             },
             format: convert::webhook_format(message.format).map_err(errors::refusal)?,
             selector: selector(message.selector)?,
+            min_duration_ms: message.min_duration_ms.unwrap_or_default(),
         };
         let caller = convert::caller(message.actor, message.origin);
         let (_, header) = self
@@ -112,7 +114,7 @@ impl Webhooks for Api {
             .replica
             .read(|machine| machine.webhooks().get(&message.name).cloned());
         let webhook = webhook.ok_or_else(|| errors::invalid("name", "is not the name of a webhook"))?;
-        let sent = webhooks::send_test(&self.replica, &self.cluster_name, &webhook, deadline).await;
+        let sent = self.webhooks.send_test(&webhook, deadline).await;
         Ok(Response::new(v1::TestWebhookResponse {
             header: self.header(self.replica.read(Machine::revision)),
             delivered: sent.is_ok(),

@@ -16,7 +16,7 @@ use brama_core::mode::Mode;
 use brama_core::policy::spec::{self, OPTIONS};
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::state::StateName;
-use brama_core::webhook::MAX_URL_BYTES;
+use brama_core::webhook::{MAX_MIN_DURATION_MS, MAX_ROUTING_KEY_BYTES, MAX_URL_BYTES};
 use brama_proto::json::enum_name;
 
 use crate::api::grpc::history::{MAX_EVENTS as MAX_HISTORY_EVENTS, MAX_SINCE_MS};
@@ -329,6 +329,14 @@ fn limits() -> BTreeMap<String, Value> {
         (
             "AddWebhookRequest.selector",
             json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } }),
+        ),
+        (
+            "AddWebhookRequest.routing_key",
+            json!({ "maxLength": MAX_ROUTING_KEY_BYTES, "pattern": "^[!-~]+$" }),
+        ),
+        (
+            "AddWebhookRequest.min_duration_ms",
+            json!({ "maximum": MAX_MIN_DURATION_MS }),
         ),
         ("RemoveWebhookRequest.name", plain_name.clone()),
         ("PauseWebhookRequest.name", plain_name.clone()),

@@ -1,0 +1,249 @@
+//! The changes that wait for one webhook, and the steps of their delivery.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use imbl::Vector;
+use serde::{Deserialize, Serialize};
+
+use super::follow::{Held, Sweep};
+use super::{Change, Format, Gap, MAX_MESSAGE_CHANGES, Message, Settings, Step};
+use crate::feature_level::FeatureLevel;
+use crate::ids::Name;
+use crate::time::ClusterTime;
+
+/// The size of the changes in a message, and of those that wait. A webhook is one record of a
+/// snapshot, so both must fit into one.
+const MAX_MESSAGE_BYTES: u64 = 512 * 1024;
+const MAX_BACKLOG_BYTES: u64 = 3 * 1024 * 1024;
+/// The part of the backlog that kept ends can take.
+const MAX_KEPT_BYTES: u64 = MAX_BACKLOG_BYTES - MAX_MESSAGE_BYTES;
+/// PagerDuty takes one change in a request, and a new leader repeats the whole message.
+const MAX_PAGERDUTY_CHANGES: usize = 50;
+
+/// A webhook with its backlog. Its clone is O(1).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Webhook {
+    /// Unique.
+    pub name: Name,
+    /// The revision of the event that added it.
+    pub id: u64,
+    /// What the administrator has said.
+    pub settings: Arc<Settings>,
+    /// When it was added.
+    pub created_at: ClusterTime,
+    /// Whether nothing is sent.
+    pub is_paused: bool,
+    /// The number of messages that were sealed.
+    pub sequence: u64,
+    /// The last of them, until it is delivered.
+    pub message: Option<Arc<Message>>,
+    /// The number of changes that were dropped since it was added.
+    pub missed: u64,
+    /// When a receiver last accepted a message.
+    pub delivered_at: Option<ClusterTime>,
+    /// Since when deliveries fail, and the last reason.
+    pub failing: Option<(ClusterTime, Arc<str>)>,
+    /// What was dropped before `waiting`.
+    gap: Option<Gap>,
+    waiting: Queue,
+    /// The ends that were not dropped with the changes around them, because the receiver may have
+    /// their starts. They are shortened, and come before `gap`.
+    #[serde(with = "crate::feature_level::since_8")]
+    kept_ends: Queue,
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(super) held: Held,
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(super) sweep: Option<Sweep>,
+}
+
+/// Changes in their order, and their cost.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Queue {
+    changes: Vector<Arc<Change>>,
+    bytes: u64,
+}
+
+impl Queue {
+    fn push(&mut self, change: Arc<Change>) {
+        self.bytes = self.bytes.saturating_add(change.cost_bytes());
+        self.changes.push_back(change);
+    }
+
+    fn pop(&mut self) -> Option<Arc<Change>> {
+        let oldest = self.changes.pop_front()?;
+        self.bytes = self.bytes.saturating_sub(oldest.cost_bytes());
+        Some(oldest)
+    }
+}
+
+impl Webhook {
+    pub(crate) fn new(name: Name, id: u64, settings: Settings, created_at: ClusterTime) -> Self {
+        Self {
+            name,
+            id,
+            settings: Arc::new(settings),
+            created_at,
+            is_paused: false,
+            sequence: 0,
+            message: None,
+            missed: 0,
+            delivered_at: None,
+            failing: None,
+            gap: None,
+            waiting: Queue::default(),
+            kept_ends: Queue::default(),
+            held: Held::default(),
+            sweep: None,
+        }
+    }
+
+    /// The number of changes that are not delivered yet.
+    pub fn backlog(&self) -> usize {
+        let sealed = self.message.as_ref().map_or(0, |message| message.changes.len());
+        sealed + self.kept_ends.changes.len() + self.waiting.changes.len()
+    }
+
+    /// Whether it has a message to seal or to send.
+    pub fn is_due(&self) -> bool {
+        !self.is_paused && (self.message.is_some() || self.gap.is_some() || self.backlog() > 0)
+    }
+
+    /// The ids of the incidents whose starts are not delivered yet.
+    pub(super) fn pending_starts(&self) -> BTreeSet<u64> {
+        let sealed = self.message.iter().flat_map(|message| &message.changes);
+        let incidents = sealed
+            .chain(&self.waiting.changes)
+            .filter_map(|change| change.incident());
+        let starts = incidents.filter(|incident| incident.ended_at.is_none());
+        starts.map(|incident| incident.id).collect()
+    }
+
+    /// A full backlog drops its oldest changes: the newest ones say what is failing now.
+    pub(super) fn push(&mut self, change: Arc<Change>, level: FeatureLevel) {
+        self.waiting.push(change);
+        while self.waiting.bytes.saturating_add(self.kept_ends.bytes) > MAX_BACKLOG_BYTES
+            && let Some(oldest) = self.waiting.pop()
+        {
+            self.discard(&oldest, self.sent_until(), level);
+        }
+    }
+
+    /// The receiver has no incident that began later.
+    fn sent_until(&self) -> Option<ClusterTime> {
+        let sealed_at = self.message.as_ref().map(|message| message.sealed_at);
+        sealed_at.max(self.delivered_at)
+    }
+
+    /// Adds a change to the gap, or keeps it if the receiver may wait for this end.
+    fn discard(&mut self, change: &Change, sent_until: Option<ClusterTime>, level: FeatureLevel) {
+        let is_awaited = change
+            .incident()
+            .is_some_and(|incident| incident.ended_at.is_some() && Some(incident.started_at) <= sent_until);
+        // An end is kept once, so that an administrator can drop one that the receiver refuses.
+        if level.webhooks_follow_incidents() && is_awaited && !change.is_shortened {
+            let end = change.shortened();
+            if self.kept_ends.bytes.saturating_add(end.cost_bytes()) <= MAX_KEPT_BYTES {
+                return self.kept_ends.push(end.into());
+            }
+        }
+        self.missed = self.missed.saturating_add(1);
+        let keeps_ends = level.webhooks_follow_incidents() && !is_awaited;
+        self.gap = Some(Gap::of(change, keeps_ends).with(self.gap));
+    }
+
+    pub(crate) fn drop_backlog(&mut self, level: FeatureLevel) {
+        let sent_until = self.sent_until();
+        let message = self.message.take();
+        if let Some(gap) = message.as_ref().and_then(|message| message.gap) {
+            self.gap = Some(gap.with(self.gap));
+        }
+        let queues = [&mut self.kept_ends, &mut self.waiting].map(std::mem::take);
+        let sealed = message.iter().flat_map(|message| &message.changes);
+        for change in sealed.chain(queues.iter().flat_map(|queue| &queue.changes)) {
+            self.discard(change, sent_until, level);
+        }
+    }
+
+    /// Pauses it after a restore has lost the time `from..to`. Its next message has a notice.
+    pub(crate) fn restored(&mut self, from: ClusterTime, to: ClusterTime, level: FeatureLevel) {
+        self.is_paused = true;
+        let lost = Gap {
+            missed: 0,
+            from,
+            to,
+            keeps_ends: false,
+            has_restore: level.webhooks_follow_incidents(),
+        };
+        match self.message.as_mut().map(Arc::make_mut) {
+            Some(message) => (message.gap, message.sealed_at) = (Some(lost.with(message.gap)), to),
+            None => self.gap = Some(lost.with(self.gap)),
+        }
+    }
+
+    /// Applies a step that needs no circuits.
+    pub(super) fn deliver(&mut self, step: &Step, now: ClusterTime) {
+        match (step, self.message.clone()) {
+            (Step::Seal, None) if self.is_due() => self.seal(now),
+            (Step::Delivered, Some(message)) => {
+                self.finish(&message, now);
+                (self.failing, self.delivered_at) = (None, Some(now));
+            }
+            (Step::Refused { changes, problem }, Some(message)) => {
+                self.finish(&message, now);
+                self.missed = self.missed.saturating_add(*changes);
+                if problem.is_none() || *changes < message.changes.len() as u64 {
+                    (self.failing, self.delivered_at) = (None, Some(now));
+                }
+                if let Some(problem) = problem {
+                    self.fail(problem, now);
+                }
+            }
+            (Step::Failed(problem), Some(_)) => self.fail(problem, now),
+            (Step::Failed(problem), None) if self.sweep.is_some() => self.fail(problem, now),
+            _ => {}
+        }
+    }
+
+    fn seal(&mut self, now: ClusterTime) {
+        let is_pagerduty = self.settings.format == Format::PagerDuty;
+        let max_changes = match is_pagerduty {
+            true => MAX_PAGERDUTY_CHANGES,
+            false => MAX_MESSAGE_CHANGES,
+        };
+        let (mut changes, mut bytes) = (Vec::<Arc<Change>>::new(), 0);
+        while changes.len() < max_changes && bytes < MAX_MESSAGE_BYTES {
+            let queue = match self.kept_ends.changes.is_empty() {
+                true => &mut self.waiting,
+                false => &mut self.kept_ends,
+            };
+            // PagerDuty drops no repetitions: a repeated start and end would page again.
+            let is_second = |next: &Arc<Change>| changes.iter().any(|change| change.name == next.name);
+            if is_pagerduty && queue.changes.front().is_some_and(is_second) {
+                break;
+            }
+            let Some(change) = queue.pop() else { break };
+            bytes += change.cost_bytes();
+            changes.push(change);
+        }
+        self.sequence = self.sequence.saturating_add(1);
+        self.message = Some(Arc::new(Message {
+            sealed_at: now,
+            gap: self.gap.take_if(|_| self.kept_ends.changes.is_empty()),
+            changes,
+        }));
+    }
+
+    fn finish(&mut self, message: &Message, now: ClusterTime) {
+        self.message = None;
+        let has_notice = message.gap.is_some_and(|gap| gap.notice().is_some());
+        if has_notice && self.settings.format == Format::PagerDuty {
+            self.sweep = Some(Sweep::begin(now));
+        }
+    }
+
+    fn fail(&mut self, problem: &Arc<str>, now: ClusterTime) {
+        let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
+        self.failing = Some((since, problem.clone()));
+    }
+}

@@ -1,0 +1,176 @@
+//! What messages say: changes, and gaps between them.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::circuit::Circuit;
+use crate::event::ModeChange;
+use crate::ids::CircuitName;
+use crate::incident::Incident;
+use crate::metadata::Metadata;
+use crate::mode::Mode;
+use crate::name::cut;
+use crate::shared_metadata::SharedMetadata;
+use crate::time::ClusterTime;
+
+/// The longest reason and the longest value of metadata in a shortened change, in bytes.
+const MAX_SHORT_TEXT_BYTES: usize = 64;
+
+/// What a message says about one circuit.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Change {
+    /// The revision of its event.
+    pub revision: u64,
+    /// The time of its event.
+    pub time: ClusterTime,
+    /// The circuit.
+    pub name: CircuitName,
+    /// The metadata of the circuit.
+    pub metadata: SharedMetadata,
+    /// The mode of the circuit after the change.
+    pub mode: Mode,
+    /// What has changed.
+    pub subject: Subject,
+    /// The reason of its event.
+    pub reason: Option<Arc<str>>,
+    /// Who caused it, if a command did.
+    pub actor: Option<Arc<str>>,
+    /// Whether it comes from [`Change::shortened`].
+    #[serde(with = "crate::feature_level::since_8")]
+    pub is_shortened: bool,
+}
+
+/// What has changed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Subject {
+    /// An incident has begun or ended.
+    Incident(Incident),
+    /// A mode was set or has ended.
+    Mode(ModeChange),
+}
+
+/// Changes that were dropped, or the time that a restore has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// Their number. Nobody knows those of a lost time.
+    pub missed: u64,
+    /// The time of the first one.
+    pub from: ClusterTime,
+    /// The time of the last one.
+    pub to: ClusterTime,
+    /// Whether the receiver still gets the end of each incident whose start it has.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub keeps_ends: bool,
+    /// Whether it includes the time that a restore has lost.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub has_restore: bool,
+}
+
+/// Why a receiver must forget its open incidents. Those that last follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The cluster was restored or recovered.
+    Restore,
+    /// Ends of incidents may have been dropped.
+    Gap,
+}
+
+impl Change {
+    /// The start of the incident that a circuit has, for a receiver that gets it late.
+    pub(super) fn start_of(circuit: &Circuit) -> Option<Self> {
+        Some(Self::start(circuit, circuit.incident()?))
+    }
+
+    /// The start of an incident of a circuit. Only its event has its actor.
+    pub(super) fn start(circuit: &Circuit, incident: Incident) -> Self {
+        Self {
+            revision: incident.id,
+            time: incident.started_at,
+            name: circuit.name.clone(),
+            metadata: circuit.metadata.clone(),
+            mode: circuit.mode(),
+            reason: incident.reason.clone(),
+            subject: Subject::Incident(Incident {
+                ended_at: None,
+                ..incident
+            }),
+            actor: None,
+            is_shortened: false,
+        }
+    }
+
+    /// The incident that begins or ends with it.
+    pub fn incident(&self) -> Option<&Incident> {
+        match &self.subject {
+            Subject::Incident(incident) => Some(incident),
+            Subject::Mode(_) => None,
+        }
+    }
+
+    /// This change with its reasons cut to 64 bytes, and without longer values of metadata.
+    #[must_use]
+    pub fn shortened(&self) -> Self {
+        let short = |text: &Option<Arc<str>>| Some(cut(text.as_ref()?, MAX_SHORT_TEXT_BYTES).into());
+        let entries = self.metadata.iter();
+        let metadata: Metadata = entries
+            .filter(|(_, value)| value.len() <= MAX_SHORT_TEXT_BYTES)
+            .collect();
+        let mut change = Self {
+            metadata: metadata.into(),
+            reason: short(&self.reason),
+            is_shortened: true,
+            ..self.clone()
+        };
+        if let Subject::Incident(incident) = &mut change.subject {
+            incident.reason = short(&incident.reason);
+        }
+        change
+    }
+
+    /// More than the size of its encoding.
+    pub(super) fn cost_bytes(&self) -> u64 {
+        let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
+        let name = self.name.scope.as_ref().map_or(0, |scope| scope.len()) + self.name.identifier.len();
+        let metadata = self
+            .metadata
+            .iter()
+            .map(|(key, value)| key.len() + value.len() + 4);
+        let subject = self.incident().map_or(16, Incident::cost_bytes);
+        (64 + name + metadata.sum::<usize>() + subject + text(&self.reason) + text(&self.actor)) as u64
+    }
+}
+
+impl Gap {
+    /// The gap that one change leaves.
+    pub fn of(change: &Change, keeps_ends: bool) -> Self {
+        Self {
+            missed: 1,
+            from: change.time,
+            to: change.time,
+            keeps_ends,
+            has_restore: false,
+        }
+    }
+
+    /// `None`: the receiver lacks only the starts in this gap.
+    pub fn notice(&self) -> Option<Notice> {
+        // Level 7 stores neither flag. There, only a restore leaves a gap without changes.
+        if self.has_restore || self.missed == 0 {
+            return Some(Notice::Restore);
+        }
+        (!self.keeps_ends).then_some(Notice::Gap)
+    }
+
+    /// The gap that covers both.
+    #[must_use]
+    pub fn with(self, other: Option<Self>) -> Self {
+        other.map_or(self, |other| Self {
+            missed: self.missed.saturating_add(other.missed),
+            from: self.from.min(other.from),
+            to: self.to.max(other.to),
+            keeps_ends: self.keeps_ends && other.keeps_ends,
+            has_restore: self.has_restore || other.has_restore,
+        })
+    }
+}
