@@ -5,6 +5,8 @@ mod problems;
 mod receiver;
 #[path = "../support/mod.rs"]
 mod support;
+mod webhook_deliveries;
+mod webhook_proxy;
 mod webhooks;
 
 use brama_harness::processes::Cluster;

@@ -7866,7 +7866,7 @@ pub struct ListClientsRequest {
 pub struct ListClientsResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// Those with recent failures first, then by service and host.
+    /// First by their share of failed and rejected calls, then by service and host.
     #[prost(message, repeated, tag = "2")]
     pub clients: ::prost::alloc::vec::Vec<Client>,
     /// The number of clients that match, also those beyond the limit.
@@ -7916,7 +7916,8 @@ pub struct ListDependenciesRequest {
 pub struct ListDependenciesResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// Those that are not closed first, then by their failures. At most 1,000.
+    /// Those that are not closed first, then by their share of failed and rejected calls. At most
+    /// 1,000.
     #[prost(message, repeated, tag = "2")]
     pub dependencies: ::prost::alloc::vec::Vec<Dependency>,
     /// Their number, also those beyond the limit.
@@ -8111,8 +8112,8 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListIncidents"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the circuits with calls in the last 5 minutes: first by their failed share, then by
-        /// their calls.
+        /// Returns the circuits with calls in the last 5 minutes: first by their share of failed and
+        /// rejected calls, then by their calls.
         pub async fn list_traffic(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTrafficRequest>,
@@ -8287,8 +8288,8 @@ pub mod monitor_server {
             tonic::Response<super::ListIncidentsResponse>,
             tonic::Status,
         >;
-        /// Returns the circuits with calls in the last 5 minutes: first by their failed share, then by
-        /// their calls.
+        /// Returns the circuits with calls in the last 5 minutes: first by their share of failed and
+        /// rejected calls, then by their calls.
         async fn list_traffic(
             &self,
             request: tonic::Request<super::ListTrafficRequest>,
@@ -8769,7 +8770,7 @@ pub mod monitor_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A webhook, without its URL and its secret.
+/// A webhook, without its URL, its secret and its routing key.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Webhook {
     #[prost(string, tag = "1")]
@@ -8795,6 +8796,9 @@ pub struct Webhook {
     pub failing_since: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(string, optional, tag = "10")]
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// See AddWebhookRequest.
+    #[prost(uint64, optional, tag = "11")]
+    pub min_duration_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AddWebhookRequest {
@@ -8814,6 +8818,13 @@ pub struct AddWebhookRequest {
     pub actor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "6")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// The integration key of a service, for WEBHOOK_FORMAT_PAGERDUTY only. No response has it.
+    #[prost(string, optional, tag = "7")]
+    pub routing_key: ::core::option::Option<::prost::alloc::string::String>,
+    /// Report an incident when it has lasted this long, and nothing of shorter ones. At most 24 hours.
+    /// Needs feature level 8.
+    #[prost(uint64, optional, tag = "8")]
+    pub min_duration_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddWebhookResponse {
@@ -8868,7 +8879,7 @@ pub struct PauseWebhookRequest {
 pub struct ResumeWebhookRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Drop the backlog. The receiver gets a gap instead.
+    /// Drop the backlog. The receiver gets a gap, and what it needs to know which incidents last.
     #[prost(bool, tag = "2")]
     pub drop_backlog: bool,
     /// See RegisterRequest.
@@ -8908,6 +8919,8 @@ pub enum WebhookFormat {
     Json = 1,
     /// A message for an incoming webhook of Slack.
     Slack = 2,
+    /// Events for the Events API v2 of PagerDuty. Needs feature level 8.
+    Pagerduty = 3,
 }
 impl WebhookFormat {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -8919,6 +8932,7 @@ impl WebhookFormat {
             Self::Unspecified => "WEBHOOK_FORMAT_UNSPECIFIED",
             Self::Json => "WEBHOOK_FORMAT_JSON",
             Self::Slack => "WEBHOOK_FORMAT_SLACK",
+            Self::Pagerduty => "WEBHOOK_FORMAT_PAGERDUTY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -8927,6 +8941,7 @@ impl WebhookFormat {
             "WEBHOOK_FORMAT_UNSPECIFIED" => Some(Self::Unspecified),
             "WEBHOOK_FORMAT_JSON" => Some(Self::Json),
             "WEBHOOK_FORMAT_SLACK" => Some(Self::Slack),
+            "WEBHOOK_FORMAT_PAGERDUTY" => Some(Self::Pagerduty),
             _ => None,
         }
     }
