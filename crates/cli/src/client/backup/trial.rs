@@ -23,7 +23,8 @@ use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::serve::Signals;
 use crate::unicode;
 
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Long, because a part of the node that still runs could write into the deleted directory.
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// With these, a command would use TLS, or send a token of the original without it.
 const CLIENT_VARIABLES: &str = "BRAMA_CA BRAMA_CERT BRAMA_KEY BRAMA_TOKEN BRAMA_TOKEN_FILE";
 
