@@ -74,7 +74,7 @@ test("after brama init, an alert that names the circuit reaches the pager, and e
   assert.deepEqual(await prometheus.firing("BramaCircuitOpen"), []);
   assert.equal(new Set(pages().map((page) => page.dedup_key)).size, 1);
 
-  await brama("mode", "forced_open", ...circuit);
+  await brama("mode", ...circuit, "forced_open");
   const text = `Circuit shop / ${NAME.replace("<!here>", "&lt;!here&gt;")} is still forced_open`;
   await until("a warning reaches Slack", async () => alertmanager.received.slack.some(({ attachments }) => attachments[0].text.includes(text)));
   assert.equal(pages().at(-1).event_action, "resolve");
