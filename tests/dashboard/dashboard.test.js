@@ -29,7 +29,9 @@ let problems = [];
 
 before(async () => {
   // With the name of `brama dev`, the page of a circuit has a command that reports failures.
-  [cluster, browser] = await Promise.all([Cluster.start(() => ({ flags: ["--set", "cluster.name=dev"] })), startBrowser()]);
+  // A browser on a busy machine must not cause elections.
+  const flags = ["--set", "cluster.name=dev", "--set", "raft.election_timeout_max=3s"];
+  [cluster, browser] = await Promise.all([Cluster.start(() => ({ flags })), startBrowser()]);
 });
 
 after(async () => {
