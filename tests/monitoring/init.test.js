@@ -22,6 +22,8 @@ test("after brama init, an alert that names the circuit reaches the pager, and e
   const port = await freePortRange();
   const nodes = [1, 2, 3].map((id) => {
     const command = [binary(), "serve", "--config", join(files, `node${id}.toml`), "--log-level", "warn"];
+    // A busy machine must not cause elections.
+    for (const setting of ["heartbeat_interval=400ms", "election_timeout_min=3s", "election_timeout_max=4s"]) command.push("--set", `raft.${setting}`);
     return { id, url: `https://127.0.0.1:${port + id - 1}`, command };
   });
   const cluster = new Cluster(folder, nodes);
