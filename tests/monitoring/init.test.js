@@ -22,6 +22,8 @@ test("after brama init, an alert that names the circuit reaches the pager, and e
   const port = await freePortRange();
   const nodes = [1, 2, 3].map((id) => {
     const command = [binary(), "serve", "--config", join(files, `node${id}.toml`), "--log-level", "warn"];
+    // A busy machine must not cause elections.
+    for (const setting of ["heartbeat_interval=400ms", "election_timeout_min=3s", "election_timeout_max=4s"]) command.push("--set", `raft.${setting}`);
     return { id, url: `https://127.0.0.1:${port + id - 1}`, command };
   });
   const cluster = new Cluster(folder, nodes);
@@ -74,7 +76,7 @@ test("after brama init, an alert that names the circuit reaches the pager, and e
   assert.deepEqual(await prometheus.firing("BramaCircuitOpen"), []);
   assert.equal(new Set(pages().map((page) => page.dedup_key)).size, 1);
 
-  await brama("mode", "forced_open", ...circuit);
+  await brama("mode", ...circuit, "forced_open");
   const text = `Circuit shop / ${NAME.replace("<!here>", "&lt;!here&gt;")} is still forced_open`;
   await until("a warning reaches Slack", async () => alertmanager.received.slack.some(({ attachments }) => attachments[0].text.includes(text)));
   assert.equal(pages().at(-1).event_action, "resolve");
