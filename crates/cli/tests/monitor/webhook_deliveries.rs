@@ -115,8 +115,8 @@ fn five_thousand_openings_reach_a_receiver_that_accepts_20_kb() {
         let register = json!({"policy": {"expiry_ms": 3_600_000}});
         let circuit = |number| json!({"name": {"scope": "s", "identifier": format!("{batch}-{number}")}, "register": register});
         let request = json!({"circuits": (0..500).map(circuit).collect::<Vec<_>>(), "timeout_ms": 25_000});
-        let (status, body) = http::request(&nodes[0], "POST", "/v1/client/sync", &request.to_string());
-        assert_eq!(status, 200, "{body}");
+        let send = || http::request(&nodes[0], "POST", "/v1/client/sync", &request.to_string());
+        eventually(|| (send().0 == 200).then_some(()));
     }
     let (receiver, chat) = (
         Receiver::start(Behaviour::Limit(20_000)),
@@ -323,4 +323,17 @@ fn after_a_restore_receivers_have_the_incidents_that_last() {
     );
     let text = chat.wait_for(|request| request.body.contains("Restored")).json();
     assert_eq!(text["attachments"][0]["title"], "returns");
+}
+
+#[test]
+fn a_dropped_backlog_frees_a_webhook_from_a_start_that_its_receiver_rejects() {
+    let cluster = one_node("");
+    let nodes = cluster.endpoints();
+    let receiver = Receiver::start(Behaviour::Refuse("422 Unprocessable", "poison"));
+    run(&nodes, &["webhook", "add", "w", &receiver.url()]);
+    open(&nodes, "poison");
+    receiver.wait_for(|_| true);
+    open(&nodes, "later");
+    run(&nodes, &["webhook", "resume", "w", "--drop-backlog"]);
+    eventually(|| (open_incidents(&receiver) == ["later"]).then_some(()));
 }

@@ -17,6 +17,9 @@ use super::post::Problem;
 
 /// The changes that a message for Slack names. It counts the others.
 const MAX_SLACK_LINES: usize = 20;
+/// No administrator can drop the starts that follow a gap. So after this many answers in a row
+/// with 400 or 422, a part with such a start counts as too large.
+const MAX_REJECTIONS: u32 = 4;
 
 /// The requests that are left of a message.
 pub(super) struct Outbox {
@@ -29,6 +32,8 @@ pub(super) struct Outbox {
     /// For the first part.
     gap: Option<Gap>,
     repeated: usize,
+    /// The number of changes in the message. The starts after its gap follow them.
+    changes: usize,
     /// What is in no part yet, and the position of its first item in the message.
     items: VecDeque<Item>,
     position: usize,
@@ -36,6 +41,8 @@ pub(super) struct Outbox {
     parts: Vec<Part>,
     /// The receiver has refused a body of this size as too large.
     refused_bytes: usize,
+    /// See [`MAX_REJECTIONS`].
+    rejections: u32,
     /// The changes that it has refused for good, and why if it has accepted nothing since.
     refusals: (u64, Option<Problem>),
 }
@@ -84,10 +91,12 @@ impl Outbox {
                 .gap
                 .filter(|_| source.settings.format != Format::PagerDuty),
             repeated,
+            changes: message.changes.len(),
             items: changes.chain(starts).collect(),
             position: 0,
             parts: Vec::new(),
             refused_bytes: usize::MAX,
+            rejections: 0,
             refusals: (0, None),
             source,
         }
@@ -132,18 +141,16 @@ impl Outbox {
     pub(super) fn accepted(&mut self) {
         let was_refused = self.parts.pop().is_some_and(|part| part.first != Form::Whole);
         self.refusals = (self.refusals.0 + u64::from(was_refused), None);
+        self.rejections = 0;
     }
 
     /// The receiver has not. Returns whether another request takes its place. If not, this is a
     /// failure, and the same changes are tried again.
     pub(super) fn refused(&mut self, problem: Problem) -> bool {
-        let is_too_large = problem == Problem::Status(StatusCode::PAYLOAD_TOO_LARGE);
         let is_pagerduty = self.source.settings.format == Format::PagerDuty;
-        if is_too_large && let Some(part) = self.parts.last() {
-            self.refused_bytes = self.refused_bytes.min(self.body(part).len());
-            if self.split() {
-                return true;
-            }
+        let is_too_large = self.is_too_large(problem);
+        if is_too_large && self.split() {
+            return true;
         }
         let Some(part) = self.parts.last_mut() else {
             return false;
@@ -159,7 +166,7 @@ impl Outbox {
                 self.refusals = (self.refusals.0 + 1, Some(problem));
                 return true;
             }
-            _ if !is_too_large || part.items.is_empty() => return false,
+            _ if !is_too_large || is_pagerduty || part.items.is_empty() => return false,
             Form::Whole | Form::Shortened => Form::Omitted,
             // It refuses even a gap, so the size is not the cause. The change stays.
             Form::Omitted => {
@@ -168,6 +175,21 @@ impl Outbox {
             }
         };
         true
+    }
+
+    /// Whether an answer to the last request asks for less. Remembers the answer.
+    fn is_too_large(&mut self, problem: Problem) -> bool {
+        match (problem, self.parts.last()) {
+            (Problem::Status(StatusCode::PAYLOAD_TOO_LARGE), Some(part)) => {
+                self.refused_bytes = self.refused_bytes.min(self.body(part).len());
+                true
+            }
+            (Problem::Status(StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY), Some(part)) => {
+                self.rejections = self.rejections.saturating_add(1);
+                self.rejections >= MAX_REJECTIONS && part.position + part.items.len() > self.changes
+            }
+            _ => false,
+        }
     }
 
     fn next_part(&mut self) -> Part {
