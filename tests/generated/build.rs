@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use prost::Message;
 use tonic_prost_build::manual;
 
-const PUBLIC: [&str; 12] = [
+const PUBLIC: [&str; 13] = [
     "brama/v1/types.proto",
     "brama/v1/circuits.proto",
     "brama/v1/events.proto",
     "brama/v1/cluster.proto",
     "brama/v1/control.proto",
+    "brama/v1/policies.proto",
     "brama/v1/access.proto",
     "brama/v1/backup.proto",
     "brama/v1/history.proto",
@@ -38,6 +39,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".brama.v1.Event.results")
         .boxed(".brama.v1.SyncResponse.defaults")
         .boxed(".brama.v1.Event.policy_change")
+        .boxed(".brama.v1.Event.layer_change")
         .boxed(".brama.v1.Event.incident")
         .boxed(".brama.v1.Circuit.incident")
         .boxed(".brama.v1.Event.shedding")

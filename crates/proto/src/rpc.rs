@@ -152,6 +152,11 @@ methods! {
         list_profiles(ListProfilesRequest) -> ListProfilesResponse, |_| ReadOnly;
         set_limits(SetLimitsRequest) -> SetLimitsResponse, |_| Overwrites;
     }
+    policies_client::PoliciesClient {
+        export(ExportPoliciesRequest) -> ExportPoliciesResponse, |_| ReadOnly;
+        diff(DiffPoliciesRequest) -> ApplyPoliciesResponse, |_| ReadOnly;
+        apply(ApplyPoliciesRequest) -> ApplyPoliciesResponse, |_| Overwrites;
+    }
     fleet_client::FleetClient {
         sync(SyncRequest) -> SyncResponse, |request| IdempotentById.only_if(
             (request.items.is_empty() || request.session.is_some())
