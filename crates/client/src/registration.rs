@@ -47,6 +47,7 @@ pub(crate) async fn send_register(
         vocabulary: VOCABULARY,
         actor,
         origin,
+        deployment: None,
     };
     let response = retry::call(
         pool,

@@ -82,11 +82,7 @@ impl Rights {
 
     /// Whether the rights include circuits with this scope.
     pub fn include_scope(&self, scope: Option<&str>) -> bool {
-        self.scopes.is_empty()
-            || self.scopes.iter().any(|pattern| match scope {
-                Some(scope) => pattern.matches(scope),
-                None => *pattern == Pattern::exact(""),
-            })
+        include_scope(&self.scopes, scope)
     }
 
     /// Whether the rights include all scopes that match `pattern`.
@@ -99,6 +95,15 @@ impl Rights {
         let all_scopes = self.scopes.is_empty() || !other.scopes.is_empty();
         other.role <= self.role && all_scopes && other.scopes.iter().all(|scope| self.include_scopes(scope))
     }
+}
+
+/// Whether these [`Rights::scopes`] include circuits with this scope.
+pub(crate) fn include_scope(scopes: &[Pattern], scope: Option<&str>) -> bool {
+    scopes.is_empty()
+        || scopes.iter().any(|pattern| match scope {
+            Some(scope) => pattern.matches(scope),
+            None => *pattern == Pattern::exact(""),
+        })
 }
 
 /// How the owner of a token signs in.

@@ -59,6 +59,8 @@ commands! {
     RecordAction = "record_action",
     Webhook = "webhook",
     SetLimits = "set_limits",
+    Declare = "declare",
+    Apply = "apply",
 }
 
 /// Results of report items.

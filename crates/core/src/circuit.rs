@@ -28,6 +28,7 @@ pub(crate) mod controls;
 mod counting;
 pub(crate) mod fleet_rules;
 mod incidents;
+mod layers;
 mod policy_changes;
 pub(crate) mod policy_source;
 pub(crate) mod probe_rules;

@@ -11,6 +11,8 @@ pub use crate::ids::{CircuitId, ClusterId, PermitId};
 
 use crate::access::{Credential, Rights};
 use crate::bulk::{Bulk, BulkAction};
+use crate::deployment::Declare;
+use crate::entries::Apply;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, Name};
 use crate::limits::{Limits, NewLimits};
@@ -130,6 +132,10 @@ pub enum Command {
     Webhook(Box<WebhookCommand>),
     /// Changes limits of the cluster.
     SetLimits(Box<SetLimits>),
+    /// Registers a circuit whose policy follows the deployment, or replaces the layer of its code.
+    Declare(Box<Declare>),
+    /// Stores the entries of files: all or none.
+    Apply(Box<Apply>),
 }
 
 impl Command {
@@ -137,7 +143,8 @@ impl Command {
     pub fn needs(&self) -> FeatureLevel {
         let own = match self {
             Self::Bootstrap(first) => first.feature_level.max(first.needs()),
-            Self::SetLimits(_) => FeatureLevel::EIGHTH,
+            Self::SetLimits(_) | Self::Declare(_) | Self::Apply(_) => FeatureLevel::EIGHTH,
+            Self::Configure(configure) if configure.release => FeatureLevel::EIGHTH,
             Self::CreateToken(create) if create.rights.first_limit().is_some() => FeatureLevel::EIGHTH,
             Self::Bulk(bulk) if matches!(bulk.action, BulkAction::Unregister { .. }) => FeatureLevel::EIGHTH,
             Self::CreateToken(_) | Self::RevokeToken(_) | Self::RecordAction(_) => FeatureLevel::FIFTH,
@@ -220,6 +227,8 @@ impl Command {
             Self::RecordAction(record) => Some(&mut record.caller),
             Self::Webhook(webhook) => Some(&mut webhook.caller),
             Self::SetLimits(set) => Some(&mut set.caller),
+            Self::Declare(declare) => Some(&mut declare.register.caller),
+            Self::Apply(apply) => Some(&mut apply.caller),
             Self::Bootstrap(_)
             | Self::Report(_)
             | Self::Acquire { .. }
@@ -328,6 +337,9 @@ pub struct Configure {
     /// Inherit [`GlobalOptions::configured_inactive_threshold_ms`] again.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub clear_configured_inactive_threshold: bool,
+    /// Forget the service whose deployments the policy follows. Only allowed with a name.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub release: bool,
 }
 
 /// See [`Command::SetMode`].

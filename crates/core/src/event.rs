@@ -140,6 +140,9 @@ named_enum! {
         /// It has admitted all calls for some seconds, or nobody has called it. A transition ends
         /// the shedding without this event.
         SheddingEnded = "shedding_ended",
+        /// A file's entry has changed for a circuit that is not registered: see
+        /// [`EventDetails::layer_change`]. The event has no states.
+        EntryChanged = "entry_changed",
     }
 }
 
@@ -238,7 +241,7 @@ impl EventSubkind {
             Self::TokenCreated | Self::TokenRevoked | Self::ClusterChanged => {
                 (FeatureLevel::FIFTH, Subject::Administration, configured)
             }
-            Self::SheddingStarted | Self::SheddingChanged | Self::SheddingEnded => {
+            Self::SheddingStarted | Self::SheddingChanged | Self::SheddingEnded | Self::EntryChanged => {
                 (FeatureLevel::EIGHTH, Subject::Circuit, configured)
             }
         }

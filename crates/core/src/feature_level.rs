@@ -89,6 +89,8 @@ impl FeatureLevel {
     /// - The state machine, not the node, counts unpicked failures in a long run.
     /// - A command changes the limits of the cluster, and tokens have limits of their own.
     /// - A bulk command can unregister circuits.
+    /// - Policies have [layers](crate::layers), follow [deployments](crate::deployment), and can be
+    ///   kept in [files](crate::entries).
     pub const EIGHTH: Self = Self(8);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::EIGHTH;
@@ -177,6 +179,8 @@ features! {
     rates_exclude_worst: EIGHTH,
     /// A full table of sessions refuses no report.
     accepts_session_overflow: EIGHTH,
+    /// A value that is set by hand hides that of a file or of the code, and does not replace it.
+    has_layers: EIGHTH,
 }
 
 impl Default for FeatureLevel {

@@ -68,6 +68,12 @@ pub const MAX_BINDINGS: usize = 8;
 pub const MAX_ALL_BINDINGS: usize = 128;
 /// Profiles that a profile inherits from, directly and indirectly.
 pub const MAX_BASES: usize = 8;
+/// Entries of circuits in one `Apply`, and owners that it prunes besides its own.
+pub const MAX_APPLIED: usize = 1000;
+/// Bytes in a request of `Apply`. Its circuits fit, with the longest names and every option.
+pub const MAX_APPLY_BYTES: usize = 4 * 1024 * 1024;
+/// Entries of one owner, and entries that one `Apply` removes.
+pub const MAX_OWNED: usize = 10_000;
 /// The longest limited mode, in milliseconds: 365 days.
 pub const MAX_MODE_MS: u64 = 365 * 24 * 3600 * 1000;
 /// Modes of a circuit that wait for the end of the timed modes that replaced them.

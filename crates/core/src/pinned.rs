@@ -465,6 +465,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             caller: Default::default(),
             if_revision: None,
             clear_configured_inactive_threshold: false,
+            release: false,
         })),
         Command::Configure(Box::new(Configure {
             name: None,
@@ -475,6 +476,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             caller: Default::default(),
             if_revision: None,
             clear_configured_inactive_threshold: false,
+            release: false,
         })),
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 1 }),
@@ -595,6 +597,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             caller: caller(),
             if_revision: None,
             clear_configured_inactive_threshold: false,
+            release: false,
         }))
     };
     vec![
@@ -1011,6 +1014,8 @@ fn circuits_4() -> [Circuit; 2] {
             configured: None,
             replaced_modes: Vec::new(),
             incident: None,
+            code: None,
+            declarer: None,
         })),
         ..circuit::sample(2)
     })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::bulk::BulkStatus;
+use crate::entries::EntryChange;
 use crate::ids::PermitId;
 use crate::policy::{EffectivePolicy, Policy};
 use crate::query::CircuitStatus;
@@ -20,7 +21,7 @@ pub type Answer = Result<Reply, Refusal>;
 pub enum Reply {
     /// To `Bootstrap`, `Fire`, `RaiseFeatureLevel`, `CreateToken`, `RecordAction` and `SetLimits`.
     Done,
-    /// To `Register`.
+    /// To `Register` and `Declare`.
     Registered {
         /// False: the circuit was registered already.
         created: bool,
@@ -75,6 +76,8 @@ pub enum Reply {
         /// False: there was no such webhook.
         existed: bool,
     },
+    /// To `Apply`: the entries that have changed, or have values that are hidden by hand.
+    Applied(Vec<EntryChange>),
 }
 
 /// What an operator has set, and a registration has left as it was.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! magic (8) · version (4) · feature level (4)
-//!   · head · profiles · tokens · webhooks · circuits · sessions · events · xxh3 (8)
+//!   · head · profiles · tokens · webhooks · entries · circuits · sessions · events · xxh3 (8)
 //! ```
 //!
 //! Numbers in parentheses are sizes in bytes. All integers are big-endian. The hash covers
@@ -119,6 +119,8 @@ struct Head {
     older_changes: (u64, u64),
     #[serde(with = "crate::feature_level::since_7")]
     webhooks: u64,
+    #[serde(with = "crate::feature_level::since_8")]
+    entries: u64,
 }
 
 impl Frozen {
@@ -169,6 +171,7 @@ impl Frozen {
             tokens: state.tokens.iter().len() as u64,
             older_changes: (state.events.older.len() as u64, state.events.older.complete_after),
             webhooks: state.webhooks.iter().len() as u64,
+            entries: state.entries.len() as u64,
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -179,6 +182,9 @@ impl Frozen {
         }
         for webhook in state.webhooks.iter() {
             write_record(&mut out, level, webhook)?;
+        }
+        for entry in &state.entries {
+            write_record(&mut out, level, &entry)?;
         }
         for (id, circuit) in circuits.iter() {
             write_record(&mut out, level, &(id, &**circuit))?;
@@ -240,6 +246,12 @@ impl Frozen {
         }
         state.webhooks = Webhooks::restore(webhooks)
             .ok_or_else(|| SnapshotError::Damaged("a webhook is not unique".into()))?;
+        for _ in 0..head.entries {
+            let (target, entry) = read_record(&mut input, level)?;
+            if state.entries.insert(target, entry).is_some() {
+                return Err(SnapshotError::Damaged("an entry is not unique".into()));
+            }
+        }
         let mut circuits = Circuits::restore(head.next_circuit, head.generation_floor);
         let mut policies = PolicyInterner::default();
         let mut last_mode = None;

@@ -61,7 +61,7 @@ const HEALTH_INTERVAL: Duration = Duration::from_millis(50);
 const CLOSE_HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The services that `grpc.health.v1` reports: the node as a whole, and each service by name. A
 /// client that watches the health of the service it calls connects only if that service is listed.
-const HEALTH_NAMES: [&str; 12] = [
+const HEALTH_NAMES: [&str; 13] = [
     "",
     "brama.v1.Access",
     "brama.v1.Backups",
@@ -73,6 +73,7 @@ const HEALTH_NAMES: [&str; 12] = [
     "brama.v1.History",
     "brama.v1.Monitor",
     "brama.v1.Nodes",
+    "brama.v1.Policies",
     "brama.v1.Webhooks",
 ];
 

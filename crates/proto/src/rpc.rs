@@ -94,8 +94,10 @@ methods! {
         register(RegisterRequest) -> RegisterResponse,
             |request| Idempotent.only_if(request.if_exists() != v1::IfExists::Unspecified);
         unregister(UnregisterRequest) -> UnregisterResponse, |_| Idempotent;
-        configure(ConfigureRequest) -> ConfigureResponse,
-            |request| Overwrites.only_if(request.if_revision.is_none());
+        // A repeated `clear` would also remove the registered value that the first one has shown.
+        configure(ConfigureRequest) -> ConfigureResponse, |request| Overwrites.only_if(
+            request.if_revision.is_none() && (request.name.is_none() || request.clear.is_empty())
+        );
         get_config(GetConfigRequest) -> GetConfigResponse, |_| ReadOnly;
         status(StatusRequest) -> StatusResponse, |_| ReadOnly;
         list(ListRequest) -> ListResponse, |_| ReadOnly;

@@ -178,6 +178,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 vocabulary: if *knows_added_options { VOCABULARY } else { 0 },
                 actor,
                 origin,
+                deployment: None,
             };
             (REGISTER, message.encode_to_vec())
         }
@@ -204,6 +205,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 actor,
                 origin,
                 if_revision: *if_revision,
+                release: false,
             };
             (CONFIGURE, message.encode_to_vec())
         }

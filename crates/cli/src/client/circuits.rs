@@ -157,6 +157,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         vocabulary: VOCABULARY,
         actor: args.caller.actor(),
         origin: origin(),
+        deployment: None,
     };
     let response = args.connection.call(request).await?;
     if !response.look_alikes.is_empty() {
@@ -254,6 +255,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
         if_revision: args.if_revision,
+        release: false,
     };
     let response = args.connection.call(request.clone()).await?;
     if args.connection.json {

@@ -137,6 +137,7 @@ impl Client {
             actor,
             origin,
             if_revision: None,
+            release: false,
         }
     }
 

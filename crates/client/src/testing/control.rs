@@ -69,6 +69,7 @@ impl Control for Services {
                 changed,
                 revision,
                 warnings: Vec::new(),
+                hidden: Vec::new(),
             }
             .into()),
             (reply, _) => Err(unexpected(&reply)),

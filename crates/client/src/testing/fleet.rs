@@ -23,7 +23,7 @@ impl Fleet for Services {
     async fn sync(&self, request: Request<v1::SyncRequest>) -> RpcResult<v1::SyncResponse> {
         let mut request = self.open(request)?;
         for wanted in &request.circuits {
-            let Some(v1::CircuitRegistration { policy, metadata }) = wanted.register.clone() else {
+            let Some(v1::CircuitRegistration { policy, metadata, .. }) = wanted.register.clone() else {
                 continue;
             };
             let mut untagged = [wanted.clone()];

@@ -189,6 +189,7 @@ impl Circuits for Services {
                 created,
                 look_alikes: Vec::new(),
                 kept: kept.as_deref().map(Into::into),
+                note: None,
             })),
             (reply, _) => Err(unexpected(&reply)),
         }
@@ -210,6 +211,7 @@ impl Circuits for Services {
                 header: None,
                 policy: Some((&*policy).into()),
                 changed,
+                hidden: Vec::new(),
             })),
             (reply, _) => Err(unexpected(&reply)),
         }

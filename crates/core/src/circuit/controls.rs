@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::deployment::Declarer;
 use crate::incident::OngoingIncident;
 use crate::mode::ModeSetting;
-use crate::policy::OptionSet;
+use crate::policy::{OptionSet, Policy};
 
 /// Most circuits have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -27,4 +28,11 @@ pub(crate) struct Controls {
     /// Set while the circuit is not closed.
     #[serde(with = "crate::feature_level::since_7")]
     pub(crate) incident: Option<Arc<OngoingIncident>>,
+    /// The registered policy, if other layers hide a part of it. `None`: it is what the circuit has
+    /// besides the options of these layers. So circuits of lower levels need no conversion.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(crate) code: Option<Arc<Policy>>,
+    /// Set if the registered policy follows a deployment.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub(crate) declarer: Option<Arc<Declarer>>,
 }

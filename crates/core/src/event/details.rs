@@ -8,6 +8,7 @@ use crate::access::TokenInfo;
 use crate::caller::Caller;
 use crate::ids::Name;
 use crate::incident::Incident;
+use crate::layers::LayerChange;
 use crate::mode::Mode;
 use crate::named_enum::named_enum;
 use crate::policy::PolicyChange;
@@ -70,6 +71,9 @@ pub struct EventDetails {
     /// `SheddingStarted`, `SheddingChanged` and `SheddingEnded`: the shedding after the event.
     #[serde(with = "crate::feature_level::since_8")]
     pub shedding: Option<Box<Shedding>>,
+    /// `Configured`, `ProfileChanged` and `EntryChanged`: what a file or a deployment has changed.
+    #[serde(with = "crate::feature_level::since_8")]
+    pub layer_change: Option<Box<LayerChange>>,
 }
 
 /// A change of a circuit's mode.
@@ -156,7 +160,8 @@ impl EventDetails {
             let scopes = token.rights.scopes.iter().map(|scope| scope.bytes() + 32);
             64 + token.name.len() + scopes.sum::<usize>()
         });
-        let change = self.policy_change.as_deref().map_or(0, PolicyChange::cost_bytes);
+        let change = self.policy_change.as_deref().map_or(0, PolicyChange::cost_bytes)
+            + self.layer_change.as_deref().map_or(0, LayerChange::cost_bytes);
         let incident = self.incident.as_deref().map_or(0, Incident::cost_bytes);
         192 + incident + change + rule + classes + self.suspects.len() * 16 + caller + profile + token
     }

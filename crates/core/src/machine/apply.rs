@@ -118,6 +118,8 @@ impl Machine {
             }
             Command::Webhook(webhook) => self.change_webhook(webhook),
             Command::SetLimits(set) => self.set_limits(set),
+            Command::Declare(declare) => self.declare(declare),
+            Command::Apply(apply) => self.apply_entries(apply).map(Reply::Applied),
         }
     }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::Machine;
-use super::configure::apply_to;
 use super::modes::mode_setting;
 use crate::bulk::{Bulk, BulkAction, BulkStatus, Preview};
 use crate::circuit::{Circuit, State};
@@ -116,12 +115,12 @@ impl Machine {
         status.refused += part.refused;
         status.changed += part.circuits.len() as u64;
         status.is_done = part.position.is_none();
-        if let BulkAction::Configure { set, .. } = &bulk.action {
-            for id in part.circuits.iter().chain(&part.unchanged) {
-                self.mark_configured(*id, set);
-            }
+        let mut circuits = part.circuits;
+        if matches!(bulk.action, BulkAction::Configure { .. }) {
+            // Their values stay, but count as set by hand.
+            circuits.extend(part.unchanged);
         }
-        self.apply_action(&bulk, started_at, part.circuits);
+        self.apply_action(&bulk, started_at, circuits);
         Arc::make_mut(&mut self.state.bulk).update_first(part.position, status);
     }
 
@@ -197,13 +196,10 @@ impl Machine {
                 clear,
                 clear_added,
             } => {
-                let before = self.overrides(id);
-                let after = apply_to(&before, set, clear, clear_added);
-                let profile = self.state.profiles.of(circuit);
-                if self.check_overrides(profile, &before, &after).is_err() {
+                let Ok(layers) = self.configured_layers(id, set, clear, clear_added) else {
                     return Effect::Refused;
-                }
-                before != after
+                };
+                self.overrides(id) != layers.merged().policy
             }
             BulkAction::Unregister { force } => {
                 let needs_force = circuit.state != State::Closed || circuit.mode() != Mode::Normal;
@@ -251,8 +247,9 @@ impl Machine {
                 clear_added,
             } => {
                 for id in circuits {
-                    let after = apply_to(&self.overrides(id), set, clear, clear_added);
-                    self.set_overrides(id, &after, reason, caller);
+                    if let Ok(layers) = self.configured_layers(id, set, clear, clear_added) {
+                        self.set_by_hand(id, &layers, set, reason, caller);
+                    }
                 }
             }
             BulkAction::Unregister { .. } => {

@@ -7,6 +7,7 @@ use super::profiles::check_revision;
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::ids::{CircuitId, CircuitName};
+use crate::layers::{LayerChange, Layers, Settings, Target};
 use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::reply::{Answer, Refusal, Reply};
 
@@ -25,17 +26,13 @@ impl Machine {
             .get(id)
             .map_or(0, |circuit| circuit.policy_revision());
         check_revision(configure.if_revision, revision)?;
-        let before = self.overrides(id);
-        let after = apply_to(&before, &configure.set, &configure.clear, &configure.clear_added);
-        self.check_overrides(self.profile_of(id), &before, &after)?;
-        let changed = before != after;
-        if changed {
-            self.set_overrides(id, &after, &None, &configure.caller);
-        } else {
-            let now = self.state.time;
-            self.change(id, |circuit, _| circuit.active_at = now);
+        let layers = self.configured_layers(id, &configure.set, &configure.clear, &configure.clear_added)?;
+        let mut changed = self.set_by_hand(id, &layers, &configure.set, &None, &configure.caller);
+        if configure.release {
+            changed |= self.release(id, &configure.caller);
         }
-        self.mark_configured(id, &configure.set);
+        let now = self.state.time;
+        self.change(id, |circuit, _| circuit.active_at = now);
         let policy = self
             .state
             .shown_policy(self.circuits.get(id).map(|circuit| &**circuit));
@@ -45,8 +42,55 @@ impl Machine {
         })
     }
 
+    /// The layers of a circuit after a change by hand.
+    pub(super) fn configured_layers(
+        &self,
+        id: CircuitId,
+        set: &Policy,
+        clear: &[PolicyOption],
+        clear_added: &[AddedOption],
+    ) -> Result<Layers, Refusal> {
+        let mut layers = self.circuit_layers(id);
+        let cleared = Settings::from(apply_to(
+            &layers.code.policy,
+            &Policy::default(),
+            clear,
+            clear_added,
+        ));
+        layers.code = match self.state.feature_level.has_layers() {
+            // `clear` removes an option of the code only if no other layer sets it.
+            true => cleared.with(layers.above_code(), &layers.code),
+            false => cleared,
+        };
+        layers.hand.policy = apply_to(&layers.hand.policy, set, clear, clear_added);
+        self.check_overrides(self.profile_of(id), &self.overrides(id), &to_check(&layers, set))?;
+        Ok(layers)
+    }
+
+    /// Stores the result of [`Machine::configured_layers`]. Returns whether a value has changed.
+    pub(super) fn set_by_hand(
+        &mut self,
+        id: CircuitId,
+        layers: &Layers,
+        set: &Policy,
+        reason: &Option<Arc<str>>,
+        caller: &Caller,
+    ) -> bool {
+        let after = layers.merged().policy;
+        let changed = self.overrides(id) != after;
+        let moves_layers = self.state.feature_level.has_layers() && self.circuit_layers(id) != *layers;
+        if changed {
+            self.set_overrides(id, &after, reason, caller);
+        }
+        self.mark_configured(id, set);
+        if moves_layers {
+            self.change(id, |circuit, _| circuit.remember_layers(layers));
+        }
+        changed
+    }
+
     /// Remembers that an operator has set these options, also if they had these values already.
-    pub(super) fn mark_configured(&mut self, id: CircuitId, set: &Policy) {
+    fn mark_configured(&mut self, id: CircuitId, set: &Policy) {
         if !self.state.feature_level.remembers_controls() || set.is_empty() {
             return;
         }
@@ -67,7 +111,7 @@ impl Machine {
     }
 
     /// Replaces the options that are set on a circuit, and records the event.
-    pub(super) fn set_overrides(
+    fn set_overrides(
         &mut self,
         id: CircuitId,
         overrides: &Policy,
@@ -105,49 +149,74 @@ impl Machine {
 
     fn configure_cluster(&mut self, configure: &Configure) -> Answer {
         check_revision(configure.if_revision, self.state.policy_revision)?;
-        let before = self.state.global_policy.clone();
-        let after = apply_to(&before, &configure.set, &configure.clear, &configure.clear_added);
-        let mut options = self.state.global_options.overlaid(&configure.global);
+        let mut layers = self.layers_of(&Target::Cluster);
+        let before = layers.merged();
+        let hand = &mut layers.hand;
+        hand.policy = apply_to(
+            &hand.policy,
+            &configure.set,
+            &configure.clear,
+            &configure.clear_added,
+        );
+        hand.global = hand.global.overlaid(&configure.global);
         for option in &configure.clear {
-            options.clear(*option);
+            hand.global.clear(*option);
         }
         if configure.clear_configured_inactive_threshold {
-            options.configured_inactive_threshold_ms = None;
+            hand.global.configured_inactive_threshold_ms = None;
         }
-        let inherited = self.state.inherited_policy(&after);
+        let checked = to_check(&layers, &configure.set);
+        let inherited = self.state.inherited_policy(&checked);
         let level = self.state.feature_level;
         if !level.adapts_expiry_range() {
             EffectivePolicy::resolve_values(level, &[&inherited]).validate()?;
         } else {
-            after.check_change(&before, &inherited)?;
+            checked.check_change(&before.policy, &inherited)?;
         }
-        let changed = *before != after || self.state.global_options != options;
+        let after = layers.merged();
+        self.remember_hand(&Target::Cluster, layers.hand);
+        let changed = before != after;
         if changed {
-            let change = PolicyChange::of(&before, &after).with_global(&self.state.global_options, &options);
-            let moves_ramps =
-                level.ramps_follow_policy() && after.ramp_duration_ms != before.ramp_duration_ms;
-            if moves_ramps || (level.openings_follow_policy() && after.expiry_differs(&before)) {
-                self.state.sweeps.update_expiries_from = Some(CircuitId(0));
-            }
-            self.state.global_policy = Arc::new(after);
-            self.state.global_options = options;
-            self.resolver = None;
-            let event = Event {
-                kind: EventKind::Configured,
-                cause: Cause::Request,
-                details: self.details_of_change(&configure.caller, change).boxed(),
-                ..Event::default()
-            };
-            self.events().record(event, None);
-            if level.has_policy_revisions() {
-                self.state.policy_revision = self.state.events.revision();
-            }
+            self.set_cluster_settings(after, &configure.caller, None);
         }
         let policy = self.state.shown_policy(None);
         Ok(Reply::Configured {
             changed,
             policy: Box::new(policy),
         })
+    }
+
+    /// Replaces the runtime global policy and options, and records the event.
+    pub(super) fn set_cluster_settings(
+        &mut self,
+        after: Settings,
+        caller: &Caller,
+        layer_change: Option<Box<LayerChange>>,
+    ) {
+        let level = self.state.feature_level;
+        let before = Settings::from(((*self.state.global_policy).clone(), self.state.global_options));
+        let details = EventDetails {
+            layer_change,
+            ..self.details_of_change(caller, before.change_to(&after))
+        };
+        let moves_ramps =
+            level.ramps_follow_policy() && after.policy.ramp_duration_ms != before.policy.ramp_duration_ms;
+        if moves_ramps || (level.openings_follow_policy() && after.policy.expiry_differs(&before.policy)) {
+            self.state.sweeps.update_expiries_from = Some(CircuitId(0));
+        }
+        self.state.global_policy = Arc::new(after.policy);
+        self.state.global_options = after.global;
+        self.resolver = None;
+        let event = Event {
+            kind: EventKind::Configured,
+            cause: Cause::Request,
+            details: details.boxed(),
+            ..Event::default()
+        };
+        self.events().record(event, None);
+        if level.has_policy_revisions() {
+            self.state.policy_revision = self.state.events.revision();
+        }
     }
 
     /// The policy overrides of a circuit.
@@ -178,13 +247,17 @@ impl Machine {
     }
 }
 
+/// The options to check after a change by hand. An end of the range of the expiry that is set now
+/// must fit the other end. One that only appears again adapts.
+fn to_check(layers: &Layers, set: &Policy) -> Policy {
+    match set.initial_expiry_ms.or(set.max_expiry_ms) {
+        Some(_) => layers.overlaid().policy,
+        None => layers.merged().policy,
+    }
+}
+
 /// The policy after a change.
-pub(super) fn apply_to(
-    policy: &Policy,
-    set: &Policy,
-    clear: &[PolicyOption],
-    clear_added: &[AddedOption],
-) -> Policy {
+fn apply_to(policy: &Policy, set: &Policy, clear: &[PolicyOption], clear_added: &[AddedOption]) -> Policy {
     let mut changed = policy.overlaid(set);
     for option in clear {
         changed.clear(*option);

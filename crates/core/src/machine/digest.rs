@@ -209,7 +209,16 @@ impl Digest {
             configured,
             replaced_modes,
             incident,
+            code,
+            declarer,
         } = controls;
+        // The policy and the texts come from commands.
+        if code.is_some() {
+            self.words([1]);
+        }
+        if let Some(declarer) = declarer {
+            self.words([declarer.process.started_at, declarer.busy_until].map(ClusterTime::as_micros));
+        }
         if let Some(incident) = incident {
             // The hash has had the rest in its event.
             self.words([

@@ -34,6 +34,10 @@ impl Machine {
                 self.check_token_limit(&register.caller)?;
                 self.check_circuit_limit()
             }
+            Command::Declare(declare) if self.circuits.id(&declare.register.name).is_none() => {
+                self.check_token_limit(&declare.register.caller)?;
+                self.check_circuit_limit()
+            }
             Command::Report(batch) => match &batch.session {
                 Some(stamp) if stamp.sequence == 1 && !self.state.sessions.contains_key(&stamp.id) => {
                     self.check_session_limit(stamp.id)

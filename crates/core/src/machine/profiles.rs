@@ -10,6 +10,7 @@ use super::Machine;
 use crate::command::{Caller, PutProfile, RemoveProfile};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
 use crate::ids::{CircuitId, Name};
+use crate::layers::{LayerChange, Layers, Settings, Target};
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
 use crate::policy::{EffectivePolicy, Policy, PolicyChange};
 use crate::profile::{Profile, ProfileStatus};
@@ -27,7 +28,11 @@ impl Machine {
         let current = self.state.profiles.get(name);
         let revision = current.map_or(0, |current| current.revision);
         check_revision(*if_revision, revision)?;
+        let target = Target::Profile(name.clone());
+        let layers = put_by_hand(self.layers_of(&target), profile.clone().into());
+        let profile = &Profile::from(layers.merged());
         if current.is_some_and(|current| current.profile == *profile) {
+            self.remember_hand(&target, layers.hand);
             return Ok(Reply::ProfilePut {
                 changed: false,
                 revision,
@@ -48,7 +53,8 @@ impl Machine {
         check_bases(&changed, profile)?;
         check_bindings(&changed, profile)?;
         self.check_profile_options(&changed, name)?;
-        self.replace_profiles(changed, name, caller);
+        self.remember_hand(&target, layers.hand);
+        self.replace_profiles(changed, name, caller, None);
         Ok(Reply::ProfilePut {
             changed: true,
             revision,
@@ -76,11 +82,19 @@ impl Machine {
         }
         let mut changed = (*self.state.profiles).clone();
         changed.remove(name, self.state.events.revision() + 1);
-        self.replace_profiles(changed, name, caller);
+        self.state.entries.remove(&Target::Profile(name.clone()));
+        self.replace_profiles(changed, name, caller, None);
         Ok(Reply::ProfileRemoved { existed: true })
     }
 
-    fn replace_profiles(&mut self, changed: Profiles, name: &Name, caller: &Caller) {
+    /// Stores the profiles after a change of one of them, and records the event.
+    pub(super) fn replace_profiles(
+        &mut self,
+        changed: Profiles,
+        name: &Name,
+        caller: &Caller,
+        layer_change: Option<Box<LayerChange>>,
+    ) {
         let options = |profiles: &Profiles| {
             profiles
                 .get(name)
@@ -93,6 +107,7 @@ impl Machine {
         self.resolver = None;
         let details = EventDetails {
             profile: Some(name.clone()),
+            layer_change,
             ..self.details_of_change(caller, change)
         };
         let event = Event {
@@ -139,6 +154,18 @@ impl Machine {
     }
 }
 
+/// The layers of a profile after `PutProfile`. Callers read the profile, and send it back with
+/// their changes. So a value counts as set by hand if it was before, or if it is new and not the
+/// file's.
+fn put_by_hand(layers: Layers, put: Settings) -> Layers {
+    let changed = put.differing(&layers.merged());
+    let stays = layers.hand.fields().without(changed);
+    Layers {
+        hand: put.only(changed.intersection(put.differing(&layers.file)).union(stays)),
+        ..layers
+    }
+}
+
 /// Checks the revision that a change expects.
 pub(super) fn check_revision(expected: Option<u64>, found: u64) -> Result<(), Refusal> {
     match expected {
@@ -147,7 +174,7 @@ pub(super) fn check_revision(expected: Option<u64>, found: u64) -> Result<(), Re
     }
 }
 
-fn check_bindings(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
+pub(super) fn check_bindings(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
     let (found, all) = (profile.bindings.len(), changed.bindings());
     if all > MAX_ALL_BINDINGS {
         let others = all - found;
@@ -161,7 +188,7 @@ fn check_bindings(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> 
 }
 
 /// Checks the bases of all profiles after a change of `profile`.
-fn check_bases(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
+pub(super) fn check_bases(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
     if let Some(base) = &profile.base
         && changed.get(base).is_none()
     {

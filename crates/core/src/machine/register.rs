@@ -3,8 +3,10 @@
 use super::Machine;
 use crate::circuit::{Circuit, State};
 use crate::command::{IfExists, Register};
+use crate::deployment::Declarer;
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::ids::CircuitId;
+use crate::layers::{Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
 use crate::reply::{Answer, Kept, Refusal, Reply};
 use crate::report::Totals;
@@ -15,6 +17,25 @@ impl Machine {
         if let Some(id) = self.circuits.id(&register.name) {
             return self.register_again(id, register);
         }
+        let id = self.create_circuit(register, None)?;
+        self.registered(id, true)
+    }
+
+    /// The reply to a registration that keeps nothing of an operator.
+    pub(super) fn registered(&self, id: CircuitId, created: bool) -> Answer {
+        Ok(Reply::Registered {
+            created,
+            kept: None,
+            circuit: Box::new(self.status_of(id)?),
+        })
+    }
+
+    /// Registers a circuit that does not exist.
+    pub(super) fn create_circuit(
+        &mut self,
+        register: &Register,
+        declarer: Option<Declarer>,
+    ) -> Result<CircuitId, Refusal> {
         self.check_token_limit(&register.caller)?;
         self.check_circuit_limit()?;
         let profile = self.state.profiles.find(&register.name, &register.metadata);
@@ -23,13 +44,17 @@ impl Machine {
         if self.circuits.is_empty() {
             self.state.sweeps.oldest_circuit_activity = now;
         }
+        let layers = Layers {
+            code: register.policy.clone().into(),
+            ..self.layers_of(&Target::Circuit(register.name.clone()))
+        };
         let mut circuit = Circuit {
             name: register.name.clone(),
             state: State::Closed,
             generation: self.circuits.generation_floor().max(1),
             failure_count: 0,
             openings_in_a_row: 0,
-            policy_source: self.policies.intern(&register.policy),
+            policy_source: self.policies.intern(&layers.merged().policy),
             metadata: register.metadata.clone().into(),
             totals: Totals::default(),
             last_success_at: OptionalTime::NONE,
@@ -42,6 +67,12 @@ impl Machine {
             rule_state: None,
             controls: None,
         };
+        if !layers.file.is_empty() {
+            circuit.remember_layers(&layers);
+        }
+        if declarer.is_some() {
+            circuit.set_declarer(declarer);
+        }
         let event = Event {
             previous_state: None,
             details: self.details_of(&register.caller).boxed(),
@@ -50,11 +81,7 @@ impl Machine {
         self.events().record(event, Some(&mut circuit));
         let id = self.circuits.insert(circuit);
         self.changed.push(id);
-        Ok(Reply::Registered {
-            created: true,
-            kept: None,
-            circuit: Box::new(self.status_of(id)?),
-        })
+        Ok(id)
     }
 
     fn register_again(&mut self, id: CircuitId, register: &Register) -> Answer {
@@ -90,12 +117,31 @@ impl Machine {
         let protected = configured.filter(|_| is_restricted).unwrap_or_default();
         let mut after = requested.with(protected, &before);
         let profile = self.state.profiles.find(&register.name, &register.metadata);
-        if self.check_overrides(profile, &before, &after).is_err() {
+        let keeps_range = self.check_overrides(profile, &before, &after).is_err();
+        if keeps_range {
             self.check_overrides(profile, &before, &requested)?;
             // The requested range of the expiry conflicts only with the end that an operator has
             // set.
             (after.initial_expiry_ms, after.max_expiry_ms) = (before.initial_expiry_ms, before.max_expiry_ms);
         }
+        let kept = PolicyChange::of(&requested, &after).after;
+        let layers = level.has_layers().then(|| {
+            let mut layers = self.layers_of(&Target::Circuit(register.name.clone()));
+            let old = std::mem::take(&mut layers.code.policy);
+            let code = &mut layers.code.policy;
+            *code = match register.knows_added_options {
+                true => register.policy.clone(),
+                false => old.with_first_options_of(&register.policy),
+            };
+            if keeps_range {
+                (code.initial_expiry_ms, code.max_expiry_ms) = (old.initial_expiry_ms, old.max_expiry_ms);
+            }
+            if !is_restricted {
+                layers.hand = layers.hand.without(OptionSet::differing(&before, &requested));
+            }
+            layers
+        });
+        let after = layers.as_ref().map_or(after, |layers| layers.merged().policy);
         let source = self.policies.intern(&after);
         let details = EventDetails {
             by_registration: level.records_policy_changes(),
@@ -117,6 +163,9 @@ impl Machine {
                 let left = configured.map(|options| options.without(OptionSet::differing(&before, &after)));
                 circuit.set_configured(left.filter(|options| !options.is_empty()));
             }
+            if let Some(layers) = &layers {
+                circuit.remember_layers(layers);
+            }
             if !is_restricted && before.expiry_differs(&after) {
                 circuit.follow_policy_again();
             }
@@ -129,7 +178,7 @@ impl Machine {
             self.update_expiry(id);
         }
         Ok(Kept {
-            options: PolicyChange::of(&requested, &after).after,
+            options: kept,
             opening,
         })
     }

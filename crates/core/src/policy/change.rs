@@ -66,7 +66,7 @@ impl OptionSet {
         Self::differing(policy, &Policy::default())
     }
 
-    pub(super) fn contains(self, row: usize) -> bool {
+    pub(crate) fn contains(self, row: usize) -> bool {
         self.0 >> row & 1 == 1
     }
 
@@ -76,6 +76,10 @@ impl OptionSet {
 
     pub(crate) fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
+    }
+
+    pub(crate) fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
     }
 
     pub(crate) fn without(self, other: Self) -> Self {

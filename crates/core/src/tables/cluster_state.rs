@@ -13,6 +13,7 @@ use crate::ids::CircuitId;
 use crate::limits::Limits;
 use crate::policy::{EffectivePolicy, GlobalOptions, Origin, Policy, inherited_options};
 use crate::tables::bulk_queue::BulkQueue;
+use crate::tables::entry_table::EntryTable;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session_table::SessionTable;
 use crate::time::ClusterTime;
@@ -30,6 +31,7 @@ pub(crate) struct ClusterState {
     /// change from [`FeatureLevel::FOURTH`] on.
     pub(crate) policy_revision: u64,
     pub(crate) profiles: Arc<Profiles>,
+    pub(crate) entries: EntryTable,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) webhooks: Webhooks,
     pub(crate) bulk: Arc<BulkQueue>,

@@ -88,7 +88,7 @@ impl Event {
                 .details
                 .as_ref()
                 .is_some_and(|details| details.by_registration),
-            (_, Some(EventSubkind::ModeChanged)) => true,
+            (_, Some(EventSubkind::ModeChanged | EventSubkind::EntryChanged)) => true,
             _ => self.cause == Cause::Manual || self.name.is_none(),
         }
     }

@@ -54,6 +54,12 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
         Command::RecordAction(record) => record.validate(),
         Command::Webhook(webhook) => webhook.validate(),
         Command::SetLimits(set) => validate_limits(set),
+        Command::Declare(declare) => {
+            validate_register(&declare.register)?;
+            check_length("service", &declare.process.service)?;
+            check_length("instance", &declare.process.instance)
+        }
+        Command::Apply(apply) => apply.validate(),
     }
 }
 
@@ -85,6 +91,8 @@ fn validate_configure(configure: &Configure) -> Result<(), Refusal> {
             ));
         }
         check_clears_no_global(&configure.clear)?;
+    } else if configure.release {
+        return Err(Refusal::invalid("release", "needs the name of a circuit"));
     }
     let is_set = configure.global.configured_inactive_threshold_ms.is_some();
     if configure.clear_configured_inactive_threshold && (is_set || configure.name.is_some()) {
@@ -151,15 +159,18 @@ impl Caller {
     /// # Errors
     /// [`Refusal::InvalidArgument`] that names `actor` or `origin`.
     pub fn validate(&self) -> Result<(), Refusal> {
-        for (field, text) in [("actor", &self.actor), ("origin", &self.origin)] {
-            let bytes = text.as_ref().map_or(0, |text| text.len());
-            if bytes > MAX_CALLER_BYTES {
-                let problem = format!("has {bytes} bytes, at most {MAX_CALLER_BYTES} are allowed");
-                return Err(Refusal::invalid(field, problem));
-            }
-        }
-        Ok(())
+        check_length("actor", self.actor.as_deref().unwrap_or_default())?;
+        check_length("origin", self.origin.as_deref().unwrap_or_default())
     }
+}
+
+fn check_length(field: &str, text: &str) -> Result<(), Refusal> {
+    let bytes = text.len();
+    if bytes > MAX_CALLER_BYTES {
+        let problem = format!("has {bytes} bytes, at most {MAX_CALLER_BYTES} are allowed");
+        return Err(Refusal::invalid(field, problem));
+    }
+    Ok(())
 }
 
 fn validate_due(due: &[Due]) -> Result<(), Refusal> {

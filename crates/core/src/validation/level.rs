@@ -45,6 +45,9 @@ impl Command {
         match self {
             _ if self.cleared_options().contains(&AddedOption::Adaptive) => "clear".to_owned(),
             Self::Bootstrap(first) if first.global_defaults.needs() < needed => "first_token".to_owned(),
+            Self::Configure(configure) if configure.release => "release".to_owned(),
+            Self::Declare(_) => "deployment".to_owned(),
+            Self::Apply(_) => "apply".to_owned(),
             Self::Configure(configure) if configure.global.needs() < needed => "if_revision".to_owned(),
             Self::Bootstrap(_) | Self::Configure(_) => "global.configured_inactive_threshold_ms".to_owned(),
             Self::SetMode(_) => "mode".to_owned(),

@@ -13,6 +13,7 @@
 mod access;
 mod bulk;
 mod command;
+mod entries;
 mod level;
 mod option;
 mod policy;

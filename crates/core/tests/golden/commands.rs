@@ -246,6 +246,7 @@ fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
                 caller: arguments.caller(),
                 if_revision: arguments.number("if_revision")?,
                 clear_configured_inactive_threshold: false,
+                release: false,
             }))
         }
         "batch" => batch(arguments)?,

@@ -180,6 +180,7 @@ pub(crate) fn configure(circuit: Option<&str>, set: Policy) -> Command {
         caller: Default::default(),
         if_revision: None,
         clear_configured_inactive_threshold: false,
+        release: false,
     }))
 }
 
@@ -193,6 +194,7 @@ pub(crate) fn configure_global(global: GlobalOptions) -> Command {
         caller: Default::default(),
         if_revision: None,
         clear_configured_inactive_threshold: false,
+        release: false,
     }))
 }
 

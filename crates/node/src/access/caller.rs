@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 use brama_core::access::{Rights, Role, Token};
 use brama_core::command::Caller as StatedCaller;
 use brama_core::event::Event;
+use brama_core::layers::Target;
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::{CircuitName, cut};
 use brama_core::selector::Pattern;
@@ -246,6 +247,12 @@ impl Caller {
             | Command::Close { name, .. }
             | Command::Reset { name, .. } => self.check_circuit(name),
             Command::Register(register) => self.check_circuit(&register.name),
+            Command::Declare(declare) => self.check_circuit(&declare.register.name),
+            Command::Apply(apply) => apply.entries.iter().try_for_each(|entry| match &entry.target {
+                Target::Circuit(name) => self.check_circuit(name),
+                Target::Profile(_) => check_whole("profiles"),
+                Target::Cluster => check_whole("the policy of all circuits"),
+            }),
             Command::SetMode(set_mode) => self.check_circuit(&set_mode.name),
             Command::Configure(configure) => match &configure.name {
                 Some(name) => self.check_circuit(name),

@@ -12,6 +12,7 @@ use tonic::Status;
 
 use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::json::MessageType;
+use brama_proto::reason::ErrorReason;
 
 use super::request_body::RequestBody;
 use crate::errors;
@@ -30,16 +31,22 @@ const BEGIN_BYTES: usize = 256;
 /// # Errors
 /// REQUEST_TOO_LARGE.
 pub(crate) fn check_size(bytes: usize) -> Result<(), Status> {
-    check_size_of(bytes, MAX_REQUEST_BYTES)
+    check_size_of(bytes, MAX_REQUEST_BYTES, String::new)
 }
 
-fn check_size_of(bytes: usize, max: usize) -> Result<(), Status> {
-    match bytes > max {
-        true => Err(errors::too_large(format!(
-            "the request has {bytes} bytes, at most {max} are allowed"
-        ))),
-        false => Ok(()),
+fn check_size_of(bytes: usize, max: usize, advice: impl FnOnce() -> String) -> Result<(), Status> {
+    if bytes <= max {
+        return Ok(());
     }
+    let text = format!(
+        "the request has {bytes} bytes, at most {max} are allowed{}",
+        advice()
+    );
+    Err(errors::limit_reached(
+        ErrorReason::RequestTooLarge,
+        max as u64,
+        text,
+    ))
 }
 
 /// A message of a request.
@@ -70,7 +77,7 @@ impl Messages {
         let max_bytes = match input {
             None => MAX_FOREIGN_BYTES,
             Some(_) if is_stream => MAX_SKIPPED_BYTES,
-            Some(_) => MAX_REQUEST_BYTES,
+            Some(input) => input.max_bytes(),
         };
         Self {
             body,
@@ -98,7 +105,7 @@ impl Messages {
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Message>, Status>> {
         loop {
             if let Some((bytes, length)) = self.take()? {
-                let checked = check_size(length).and_then(|()| {
+                let checked = self.check_length(length).and_then(|()| {
                     let counted = self
                         .input
                         .map_or(Ok(()), |input| input.check_counts(&bytes[PREFIX_BYTES..]));
@@ -130,7 +137,7 @@ impl Messages {
         let Some(length) = self.length(&self.partial)? else {
             return Ok(None);
         };
-        let kept = if length > MAX_REQUEST_BYTES {
+        let kept = if length > self.max_message_bytes() {
             BEGIN_BYTES
         } else {
             length
@@ -157,8 +164,19 @@ impl Messages {
         };
         let length = u32::from_be_bytes(*length) as usize;
         if length > self.max_bytes {
-            check_size_of(length, self.max_bytes.min(MAX_REQUEST_BYTES))?;
+            self.check_length(length)?;
         }
         Ok(Some(length))
+    }
+
+    /// The largest message that is decoded.
+    fn max_message_bytes(&self) -> usize {
+        self.input.map_or(MAX_FOREIGN_BYTES, MessageType::max_bytes)
+    }
+
+    fn check_length(&self, length: usize) -> Result<(), Status> {
+        check_size_of(length, self.max_message_bytes(), || {
+            self.input.map(MessageType::advice).unwrap_or_default()
+        })
     }
 }

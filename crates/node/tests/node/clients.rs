@@ -113,6 +113,7 @@ async fn reflection_lists_the_public_services_only(cluster: &TestCluster) {
             "brama.v1.History",
             "brama.v1.Monitor",
             "brama.v1.Nodes",
+            "brama.v1.Policies",
             "brama.v1.Webhooks",
             "grpc.health.v1.Health"
         ]

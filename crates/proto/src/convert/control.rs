@@ -183,6 +183,8 @@ impl From<&ProfileStatus> for v1::Profile {
             priority: *priority,
             revision: status.revision,
             changed_at: Some(timestamp(status.changed_at)),
+            owner: None,
+            origins: Vec::new(),
         }
     }
 }

@@ -124,6 +124,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
         by_registration,
         incident,
         shedding,
+        layer_change,
     } = details;
     message.rule = rule.as_deref().map(Into::into);
     message.summary = summary.as_ref().map(Into::into);
@@ -156,6 +157,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
     message.by_registration = *by_registration;
     message.incident = incident.as_deref().map(|incident| Box::new(incident.into()));
     message.shedding = shedding.as_deref().map(|shedding| Box::new(shedding.into()));
+    message.layer_change = layer_change.as_deref().map(|change| Box::new(change.into()));
     message.verified = caller.verified;
     message.token = token.as_deref().map(Into::into);
 }
@@ -204,6 +206,11 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
             .shedding
             .as_deref()
             .and_then(super::shedding)
+            .map(Box::new),
+        layer_change: message
+            .layer_change
+            .as_deref()
+            .and_then(super::layer_change)
             .map(Box::new),
     };
     (details != EventDetails::default()).then(|| Box::new(details))

@@ -79,7 +79,8 @@ pub(super) fn id_of_bytes(message: &[u8], field: &str) -> Result<Option<u128>, R
     Ok(Some(u128::from_be_bytes(bytes)))
 }
 
-/// Converts a `Register` request to a command.
+/// Converts a `Register` request to a command. [`declaration`](super::declaration) adds its
+/// `deployment`.
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`].
@@ -95,6 +96,9 @@ pub fn register(message: v1::RegisterRequest) -> Result<Command, Refusal> {
             ));
         }
     };
+    if message.deployment.is_some() && if_exists != IfExists::Keep {
+        return Err(Refusal::invalid("deployment", "needs if_exists = keep"));
+    }
     Ok(Command::Register(Box::new(Register {
         name: circuit_name(message.name.as_ref())?,
         policy: policy(message.policy)?,
@@ -132,6 +136,7 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         caller: caller(message.actor, message.origin),
         if_revision: message.if_revision,
         clear_configured_inactive_threshold: !threshold.is_empty(),
+        release: message.release,
     })))
 }
 

@@ -5,9 +5,12 @@
 
 mod access;
 mod control;
+mod deployment;
+mod entries;
 mod event;
 mod from_proto;
 mod incident;
+mod layers;
 mod mode;
 mod policy;
 mod report;
@@ -19,9 +22,12 @@ mod webhook;
 
 pub use access::*;
 pub use control::*;
+pub use deployment::*;
+pub use entries::*;
 pub use event::*;
 pub use from_proto::*;
 pub use incident::*;
+pub use layers::*;
 pub use mode::*;
 pub use policy::*;
 pub use report::*;

@@ -364,6 +364,87 @@ pub struct InheritedOptions {
     #[prost(string, repeated, tag = "3")]
     pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// A value of an option, and who has set it. The first of these that sets an option decides:
+///
+/// 1. for the circuit: "hand" (Configure), "file" (Policies.Apply), "code" (a registration)
+/// 1. for its profile, then for each base: "hand" (PutProfile), "file"
+/// 1. for the cluster: "hand" (Configure without a name), "file", "configuration" (the defaults with
+///    which the cluster was created), "built_in"
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LayerValue {
+    /// As on the command line, e.g. "5", "30s", "50%" or "off".
+    #[prost(string, tag = "1")]
+    pub value: ::prost::alloc::string::String,
+    /// "hand", "file", "code", "configuration" or "built_in".
+    #[prost(string, tag = "2")]
+    pub layer: ::prost::alloc::string::String,
+    /// What it is set for: "circuit", "profile" or "cluster".
+    #[prost(string, tag = "3")]
+    pub level: ::prost::alloc::string::String,
+    /// The name of that profile.
+    #[prost(string, optional, tag = "4")]
+    pub profile: ::core::option::Option<::prost::alloc::string::String>,
+    /// file: the owner of the entry. code: the service whose deployments the policy follows.
+    #[prost(string, optional, tag = "5")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// All but the value in words, e.g. `by hand` or `by the file of "shop" for the profile "http"`.
+    /// The text can change.
+    #[prost(string, tag = "6")]
+    pub source: ::prost::alloc::string::String,
+}
+/// Where the value of an option comes from, and what it hides.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OptionOrigin {
+    /// The name of the option, e.g. "max_attempts".
+    #[prost(string, tag = "1")]
+    pub option: ::prost::alloc::string::String,
+    /// The value that applies.
+    #[prost(message, optional, tag = "2")]
+    pub applies: ::core::option::Option<LayerValue>,
+    /// The values of later layers, in their order, without the built-in one.
+    #[prost(message, repeated, tag = "3")]
+    pub hides: ::prost::alloc::vec::Vec<LayerValue>,
+}
+/// A value that was stored or cleared, but another layer decides.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HiddenValue {
+    #[prost(string, tag = "1")]
+    pub option: ::prost::alloc::string::String,
+    /// As in LayerValue. Absent: the request has cleared the option.
+    #[prost(string, optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::alloc::string::String>,
+    /// The value that applies instead.
+    #[prost(message, optional, tag = "3")]
+    pub by: ::core::option::Option<LayerValue>,
+    /// For a value of a profile or of the cluster that only some circuits hide: their number, and the
+    /// first of them. `by` is about that one.
+    #[prost(uint64, tag = "4")]
+    pub circuits: u64,
+    #[prost(message, optional, tag = "5")]
+    pub example: ::core::option::Option<CircuitName>,
+    /// All this as a sentence, with what to do. The text can change.
+    #[prost(string, tag = "6")]
+    pub text: ::prost::alloc::string::String,
+}
+/// Says that the policy of a registration does not apply as it was declared.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyNote {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<CircuitName>,
+    /// * "kept": the circuit keeps other values, because the registration does not follow deployments
+    /// * "other_service": the policy follows the deployments of another service
+    /// * "newer_process": a newer process of the service has declared other values
+    /// * "feature_level": the cluster needs feature level 8 to follow deployments
+    /// * "hidden": the values are stored, but a file or an operator has set others
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    /// The names of the options that differ.
+    #[prost(string, repeated, tag = "3")]
+    pub options: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// One line for the log of the client, with the circuit, the values and what to do. It can change.
+    #[prost(string, tag = "4")]
+    pub text: ::prost::alloc::string::String,
+}
 /// The calls of a period, for rates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Sample {
@@ -843,6 +924,21 @@ pub struct RegisterRequest {
     /// Where the request comes from, for its event, e.g. "brama@host-7". Cut to 255 bytes.
     #[prost(string, optional, tag = "7")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// Lets the policy follow the deployment. Needs IF_EXISTS_KEEP: metadata, state and all other
+    /// layers stay. Below feature level 8, it has no effect, and `note` says so.
+    #[prost(message, optional, tag = "8")]
+    pub deployment: ::core::option::Option<Deployment>,
+}
+/// The process that declares a policy. Its policy replaces the registered one, unless a newer process
+/// or another service has declared that. See docs/protocol.md.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Deployment {
+    /// The program, e.g. "checkout". Cut to 255 bytes.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    /// How long the process has been running.
+    #[prost(uint64, tag = "2")]
+    pub process_age_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterResponse {
@@ -861,6 +957,9 @@ pub struct RegisterResponse {
     /// What IF_EXISTS_UPDATE has not changed, because the caller lacks the role `operate`.
     #[prost(message, optional, tag = "5")]
     pub kept: ::core::option::Option<Kept>,
+    /// Set if the circuit does not have the policy of the request.
+    #[prost(message, optional, tag = "6")]
+    pub note: ::core::option::Option<PolicyNote>,
 }
 /// What an operator has set, and a registration has left as it was.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -901,7 +1000,8 @@ pub struct ConfigureRequest {
     /// The options to set.
     #[prost(message, optional, tag = "2")]
     pub policy: ::core::option::Option<Policy>,
-    /// The names of options to inherit again, e.g. "max_attempts".
+    /// The names of options to clear, e.g. "max_attempts". That removes the value that was set by hand,
+    /// so the next layer decides. If the option was only registered, it removes that value.
     #[prost(string, repeated, tag = "3")]
     pub clear: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only allowed without a name.
@@ -915,6 +1015,10 @@ pub struct ConfigureRequest {
     /// Return the error POLICY_CHANGED unless the policy has this revision: see EffectivePolicy.
     #[prost(uint64, optional, tag = "7")]
     pub if_revision: ::core::option::Option<u64>,
+    /// Forget the service whose deployments the policy of the circuit follows, e.g. after it was
+    /// renamed. The values stay until the next process declares its own. Needs feature level 8.
+    #[prost(bool, tag = "8")]
+    pub release: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureResponse {
@@ -926,6 +1030,9 @@ pub struct ConfigureResponse {
     /// False if all options had these values already.
     #[prost(bool, tag = "3")]
     pub changed: bool,
+    /// The changes that do not apply, or not to all circuits.
+    #[prost(message, repeated, tag = "4")]
+    pub hidden: ::prost::alloc::vec::Vec<HiddenValue>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetConfigRequest {
@@ -951,6 +1058,15 @@ pub struct GetConfigResponse {
     /// The limits of the cluster. Only without a name.
     #[prost(message, optional, tag = "5")]
     pub limits: ::core::option::Option<Limits>,
+    /// For each option that has a value: where it comes from, and what it hides.
+    #[prost(message, repeated, tag = "6")]
+    pub origins: ::prost::alloc::vec::Vec<OptionOrigin>,
+    /// The service whose deployments the policy of the circuit follows. Empty: one without a name.
+    #[prost(string, optional, tag = "7")]
+    pub service: ::core::option::Option<::prost::alloc::string::String>,
+    /// The owner of the file's entry for the circuit, or for the defaults.
+    #[prost(string, optional, tag = "8")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The limits of the cluster. Control.SetLimits changes them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1400,7 +1516,8 @@ pub enum IfExists {
     Keep = 1,
     /// Replace the policy and the metadata of the existing circuit. Keep its state, and the options
     /// that the client does not know: see `vocabulary`. A caller without the role `operate` also keeps
-    /// the options that Configure has set, and does not shorten a manual opening.
+    /// the options that Configure has set, and does not shorten a manual opening. The options of a
+    /// file always stay.
     Update = 2,
 }
 impl IfExists {
@@ -3001,11 +3118,37 @@ pub struct Event {
     /// * shedding_ended: it has admitted all calls for some seconds, or nobody has called it.
     ///
     /// With a mode, these have `shadow`, and clients do not obey them.
+    ///
+    /// * entry_changed: a file's entry has changed for a circuit that is not registered. The event has
+    ///   no states: see `layer_change`.
     #[prost(string, optional, tag = "36")]
     pub subtype: ::core::option::Option<::prost::alloc::string::String>,
     /// The shedding after such an event.
     #[prost(message, optional, boxed, tag = "37")]
     pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
+    /// configured, profile_changed and entry_changed: what a file or a deployment has changed in its
+    /// own layer. `policy_change` lacks the values that an earlier layer hides.
+    #[prost(message, optional, boxed, tag = "40")]
+    pub layer_change: ::core::option::Option<::prost::alloc::boxed::Box<LayerChange>>,
+}
+/// A change of one layer of a policy. See LayerValue.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LayerChange {
+    /// "file" or "code".
+    #[prost(string, tag = "1")]
+    pub layer: ::prost::alloc::string::String,
+    /// The owner of the entry, or the service.
+    #[prost(string, tag = "2")]
+    pub owner: ::prost::alloc::string::String,
+    /// Set if the layer passes from another owner or service.
+    #[prost(string, optional, tag = "3")]
+    pub previous_owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// The old and new values in the layer.
+    #[prost(message, optional, tag = "4")]
+    pub change: ::core::option::Option<PolicyChange>,
+    /// The entry was removed, or the service was released.
+    #[prost(bool, tag = "5")]
+    pub removed: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscribeRequest {
@@ -5244,6 +5387,13 @@ pub struct Profile {
     /// When the profile was last changed. Ignored in requests.
     #[prost(message, optional, tag = "7")]
     pub changed_at: ::core::option::Option<::prost_types::Timestamp>,
+    /// The owner of the file's entry for the profile. Ignored in requests.
+    #[prost(string, optional, tag = "8")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// With `owner`: whether each option, "base", "bindings" and "priority" were set by hand or by the
+    /// file. Ignored in requests.
+    #[prost(message, repeated, tag = "9")]
+    pub origins: ::prost::alloc::vec::Vec<OptionOrigin>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutProfileRequest {
@@ -5260,7 +5410,7 @@ pub struct PutProfileRequest {
     #[prost(string, optional, tag = "4")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutProfileResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
@@ -5273,6 +5423,9 @@ pub struct PutProfileResponse {
     /// See EffectivePolicy. For circuits that have the profile and no options of their own.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The changes that do not apply, or not to all circuits of the profile.
+    #[prost(message, repeated, tag = "5")]
+    pub hidden: ::prost::alloc::vec::Vec<HiddenValue>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveProfileRequest {
@@ -5492,7 +5645,8 @@ pub mod control_client {
                 .insert(GrpcMethod::new("brama.v1.Control", "PreviewBulk"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates a profile, or replaces it as a whole.
+        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ from
+        /// the file's count as set by hand, and the file decides about those that the request leaves out.
         pub async fn put_profile(
             &mut self,
             request: impl tonic::IntoRequest<super::PutProfileRequest>,
@@ -5517,7 +5671,7 @@ pub mod control_client {
                 .insert(GrpcMethod::new("brama.v1.Control", "PutProfile"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a profile. Succeeds also if the profile does not exist.
+        /// Removes a profile, and a file's entry for it. Succeeds also if the profile does not exist.
         pub async fn remove_profile(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveProfileRequest>,
@@ -5629,7 +5783,8 @@ pub mod control_server {
             tonic::Response<super::PreviewBulkResponse>,
             tonic::Status,
         >;
-        /// Creates a profile, or replaces it as a whole.
+        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ from
+        /// the file's count as set by hand, and the file decides about those that the request leaves out.
         async fn put_profile(
             &self,
             request: tonic::Request<super::PutProfileRequest>,
@@ -5637,7 +5792,7 @@ pub mod control_server {
             tonic::Response<super::PutProfileResponse>,
             tonic::Status,
         >;
-        /// Removes a profile. Succeeds also if the profile does not exist.
+        /// Removes a profile, and a file's entry for it. Succeeds also if the profile does not exist.
         async fn remove_profile(
             &self,
             request: tonic::Request<super::RemoveProfileRequest>,
@@ -6084,6 +6239,657 @@ pub mod control_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "brama.v1.Control";
     impl<T> tonic::server::NamedService for ControlServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// The options that a file sets for a circuit. The entry registers no circuit. It applies whenever
+/// the circuit is registered, and stays when the circuit is removed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CircuitEntry {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<CircuitName>,
+    #[prost(message, optional, tag = "2")]
+    pub policy: ::core::option::Option<Policy>,
+    /// Absent: the `owner` of the request.
+    #[prost(string, optional, tag = "3")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// A profile that a file sets. See Profile.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProfileEntry {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub base: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "3")]
+    pub policy: ::core::option::Option<Policy>,
+    #[prost(message, repeated, tag = "4")]
+    pub bindings: ::prost::alloc::vec::Vec<Selector>,
+    #[prost(uint32, tag = "5")]
+    pub priority: u32,
+    /// Absent: the `owner` of the request.
+    #[prost(string, optional, tag = "6")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// What a file sets for all circuits. A cluster has at most one such entry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DefaultsEntry {
+    #[prost(message, optional, tag = "1")]
+    pub policy: ::core::option::Option<Policy>,
+    #[prost(message, optional, tag = "2")]
+    pub global: ::core::option::Option<GlobalOptions>,
+    /// Absent: the `owner` of the request.
+    #[prost(string, optional, tag = "3")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The content of one or more files. The request can have 4 MiB, and as the body of HTTP 8 MiB.
+///
+/// An invalid value is the error INVALID_ARGUMENT. Its field names the entry and the option, such as
+/// circuits\[3\].policy.expiry, profiles\[0\].base or defaults.global.cleanup_interval_ms. For an entry
+/// that another owner has, the field is circuits\[3\].owner.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApplyPoliciesRequest {
+    /// Who keeps the entries, e.g. a team or a repository: 1 to 255 bytes without control characters.
+    /// An owner has at most 10,000 entries, and a cluster at most max_circuits.
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    /// At most 1,000, each name once. An entry replaces the stored one as a whole.
+    #[prost(message, repeated, tag = "2")]
+    pub circuits: ::prost::alloc::vec::Vec<CircuitEntry>,
+    /// These and `defaults` need a token for all scopes.
+    #[prost(message, repeated, tag = "3")]
+    pub profiles: ::prost::alloc::vec::Vec<ProfileEntry>,
+    #[prost(message, optional, tag = "4")]
+    pub defaults: ::core::option::Option<DefaultsEntry>,
+    /// Also remove the entries of `owner` and `other_owners` that the request does not have, within
+    /// the scopes of the token. No circuit is removed.
+    #[prost(bool, tag = "5")]
+    pub prune: bool,
+    /// The owners of further files, for `prune`. At most 1,000.
+    #[prost(string, repeated, tag = "6")]
+    pub other_owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Take over entries that another owner has. Values that were set by hand and equal those of the
+    /// entry pass to the entry, too, so that later changes of the file take effect.
+    #[prost(bool, tag = "7")]
+    pub adopt: bool,
+    /// See RegisterRequest.
+    #[prost(string, optional, tag = "8")]
+    pub actor: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "9")]
+    pub origin: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// See ApplyPoliciesRequest.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DiffPoliciesRequest {
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub circuits: ::prost::alloc::vec::Vec<CircuitEntry>,
+    #[prost(message, repeated, tag = "3")]
+    pub profiles: ::prost::alloc::vec::Vec<ProfileEntry>,
+    #[prost(message, optional, tag = "4")]
+    pub defaults: ::core::option::Option<DefaultsEntry>,
+    #[prost(bool, tag = "5")]
+    pub prune: bool,
+    #[prost(string, repeated, tag = "6")]
+    pub other_owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "7")]
+    pub adopt: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ApplyPoliciesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// Whether Apply has written something, or would.
+    #[prost(bool, tag = "2")]
+    pub changed: bool,
+    /// Whether an entry has `differs`.
+    #[prost(bool, tag = "3")]
+    pub differs: bool,
+    /// The entries that change or have hidden values: the defaults, profiles by name, circuits by name.
+    #[prost(message, repeated, tag = "4")]
+    pub entries: ::prost::alloc::vec::Vec<EntryChange>,
+    /// The entries of the request that the cluster has already.
+    #[prost(uint64, tag = "5")]
+    pub unchanged: u64,
+}
+/// What Apply does with an entry. Without `circuit` and `profile`, it is that of the defaults.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EntryChange {
+    #[prost(message, optional, tag = "1")]
+    pub circuit: ::core::option::Option<CircuitName>,
+    #[prost(string, optional, tag = "2")]
+    pub profile: ::core::option::Option<::prost::alloc::string::String>,
+    /// "add", "change", "remove", or "keep" if it only has hidden values.
+    #[prost(string, tag = "3")]
+    pub action: ::prost::alloc::string::String,
+    /// False if the cluster has all this already, and the entry only takes over values that were
+    /// registered or set by hand. That is so after Export.
+    #[prost(bool, tag = "4")]
+    pub differs: bool,
+    #[prost(string, tag = "5")]
+    pub owner: ::prost::alloc::string::String,
+    /// Set if the entry passes from another owner.
+    #[prost(string, optional, tag = "6")]
+    pub previous_owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// The options that change in the entry. Profiles also have "base", "bindings" and "priority".
+    #[prost(message, repeated, tag = "7")]
+    pub options: ::prost::alloc::vec::Vec<OptionChange>,
+    /// The values of the entry that do not apply, or not to all circuits.
+    #[prost(message, repeated, tag = "8")]
+    pub hidden: ::prost::alloc::vec::Vec<HiddenValue>,
+    /// The circuit is not registered now.
+    #[prost(bool, tag = "9")]
+    pub unregistered: bool,
+}
+/// Values are texts, as in LayerValue.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OptionChange {
+    #[prost(string, tag = "1")]
+    pub option: ::prost::alloc::string::String,
+    /// Absent: the entry did not set the option.
+    #[prost(string, optional, tag = "2")]
+    pub before: ::core::option::Option<::prost::alloc::string::String>,
+    /// Absent: the entry no longer sets it.
+    #[prost(string, optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+    /// Without `before`: the value that was registered or set by hand, if there is one.
+    #[prost(message, optional, tag = "4")]
+    pub current: ::core::option::Option<LayerValue>,
+    /// False if `current` is the same as `after`.
+    #[prost(bool, tag = "5")]
+    pub differs: bool,
+}
+/// Each option has the value of its entry. If that sets none, it has the value that was set by hand,
+/// or else the registered one. Circuits without any are left out.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportPoliciesRequest {
+    /// Only the stored entries of this owner, as they were applied.
+    #[prost(string, optional, tag = "1")]
+    pub owner: ::core::option::Option<::prost::alloc::string::String>,
+    /// Only circuits of this scope, and neither profiles nor defaults. Empty: circuits without a scope.
+    /// A token for some scopes gets only the circuits of those.
+    #[prost(string, optional, tag = "2")]
+    pub scope: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether to include registered values. Absent: only of circuits whose policy follows no
+    /// deployment, because an entry would hide what later deployments declare.
+    #[prost(bool, optional, tag = "3")]
+    pub with_code: ::core::option::Option<bool>,
+    /// From the previous response. Empty for the first page. A page has at most 1,000 circuits.
+    #[prost(string, tag = "4")]
+    pub page_token: ::prost::alloc::string::String,
+    /// Default: linearizable.
+    #[prost(message, optional, tag = "5")]
+    pub consistency: ::core::option::Option<Consistency>,
+}
+/// `owner` of an entry is absent if the cluster has no such entry yet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportPoliciesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<ResponseHeader>,
+    /// Sorted by name.
+    #[prost(message, repeated, tag = "2")]
+    pub circuits: ::prost::alloc::vec::Vec<CircuitEntry>,
+    /// These and `defaults` are on the first page.
+    #[prost(message, repeated, tag = "3")]
+    pub profiles: ::prost::alloc::vec::Vec<ProfileEntry>,
+    #[prost(message, optional, tag = "4")]
+    pub defaults: ::core::option::Option<DefaultsEntry>,
+    /// The entries of this page with values that a value set by hand hides. Their action is "keep".
+    #[prost(message, repeated, tag = "5")]
+    pub hidden: ::prost::alloc::vec::Vec<EntryChange>,
+    /// Empty on the last page.
+    #[prost(string, tag = "6")]
+    pub next_page_token: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod policies_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct PoliciesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl PoliciesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> PoliciesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PoliciesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            PoliciesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns what is set, as entries. Diff finds no differences in them.
+        pub async fn export(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportPoliciesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/brama.v1.Policies/Export");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Export"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns what Apply would do now, or the error that it would return. Changes nothing.
+        pub async fn diff(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiffPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/brama.v1.Policies/Diff");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Diff"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores entries: all or none, in one entry of the log. Writes nothing if the cluster has them.
+        /// States, modes and values that were set by hand stay.
+        pub async fn apply(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ApplyPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static("/brama.v1.Policies/Apply");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("brama.v1.Policies", "Apply"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "server")]
+pub mod policies_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with PoliciesServer.
+    #[async_trait]
+    pub trait Policies: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns what is set, as entries. Diff finds no differences in them.
+        async fn export(
+            &self,
+            request: tonic::Request<super::ExportPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ExportPoliciesResponse>,
+            tonic::Status,
+        >;
+        /// Returns what Apply would do now, or the error that it would return. Changes nothing.
+        async fn diff(
+            &self,
+            request: tonic::Request<super::DiffPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        >;
+        /// Stores entries: all or none, in one entry of the log. Writes nothing if the cluster has them.
+        /// States, modes and values that were set by hand stay.
+        async fn apply(
+            &self,
+            request: tonic::Request<super::ApplyPoliciesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ApplyPoliciesResponse>,
+            tonic::Status,
+        >;
+    }
+    #[derive(Debug)]
+    pub struct PoliciesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> PoliciesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for PoliciesServer<T>
+    where
+        T: Policies,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/brama.v1.Policies/Export" => {
+                    #[allow(non_camel_case_types)]
+                    struct ExportSvc<T: Policies>(pub Arc<T>);
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::ExportPoliciesRequest>
+                    for ExportSvc<T> {
+                        type Response = super::ExportPoliciesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ExportPoliciesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::export(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ExportSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/brama.v1.Policies/Diff" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiffSvc<T: Policies>(pub Arc<T>);
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::DiffPoliciesRequest>
+                    for DiffSvc<T> {
+                        type Response = super::ApplyPoliciesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiffPoliciesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::diff(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiffSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/brama.v1.Policies/Apply" => {
+                    #[allow(non_camel_case_types)]
+                    struct ApplySvc<T: Policies>(pub Arc<T>);
+                    impl<
+                        T: Policies,
+                    > tonic::server::UnaryService<super::ApplyPoliciesRequest>
+                    for ApplySvc<T> {
+                        type Response = super::ApplyPoliciesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ApplyPoliciesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Policies>::apply(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ApplySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for PoliciesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "brama.v1.Policies";
+    impl<T> tonic::server::NamedService for PoliciesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
@@ -9664,12 +10470,14 @@ pub struct WantedCircuit {
     #[prost(uint64, tag = "3")]
     pub seen: u64,
     /// Sync: registers the circuit if it is missing, unless somebody has unregistered it after `seen`.
+    /// If it exists, the node compares the policy, or with `follow` replaces it.
     #[prost(message, optional, tag = "4")]
     pub register: ::core::option::Option<CircuitRegistration>,
 }
 /// See RegisterRequest.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CircuitRegistration {
+    /// Absent: the program declares none, so nothing is compared or replaced.
     #[prost(message, optional, tag = "1")]
     pub policy: ::core::option::Option<Policy>,
     #[prost(btree_map = "string, string", tag = "2")]
@@ -9677,6 +10485,12 @@ pub struct CircuitRegistration {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The policy follows the deployment of `ClientInfo.service`. See Deployment.
+    #[prost(bool, tag = "3")]
+    pub follow: bool,
+    /// With `follow`: how long the process has been running when it sends this request.
+    #[prost(uint64, tag = "4")]
+    pub process_age_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SyncResponse {
@@ -9705,6 +10519,9 @@ pub struct SyncResponse {
     /// the table of sessions is full, or a policy in JSON has an unknown option.
     #[prost(string, optional, tag = "9")]
     pub warning: ::core::option::Option<::prost::alloc::string::String>,
+    /// Sync: for each `register` whose policy does not apply as it was declared. Log each one once.
+    #[prost(message, repeated, tag = "10")]
+    pub policy_notes: ::prost::alloc::vec::Vec<PolicyNote>,
 }
 /// How often the client and the node send. It depends on the clients and the load of the node.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

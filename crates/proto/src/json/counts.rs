@@ -6,7 +6,10 @@
 
 use std::fmt;
 
-use brama_core::limits::{MAX_LISTED_OUTCOMES, MAX_REPORT_ITEMS};
+use brama_core::entries::Apply;
+use brama_core::limits::{
+    MAX_APPLIED, MAX_APPLY_BYTES, MAX_LISTED_OUTCOMES, MAX_REPORT_ITEMS, MAX_REQUEST_BYTES,
+};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -24,6 +27,8 @@ const MAX_ENTRIES: usize = MAX_LISTED_OUTCOMES;
 const MAX_FIELDS: usize = 100 * MAX_REPORT_ITEMS;
 /// Objects and lists in JSON. A report item has about a dozen at most.
 const MAX_CONTAINERS: usize = 15 * MAX_REPORT_ITEMS;
+/// The same for policy files. An entry with all classes has 23.
+const MAX_ENTRY_CONTAINERS: usize = 30 * MAX_APPLIED;
 /// Entries of all lists in JSON. No more outcomes fit in a request.
 const MAX_LISTED_VALUES: usize = 150_000;
 
@@ -68,7 +73,55 @@ impl MessageType {
         if message.len() < MIN_COUNTED_BYTES {
             return Ok(());
         }
-        self.count(message, &mut 0, &mut Vec::new()).map_err(with_subject)
+        let counted = self.count(message, &mut 0, &mut Vec::new());
+        counted.map_err(|error| self.with_advice(with_subject(error)))
+    }
+
+    /// As [`check_json_counts`], with the limits of this type.
+    ///
+    /// # Errors
+    /// [`JsonError`] names the field that has too many entries.
+    pub fn check_json_counts(&self, json: &[u8]) -> Result<(), JsonError> {
+        let max_containers = if self.has_entries {
+            MAX_ENTRY_CONTAINERS
+        } else {
+            MAX_CONTAINERS
+        };
+        count_json(json, max_containers).map_err(|error| self.with_advice(error))
+    }
+
+    /// The largest encoded request of this type, in bytes.
+    pub fn max_bytes(&self) -> usize {
+        if self.has_entries {
+            MAX_APPLY_BYTES
+        } else {
+            MAX_REQUEST_BYTES
+        }
+    }
+
+    /// The largest body of HTTP for this type, in bytes. Policy files have comments and indentation.
+    pub fn max_body_bytes(&self) -> usize {
+        if self.has_entries {
+            2 * MAX_APPLY_BYTES
+        } else {
+            MAX_REQUEST_BYTES
+        }
+    }
+
+    /// What to do about a request that is too large, to append to its error. Most types have none.
+    pub fn advice(&self) -> String {
+        if self.has_entries {
+            format!(": {}", Apply::SPLIT)
+        } else {
+            String::new()
+        }
+    }
+
+    fn with_advice(&self, mut error: JsonError) -> JsonError {
+        if error.problem.starts_with("has too many") {
+            error.problem += &self.advice();
+        }
+        error
     }
 
     /// `total`: the fields of the request so far. It also limits the lists of a message that is
@@ -151,7 +204,14 @@ impl Field {
 /// # Errors
 /// [`JsonError`] names the field that has too many entries.
 pub fn check_json_counts(json: &[u8]) -> Result<(), JsonError> {
-    let mut counter = JsonCounter::default();
+    count_json(json, MAX_CONTAINERS)
+}
+
+fn count_json(json: &[u8], max_containers: usize) -> Result<(), JsonError> {
+    let mut counter = JsonCounter {
+        max_containers,
+        ..JsonCounter::default()
+    };
     if json.len() >= MIN_COUNTED_BYTES {
         let _ = (&mut counter).deserialize(&mut serde_json::Deserializer::from_slice(json));
     }
@@ -162,6 +222,7 @@ pub fn check_json_counts(json: &[u8]) -> Result<(), JsonError> {
 struct JsonCounter {
     fields: usize,
     containers: usize,
+    max_containers: usize,
     listed: usize,
     excess: Option<JsonError>,
 }
@@ -176,7 +237,7 @@ impl JsonCounter {
     }
 
     fn add_container(&mut self) -> Result<(), JsonError> {
-        add_to_total(&mut self.containers, MAX_CONTAINERS, "objects and lists")
+        add_to_total(&mut self.containers, self.max_containers, "objects and lists")
     }
 
     fn stopped_within(&mut self, parent: &str) {

@@ -18,6 +18,8 @@ pub struct MessageType {
     positions: Vec<Option<usize>>,
     /// `google.protobuf.Timestamp` is a string.
     pub(super) is_timestamp: bool,
+    /// It has the entries of policy files, so it has higher limits than other requests.
+    pub(super) has_entries: bool,
 }
 
 #[derive(Debug)]
@@ -116,6 +118,7 @@ impl MessageType {
         Self {
             fields,
             positions,
+            has_entries: matches!(message.name(), "ApplyPoliciesRequest" | "DiffPoliciesRequest"),
             is_timestamp,
         }
     }

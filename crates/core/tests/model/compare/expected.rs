@@ -198,6 +198,7 @@ impl Pair {
             caller: Default::default(),
             if_revision,
             clear_configured_inactive_threshold: false,
+            release: false,
         }));
         let badly_set = matches!((set.initial_expiry_ms, set.max_expiry_ms), (Some(i), Some(m)) if i > m);
         let expected = if badly_set {

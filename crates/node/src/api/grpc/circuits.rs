@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use brama_core::circuit::StateName;
 use brama_core::command::{Command, PermitId};
+use brama_core::layers::{Field, Target};
 use brama_core::name::CircuitName;
 use brama_core::query::{Availability, ListQuery};
 use brama_core::reply::{Admission, BatchReply, ItemReply, Reply};
@@ -31,11 +32,23 @@ impl Circuits for Api {
         request: Request<v1::RegisterRequest>,
     ) -> Result<Response<v1::RegisterResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let mut command = convert::register(message);
-        if let Ok(Command::Register(register)) = &mut command {
+        let process = message.deployment.as_ref();
+        let process = process.map(|deployment| convert::process(deployment, "", self.replica.now()));
+        let has_policy = message.policy.is_some();
+        let mut command = convert::register(message).map_err(errors::refusal)?;
+        let mut declared = None;
+        if let Command::Register(register) = &mut command {
             register.is_restricted = !access::may_operate();
+            declared = has_policy.then(|| register.policy.clone());
         }
-        match self.apply(command, deadline).await? {
+        let process = process.filter(|_| has_policy);
+        if process.is_some() && !self.has_layers() {
+            // This node may not know the level of the cluster yet.
+            self.ensure_consistency(None, Level::Linearizable(true), deadline)
+                .await?;
+        }
+        let command = convert::declaration(command, process.clone().filter(|_| self.has_layers()));
+        match self.apply(Ok(command), deadline).await? {
             (
                 Reply::Registered {
                     created,
@@ -60,6 +73,14 @@ impl Circuits for Api {
                     created,
                     look_alikes: similar.iter().map(Into::into).collect(),
                     kept: kept.as_deref().map(Into::into),
+                    note: declared.and_then(|declared| {
+                        self.replica.read(|machine| {
+                            let is_current = machine.revision() >= revision;
+                            is_current.then(|| {
+                                convert::policy_note(machine, &circuit.name, &declared, process.as_ref())
+                            })?
+                        })
+                    }),
                 }))
             }
             (reply, _) => Err(unexpected(&reply)),
@@ -85,11 +106,20 @@ impl Circuits for Api {
         request: Request<v1::ConfigureRequest>,
     ) -> Result<Response<v1::ConfigureResponse>, Status> {
         let (message, deadline) = open(request)?;
-        match self.apply(convert::configure(message), deadline).await? {
+        let cleared = message.clear.clone();
+        let command = convert::configure(message).map_err(errors::refusal)?;
+        let (name, set) = match &command {
+            Command::Configure(configure) => (configure.name.clone(), configure.set.clone()),
+            _ => Default::default(),
+        };
+        let target = name.map_or(Target::Cluster, Target::Circuit);
+        let is_cleared = |field: Field| cleared.iter().any(|option| option == field.name());
+        match self.apply(Ok(command), deadline).await? {
             (Reply::Configured { changed, policy }, revision) => Ok(Response::new(v1::ConfigureResponse {
                 header: self.header(revision),
                 policy: Some((&*policy).into()),
                 changed,
+                hidden: self.hidden_values(target, set, is_cleared).await,
             })),
             (reply, _) => Err(unexpected(&reply)),
         }
@@ -110,27 +140,10 @@ impl Circuits for Api {
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
         let response = self.replica.read(|machine| {
-            let header = self.header(machine.revision());
-            match &name {
-                Some(name) => machine
-                    .circuit_config(name)
-                    .map(|(own, policy)| v1::GetConfigResponse {
-                        header,
-                        own: Some((&own).into()),
-                        policy: Some((&policy).into()),
-                        ..Default::default()
-                    }),
-                None => {
-                    let (own, policy, global) = machine.global_config();
-                    Some(v1::GetConfigResponse {
-                        header,
-                        own: Some((&own).into()),
-                        policy: Some((&policy).into()),
-                        global: Some(global.into()),
-                        limits: Some(machine.limits().into()),
-                    })
-                }
-            }
+            Some(v1::GetConfigResponse {
+                header: self.header(machine.revision()),
+                ..convert::config(machine, name.as_ref())?
+            })
         });
         let mut response = Response::new(response.ok_or_else(|| not_found(name.as_ref()))?);
         let serves = MetadataValue::from_static(if self.serves_fleet() { "1" } else { "0" });

@@ -6,6 +6,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
 use brama_core::bulk::BulkStatus;
+use brama_core::layers::{Settings, Target};
 use brama_core::profile::Profile;
 use brama_core::reply::Reply;
 use brama_core::{Command, Machine, Refusal};
@@ -98,8 +99,12 @@ impl Control for Api {
         request: Request<v1::PutProfileRequest>,
     ) -> Result<Response<v1::PutProfileResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let name = message.profile.as_ref().map(|profile| profile.name.clone());
-        match self.apply(convert::put_profile(message), deadline).await? {
+        let command = convert::put_profile(message).map_err(errors::refusal)?;
+        let (name, put) = match &command {
+            Command::PutProfile(put) => (put.name.clone(), Settings::from(put.profile.clone())),
+            _ => Default::default(),
+        };
+        match self.apply(Ok(command), deadline).await? {
             (Reply::ProfilePut { changed, revision }, applied) => {
                 // A follower can get the reply before the entry. The change is made in any case.
                 let wait = deadline.min(Instant::now() + WAIT_FOR_WARNINGS);
@@ -107,14 +112,18 @@ impl Control for Api {
                     .ensure_consistency(None, Level::AtLeast(applied), wait)
                     .await
                     .is_ok();
-                let policy = name
-                    .filter(|_| is_applied)
-                    .and_then(|name| self.replica.read(|machine| machine.profile_policy(&name)));
+                let policy = self.replica.read(|machine| machine.profile_policy(&name));
+                let policy = policy.filter(|_| is_applied);
+                let is_cleared = |field| put.value(field).is_none();
+                let hidden = self
+                    .hidden_values(Target::Profile(name), put.policy.clone(), is_cleared)
+                    .await;
                 Ok(Response::new(v1::PutProfileResponse {
                     header: self.header(applied),
                     changed,
                     revision,
                     warnings: policy.map(|policy| policy.warnings()).unwrap_or_default(),
+                    hidden,
                 }))
             }
             (reply, _) => Err(unexpected(&reply)),
@@ -161,15 +170,14 @@ impl Control for Api {
                 .as_ref()
                 .is_none_or(|rights| access::sees_profile(rights, profile))
         };
-        let (profiles, revision) = self
-            .replica
-            .read(|machine| (machine.profiles(), machine.revision()));
+        let state = self.replica.read(Machine::freeze).reader();
         Ok(Response::new(v1::ListProfilesResponse {
-            header: self.header(revision),
-            profiles: profiles
+            header: self.header(state.revision()),
+            profiles: state
+                .profiles()
                 .iter()
                 .filter(|profile| is_visible(&profile.profile))
-                .map(Into::into)
+                .map(|profile| convert::profile_with_layers(&state, profile))
                 .collect(),
         }))
     }

@@ -8,7 +8,6 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
-use tonic_types::StatusExt as _;
 
 use brama_core::command::{ReportBatch, ReportItem};
 use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES, MAX_REPORT_ITEMS};
@@ -18,7 +17,7 @@ use brama_core::{CircuitName, Machine, Refusal};
 use brama_proto::json::Repairs;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1::fleet_server::Fleet;
-use brama_proto::{VOCABULARY, convert, v1};
+use brama_proto::{convert, v1};
 use brama_raft::ProposeError;
 
 use super::circuits::from_availability;
@@ -35,12 +34,12 @@ const DEFAULT_HEARTBEAT_MS: u32 = 1000;
 
 /// The circuits of a request.
 #[derive(Default)]
-struct Circuits {
-    wanted: Vec<(Wanted, Option<v1::CircuitRegistration>)>,
+pub(super) struct Circuits {
+    pub(super) wanted: Vec<(Wanted, Option<v1::CircuitRegistration>)>,
     /// Views with errors.
-    refused: Vec<v1::CircuitView>,
+    pub(super) refused: Vec<v1::CircuitView>,
     /// What the node has ignored in registrations.
-    ignored: Vec<String>,
+    pub(super) ignored: Vec<String>,
 }
 
 #[tonic::async_trait]
@@ -50,11 +49,14 @@ impl Fleet for Api {
         mut request: Request<v1::SyncRequest>,
     ) -> Result<Response<v1::SyncResponse>, Status> {
         let repairs: Repairs = request.extensions_mut().remove().unwrap_or_default();
+        let arrived = Instant::now();
         let (mut request, deadline) = self.open_of_client(request).await?;
         let mut circuits = self.wanted_circuits(&mut request, &repairs);
         // The rare parts are boxed, so that the future of a report is small.
+        let mut policy_notes = Vec::new();
         if circuits.wanted.iter().any(|(_, register)| register.is_some()) {
-            Box::pin(self.register_missing(&mut circuits, request.client.as_ref(), deadline)).await?;
+            let client = request.client.as_ref();
+            policy_notes = Box::pin(self.register_wanted(&mut circuits, client, arrived, deadline)).await?;
         }
         let sessions = self.sessions_of(&request);
         let session = session_id(request.session.as_ref());
@@ -88,6 +90,7 @@ impl Fleet for Api {
             views,
             results,
             permits,
+            policy_notes,
             warning: warnings
                 .into_iter()
                 .flatten()
@@ -238,7 +241,7 @@ impl Api {
         circuits
             .ignored
             .extend(unknown.map(|option| format!("{option} is an unknown option")));
-        for (position, circuit) in request.circuits.drain(..).enumerate() {
+        for (position, mut circuit) in request.circuits.drain(..).enumerate() {
             let name = allowed_name(circuit.name.as_ref(), "circuits", position);
             let name = match repairs.error("circuits", position) {
                 // The client needs the view of an existing circuit more than an error.
@@ -246,6 +249,7 @@ impl Api {
                     if error.field.contains("].register")
                         && name.as_ref().is_ok_and(|name| self.has_circuit(name)) =>
                 {
+                    circuit.register = None;
                     if circuits.ignored.is_empty() {
                         circuits
                             .ignored
@@ -265,12 +269,12 @@ impl Api {
         circuits
     }
 
-    fn has_circuit(&self, name: &CircuitName) -> bool {
+    pub(super) fn has_circuit(&self, name: &CircuitName) -> bool {
         self.replica
             .read(|machine| machine.available(name, machine.time()).is_some())
     }
 
-    fn refused_view(&self, name: Option<v1::CircuitName>, status: &Status) -> v1::CircuitView {
+    pub(super) fn refused_view(&self, name: Option<v1::CircuitName>, status: &Status) -> v1::CircuitView {
         v1::CircuitView {
             name,
             revision: self.replica.read(Machine::revision),
@@ -278,55 +282,6 @@ impl Api {
             error: Some(error_response(self, status)),
             ..Default::default()
         }
-    }
-
-    /// A circuit that the cluster refuses moves to `refused`. Other errors fail the request.
-    async fn register_missing(
-        &self,
-        circuits: &mut Circuits,
-        client: Option<&v1::ClientInfo>,
-        deadline: Instant,
-    ) -> Result<(), Status> {
-        let is_due = |(wanted, register): &(Wanted, Option<_>)| {
-            register.is_some()
-                && self.replica.read(|machine| {
-                    machine.available(&wanted.name, machine.time()).is_none()
-                        && !wanted.was_unregistered(machine.unregistered_at(&wanted.name))
-                })
-        };
-        if !circuits.wanted.iter().any(is_due) {
-            return Ok(());
-        }
-        // This node may not know yet that somebody has unregistered a circuit.
-        self.replica.linearize(deadline).await.map_err(errors::read)?;
-        let stated = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-        let due: Vec<_> = circuits
-            .wanted
-            .extract_if(.., |circuit| is_due(circuit))
-            .collect();
-        let registrations = due.into_iter().map(|(wanted, register)| {
-            let v1::CircuitRegistration { policy, metadata } = register.unwrap_or_default();
-            let command = convert::register(v1::RegisterRequest {
-                name: Some((&wanted.name).into()),
-                policy,
-                metadata,
-                if_exists: v1::IfExists::Keep.into(),
-                vocabulary: VOCABULARY,
-                actor: client.and_then(|client| stated(&client.service)),
-                origin: client.and_then(|client| stated(&client.host)),
-            });
-            async move { (wanted, self.apply(command, deadline).await) }
-        });
-        for (wanted, result) in join_all(registrations).await {
-            match result {
-                Ok(_) => circuits.wanted.push((wanted, None)),
-                Err(status) if is_refusal(&status) => circuits
-                    .refused
-                    .push(self.refused_view(Some((&wanted.name).into()), &status)),
-                Err(status) => return Err(status),
-            }
-        }
-        Ok(())
     }
 
     /// Returns a result for each item, and the revision after them. `reads_views`: this node then
@@ -460,10 +415,4 @@ fn allowed_item(item: v1::ReportItem, position: usize) -> Result<ReportItem, Sta
 /// Puts the entry before the field of an error.
 fn of_entry(refusal: Refusal, list: &str, position: usize) -> Status {
     errors::refusal(convert::within(&format!("{list}[{position}]"))(refusal))
-}
-
-/// Whether a registration would fail again.
-fn is_refusal(status: &Status) -> bool {
-    matches!(status.code(), Code::InvalidArgument | Code::ResourceExhausted)
-        && status.get_details_retry_info().is_none()
 }

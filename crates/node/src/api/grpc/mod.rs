@@ -14,6 +14,8 @@ mod incidents;
 mod monitor;
 mod nodes;
 mod pagination;
+mod policies;
+mod registrations;
 mod report_stream;
 mod webhooks;
 
@@ -29,6 +31,7 @@ use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::HealthService;
 
 use brama_core::Machine;
+use brama_core::limits::MAX_APPLY_BYTES;
 use brama_core::selector::Selector;
 use brama_core::snapshot::Frozen;
 use brama_proto::convert::{self, within};
@@ -43,6 +46,7 @@ use brama_proto::v1::fleet_server::FleetServer;
 use brama_proto::v1::history_server::HistoryServer;
 use brama_proto::v1::monitor_server::MonitorServer;
 use brama_proto::v1::nodes_server::NodesServer;
+use brama_proto::v1::policies_server::PoliciesServer;
 use brama_proto::v1::webhooks_server::WebhooksServer;
 
 pub(super) use self::event_message_cache::EventMessageCache;
@@ -86,6 +90,7 @@ pub(crate) fn services(
         .add_service(ClusterServer::new(api.clone()))
         .add_service(BackupsServer::new(api.clone()))
         .add_service(ControlServer::new(api.clone()))
+        .add_service(PoliciesServer::new(api.clone()).max_decoding_message_size(MAX_APPLY_BYTES))
         .add_service(AccessServer::new(api.clone()))
         .add_service(fleet.clone())
         .add_service(MonitorServer::new(api.clone()))

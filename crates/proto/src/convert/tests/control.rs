@@ -242,6 +242,8 @@ fn full_profile() -> v1::Profile {
         priority: 3,
         revision: 0,
         changed_at: None,
+        owner: None,
+        origins: Vec::new(),
     }
 }
 

@@ -314,6 +314,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
             vocabulary: 3,
             actor: Some("alice".into()),
             origin: Some("deploy".into()),
+            deployment: None,
         };
         let Ok(Command::Register(register)) = register(request) else {
             panic!("a registration");
@@ -349,6 +350,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         actor: Some("alice".into()),
         origin: Some("deploy".into()),
         if_revision: Some(9),
+        release: false,
     };
     let Ok(Command::Configure(all)) = configure(request) else {
         panic!("a configuration");

@@ -120,6 +120,7 @@ fn events_are_converted_with_all_fields() {
         subtype: None,
         policy_change: None,
         results: None,
+        layer_change: None,
     };
     assert_eq!(v1::Event::from(&event), expected);
     assert_eq!(event_details(&expected).as_deref(), Some(&details()));
@@ -202,6 +203,7 @@ fn details() -> EventDetails {
         incident: None,
         shedding: None,
         policy_change: None,
+        layer_change: None,
     }
 }
 

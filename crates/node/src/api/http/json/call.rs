@@ -17,6 +17,7 @@ use tonic::codegen::Service as _;
 use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::VOCABULARY as NEWEST_VOCABULARY;
 use brama_proto::json::{MessageType, Repairs};
+use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
 
 use super::request::RequestJson;
@@ -105,7 +106,7 @@ impl Calls {
         }
         let body = match route.verb {
             Method::GET => Bytes::new(),
-            _ => read_body(body).await?,
+            _ => read_body(body, route.input).await?,
         };
         let mut json = RequestJson::from_body(route, &body)?;
         if !route.path_parameters.is_empty() {
@@ -185,21 +186,23 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text))
 }
 
-async fn read_body(mut body: Body) -> Result<Bytes, Problem> {
+async fn read_body(mut body: Body, input: &MessageType) -> Result<Bytes, Problem> {
+    let max_bytes = input.max_body_bytes();
     let (mut read, mut length) = (BytesMut::new(), 0);
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(unreadable)?;
         let Ok(data) = frame.into_data() else { continue };
         length += data.len();
-        if length <= MAX_REQUEST_BYTES {
+        if length <= max_bytes {
             read.extend_from_slice(&data);
-        } else if length > MAX_SKIPPED_BYTES {
+        } else if length > MAX_SKIPPED_BYTES.max(2 * max_bytes) {
             break;
         }
     }
-    if length > MAX_REQUEST_BYTES {
-        let text = format!("the body is too large, at most {MAX_REQUEST_BYTES} bytes are allowed");
-        return Err(errors::too_large(text).into());
+    if length > max_bytes {
+        let advice = input.advice();
+        let text = format!("the body is too large, at most {max_bytes} bytes are allowed{advice}");
+        return Err(errors::limit_reached(ErrorReason::RequestTooLarge, max_bytes as u64, text).into());
     }
     Ok(read.freeze())
 }

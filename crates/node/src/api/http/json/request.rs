@@ -29,7 +29,7 @@ impl RequestJson {
         if body.iter().all(u8::is_ascii_whitespace) {
             return Ok(Self::default());
         }
-        check_json_counts(body)?;
+        route.input.check_json_counts(body)?;
         let mut parsed = serde_json::from_slice(body);
         if parsed.is_err() && route.is_of_fleet() {
             let repaired = with_valid_unicode(body);

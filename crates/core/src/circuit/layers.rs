@@ -1,0 +1,48 @@
+//! How a circuit stores the [layers](crate::layers) of its policy.
+
+use std::sync::Arc;
+
+use super::Circuit;
+use crate::deployment::Declarer;
+use crate::layers::{Layers, Settings};
+
+impl Circuit {
+    /// `file`: the values of its entry.
+    pub(crate) fn layers(&self, file: Settings) -> Layers {
+        let merged = Settings::from(self.overrides().cloned().unwrap_or_default());
+        let mut layers = Layers {
+            hand: merged.only(self.configured().unwrap_or_default()),
+            file,
+            code: Settings::default(),
+        };
+        let stored = self
+            .controls
+            .as_ref()
+            .and_then(|controls| controls.code.as_deref());
+        layers.code = match stored {
+            Some(code) => code.clone().into(),
+            None => merged.without(layers.above_code()),
+        };
+        layers
+    }
+
+    /// Stores what [`Circuit::layers`] needs besides the merged options and the entry.
+    pub(crate) fn remember_layers(&mut self, layers: &Layers) {
+        let is_hidden = layers.merged().without(layers.above_code()) != layers.code;
+        self.change_controls(|controls| {
+            if controls.configured.is_some() || !layers.hand.is_empty() {
+                controls.configured = Some(layers.hand.fields());
+            }
+            controls.code = is_hidden.then(|| Arc::new(layers.code.policy.clone()));
+        });
+    }
+
+    /// The process that has declared the policy. `None`: it follows no deployment.
+    pub(crate) fn declarer(&self) -> Option<&Declarer> {
+        self.controls.as_ref()?.declarer.as_deref()
+    }
+
+    pub(crate) fn set_declarer(&mut self, declarer: Option<Declarer>) {
+        self.change_controls(|controls| controls.declarer = declarer.map(Arc::new));
+    }
+}

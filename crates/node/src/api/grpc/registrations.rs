@@ -1,0 +1,174 @@
+//! The registrations of `Fleet.Sync`.
+
+use futures::future::join_all;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
+
+use brama_core::deployment::Process;
+use brama_core::limits::MAX_REASON_BYTES;
+use brama_core::name::cut;
+use brama_core::policy::Policy;
+use brama_core::{ClusterTime, Command, Machine, Refusal};
+use brama_proto::{VOCABULARY, convert, v1};
+
+use super::fleet::Circuits;
+use super::read_frozen;
+use crate::api::Api;
+use crate::errors;
+use crate::fleet::Wanted;
+
+/// The `register` of a circuit in a request.
+struct Registration {
+    command: Result<Command, Refusal>,
+    /// `None`: the program declares no policy, or an invalid one.
+    declared: Option<Policy>,
+    /// Set if the policy follows the deployment.
+    process: Option<Process>,
+}
+
+impl Registration {
+    /// `sent_at`: when the request arrived.
+    fn new(
+        wanted: &Wanted,
+        register: v1::CircuitRegistration,
+        client: &v1::ClientInfo,
+        sent_at: ClusterTime,
+    ) -> Self {
+        let has_policy = register.policy.is_some();
+        let deployment = v1::Deployment {
+            service: client.service.clone(),
+            process_age_ms: register.process_age_ms,
+        };
+        let command = convert::register(v1::RegisterRequest {
+            name: Some((&wanted.name).into()),
+            policy: register.policy,
+            metadata: register.metadata,
+            if_exists: v1::IfExists::Keep.into(),
+            vocabulary: VOCABULARY,
+            actor: Some(client.service.clone()),
+            origin: Some(client.host.clone()),
+            deployment: None,
+        });
+        Self {
+            declared: match &command {
+                Ok(Command::Register(register)) if has_policy => Some(register.policy.clone()),
+                _ => None,
+            },
+            process: (register.follow && has_policy)
+                .then(|| convert::process(&deployment, &client.instance, sent_at)),
+            command,
+        }
+    }
+}
+
+impl Api {
+    /// Whether the feature level of the cluster lets policies follow deployments.
+    pub(super) fn has_layers(&self) -> bool {
+        self.replica.read(|machine| machine.feature_level().has_layers())
+    }
+
+    /// Registers missing circuits, and declares the policies that follow a deployment. Returns the
+    /// notes about policies that do not apply.
+    ///
+    /// A missing circuit that the cluster refuses moves to `refused`. An existing one keeps its
+    /// view, and gets a warning. Other errors fail the request, so that the client repeats it.
+    pub(super) async fn register_wanted(
+        &self,
+        circuits: &mut Circuits,
+        client: Option<&v1::ClientInfo>,
+        arrived: Instant,
+        deadline: Instant,
+    ) -> Result<Vec<v1::PolicyNote>, Status> {
+        let is_missing = |wanted: &Wanted| {
+            self.replica.read(|machine| {
+                machine.available(&wanted.name, machine.time()).is_none()
+                    && !wanted.was_unregistered(machine.unregistered_at(&wanted.name))
+            })
+        };
+        let may_write = |(wanted, register): &(Wanted, Option<v1::CircuitRegistration>)| {
+            register
+                .as_ref()
+                .is_some_and(|register| register.follow || is_missing(wanted))
+        };
+        if circuits.wanted.iter().any(may_write) {
+            // This node may not know yet that somebody has unregistered a circuit, or declared it.
+            self.replica.linearize(deadline).await.map_err(errors::read)?;
+        }
+        let (now, has_layers) = (self.replica.now(), self.has_layers());
+        let waited = u64::try_from(arrived.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let sent_at = ClusterTime::from_micros(now.as_micros().saturating_sub(waited));
+        let client = client.cloned().unwrap_or_default();
+        let (mut writes, mut compared) = (Vec::new(), Vec::new());
+        for (wanted, register) in std::mem::take(&mut circuits.wanted) {
+            let Some(register) = register else {
+                circuits.wanted.push((wanted, None));
+                continue;
+            };
+            let Registration {
+                command,
+                declared,
+                process,
+            } = Registration::new(&wanted, register, &client, sent_at);
+            let follows = process.clone().filter(|_| has_layers);
+            let is_due = is_missing(&wanted)
+                || (self.has_circuit(&wanted.name)
+                    && follows.as_ref().is_some_and(|process| {
+                        // An invalid policy is refused before the log.
+                        declared.as_ref().is_none_or(|policy| {
+                            self.replica
+                                .read(|machine| machine.needs_declaration(&wanted.name, policy, process, now))
+                        })
+                    }));
+            compared.extend(declared.map(|declared| (wanted.name.clone(), declared, process)));
+            if is_due {
+                let command = command.map(|command| convert::declaration(command, follows));
+                writes.push(async move { (wanted, self.apply(command, deadline).await) });
+            } else {
+                circuits.wanted.push((wanted, None));
+            }
+        }
+        for (wanted, result) in join_all(writes).await {
+            match result {
+                Ok(_) => circuits.wanted.push((wanted, None)),
+                Err(status) if !is_refusal(&status) => return Err(status),
+                Err(status) if self.has_circuit(&wanted.name) => {
+                    if circuits.ignored.is_empty() {
+                        let problem = cut(status.message(), MAX_REASON_BYTES);
+                        let name = convert::escaped(&wanted.name);
+                        circuits
+                            .ignored
+                            .push(format!("the policy of {name}, because {problem}"));
+                    }
+                    circuits.wanted.push((wanted, None));
+                }
+                Err(status) => circuits
+                    .refused
+                    .push(self.refused_view(Some((&wanted.name).into()), &status)),
+            }
+        }
+        if compared.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_small = compared.len() <= MAX_INLINE_NOTES;
+        let notes = move |machine: &Machine| {
+            let notes = compared.iter().filter_map(|(name, declared, process)| {
+                convert::policy_note(machine, name, declared, process.as_ref())
+            });
+            notes.collect()
+        };
+        match is_small {
+            true => Ok(self.replica.read(notes)),
+            false => read_frozen(self.replica.read(Machine::freeze), notes).await,
+        }
+    }
+}
+
+/// More policies are compared on a thread for blocking work.
+const MAX_INLINE_NOTES: usize = 16;
+
+/// Whether a registration would fail again.
+fn is_refusal(status: &Status) -> bool {
+    matches!(status.code(), Code::InvalidArgument | Code::ResourceExhausted)
+        && status.get_details_retry_info().is_none()
+}

@@ -1,0 +1,159 @@
+//! Converts registrations that follow a deployment, and says why a policy does not apply.
+
+use brama_core::command::Command;
+use brama_core::deployment::{Declare, Process, Standing};
+use brama_core::layers::{Field, LayerKind, Settings, Target};
+use brama_core::limits::MAX_CALLER_BYTES;
+use brama_core::name::cut;
+use brama_core::policy::Policy;
+use brama_core::{CircuitName, ClusterTime, Machine, Name};
+
+use super::{clear_command, escaped, field_text, origin};
+use crate::v1;
+
+/// The process that has sent a request at `now`. `instance`: that of `ClientInfo`, or empty.
+pub fn process(deployment: &v1::Deployment, instance: &str, now: ClusterTime) -> Process {
+    let age = deployment.process_age_ms.saturating_mul(1000);
+    Process {
+        service: Name::new(cut(&deployment.service, MAX_CALLER_BYTES)),
+        instance: Name::new(cut(instance, MAX_CALLER_BYTES)),
+        started_at: ClusterTime::from_micros(now.as_micros().saturating_sub(age)),
+    }
+}
+
+/// Lets the policy of a `Register` command follow the deployment of a process. Without one, the
+/// command stays as it is.
+pub fn declaration(command: Command, process: Option<Process>) -> Command {
+    match (command, process) {
+        (Command::Register(register), Some(process)) => Command::Declare(Box::new(Declare {
+            register: *register,
+            process,
+        })),
+        (command, _) => command,
+    }
+}
+
+/// Says why a circuit does not have the policy of a registration. `None`: it has it, or is not
+/// registered. `process`: set if the registration follows the deployment.
+pub fn policy_note(
+    machine: &Machine,
+    name: &CircuitName,
+    declared: &Policy,
+    process: Option<&Process>,
+) -> Option<v1::PolicyNote> {
+    if declared.is_empty() && process.is_none() {
+        return None;
+    }
+    let effective = Settings::from(machine.circuit_config(name)?.1.to_policy());
+    let refusal = why_kept(machine, name, process);
+    let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
+    let declared = Settings::from(declared.clone());
+    let differs = |field: &Field| {
+        kept.contains(field)
+            || declared
+                .value(*field)
+                .is_some_and(|value| Some(value) != effective.value(*field))
+    };
+    let differing: Vec<_> = Field::all().filter(differs).collect();
+    if differing.is_empty() {
+        return None;
+    }
+    let layers = machine.all_layers(name);
+    let (mut options, mut values, mut by_hand, mut by_file) = (Vec::new(), Vec::new(), Vec::new(), false);
+    for field in differing {
+        let (option, applies) = (
+            field.name(),
+            origin(&layers, &effective, field).and_then(|origin| origin.applies),
+        );
+        let Some(applies) = applies else { continue };
+        let is_by = |kind: LayerKind| applies.level == "circuit" && applies.layer == kind.name();
+        let (is_by_hand, is_by_file) = (is_by(LayerKind::Hand), is_by(LayerKind::File));
+        if !is_by_hand && !is_by_file && !kept.contains(&field) {
+            continue;
+        }
+        by_hand.extend(is_by_hand.then_some(option));
+        by_file |= is_by_file;
+        let source = match applies.layer == LayerKind::Code.name() {
+            true => "registered".to_owned(),
+            false if applies.layer == "built_in" => applies.source,
+            false => format!("set {}", applies.source),
+        };
+        let wanted = field_text(&declared, field).unwrap_or_else(|| "none".to_owned());
+        values.push(format!(
+            "{option} is {} ({source}), and this program declares {wanted}",
+            applies.value
+        ));
+        options.push(option.to_owned());
+    }
+    if options.is_empty() {
+        return None;
+    }
+    let (kind, why) = refusal.filter(|_| !kept.is_empty()).unzip();
+    let mut sentences = vec![format!(
+        "the circuit {} has another policy: {}",
+        escaped(name),
+        values.join("; ")
+    )];
+    if !by_hand.is_empty() {
+        let command = clear_command(&Target::Circuit(name.clone()), &by_hand.join(","));
+        sentences.push(format!("What is set by hand comes first, until {command}"));
+    }
+    sentences.extend(
+        by_file.then(|| "A file comes before the code, so change or remove the value there".to_owned()),
+    );
+    sentences.extend(why);
+    Some(v1::PolicyNote {
+        name: Some(name.into()),
+        kind: kind.unwrap_or("hidden").to_owned(),
+        options,
+        text: sentences.join(". "),
+    })
+}
+
+/// The kind of a note and its advice, if the registration does not replace the registered policy.
+fn why_kept(
+    machine: &Machine,
+    name: &CircuitName,
+    process: Option<&Process>,
+) -> Option<(&'static str, String)> {
+    let Some(process) = process else {
+        let advice = match machine
+            .followed_service(name)
+            .filter(|service| !service.is_empty())
+        {
+            Some(service) => {
+                format!("The policy follows the deployments of {service:?}. Declare the same one, or none")
+            }
+            None => {
+                "An existing circuit keeps its policy. Change it with `brama configure`, or let the policy \
+                     follow the deployment"
+                    .to_owned()
+            }
+        };
+        return Some(("kept", advice));
+    };
+    if !machine.feature_level().has_layers() {
+        let advice = "A policy follows deployments from feature level 8 on: run `brama cluster upgrade` when all \
+                      nodes run Brama 0.8.0 or later, then restart this program";
+        return Some(("feature_level", advice.to_owned()));
+    }
+    match machine.standing(name, process) {
+        Standing::Newest | Standing::Repeated => None,
+        Standing::Older => Some((
+            "newer_process",
+            "A newer process has declared its policy".to_owned(),
+        )),
+        Standing::OtherService(service) => {
+            let own = match process.service.as_str() {
+                "" => "a service without a name".to_owned(),
+                own => format!("{own:?}"),
+            };
+            let advice = format!(
+                "The policy follows the deployments of {service:?}, not of {own}. Declare the same one or none, or \
+                 use another scope. If {service:?} is gone, run `brama configure NAME --release` and restart this \
+                 program"
+            );
+            Some(("other_service", advice))
+        }
+    }
+}
