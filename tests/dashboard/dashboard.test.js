@@ -132,7 +132,7 @@ test("every action has a reason and changes the circuit", async () => {
     "Rules for error classes": "404=ignored, timeout=2",
     "Your name": "Alice",
   });
-  await page.getByRole("row", { name: "How long the circuit stays open 12s this circuit" }).waitFor();
+  await page.getByRole("row", { name: "How long the circuit stays open 12s this circuit, by hand" }).waitFor();
   await page.getByRole("row", { name: "Rules for error classes 404=ignored, timeout=2 this circuit" }).waitFor();
   await page.getByText("Policy changed by Alice").waitFor();
   const { policy } = await status();

@@ -7,7 +7,7 @@ import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
 import { duration, parseDuration, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
-import { changeText, changesIn } from "../../crates/node/assets/dashboard/policy.js";
+import { changeText, changesIn, eventChangeText, originText } from "../../crates/node/assets/dashboard/policy.js";
 import { failures, stretches } from "../../crates/node/assets/dashboard/state.js";
 import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
 import { failingSince, stillFails, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
@@ -300,4 +300,28 @@ test("the calls of an incident that has just ended do not make a circuit failing
     stillFails(circuit("a", { registered_at: at(0), changed_at: at(100), last_failure_at: at(failedAt) }), traffic(0.3), 1_000 * now)
   );
   assert.deepEqual([fails(95, 110), fails(105, 110), fails(95, 200)], [false, true, true]);
+});
+
+test("a value says who has set it, and what it hides", () => {
+  const applies = { value: "20", layer: "hand", level: "circuit" };
+  const hides = [
+    { value: "3", layer: "code", level: "circuit", owner: "checkout" },
+    { value: "10", layer: "file", level: "profile", profile: "http", owner: "shop" },
+  ];
+  assert.equal(
+    originText([{ option: "max_attempts", applies, hides }], "max_attempts"),
+    "this circuit, by hand; hides 3 (this circuit, code of checkout), 10 (profile http, file of shop)",
+  );
+  const change = { before: { max_attempts: 3 }, after: { max_attempts: 7 } };
+  const event = { layer_change: { layer: "code", owner: "checkout", removed: false, change } };
+  assert.equal(eventChangeText(event), "code of checkout: max_attempts from 3 to 7");
+});
+
+test("a form sets by hand only what the user has changed", () => {
+  const own = ["max_attempts", "expiry"];
+  const form = new FormData();
+  form.set("max_attempts", "3");
+  form.set("expiry", "20s");
+  const shown = { max_attempts: 3, expiry: { ms: 10_000 }, own };
+  assert.deepEqual(changesIn(form, own, shown), { policy: { expiry: { ms: 20_000 } }, clear: [] });
 });

@@ -6,7 +6,7 @@ import { FLEET_INTERVAL_MS, hostName } from "./fleet.js";
 import { ago, clock, counted, number, visible } from "./format.js";
 import { History } from "./history.js";
 import { keyOf } from "./model.js";
-import { NEVER_OPENS, changeText, effectiveValues } from "./policy.js";
+import { NEVER_OPENS, effectiveValues, eventChangeText, originText } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { ActionButton } from "./rights.js";
 import { classFigures, failures, happened, meaning, sheddingOf, windowFigures } from "./state.js";
@@ -146,7 +146,12 @@ const SOURCES = { cluster: "all circuits", defaults: "configuration file" };
 /** @param {{ circuit: Circuit }} props */
 function Policy({ circuit }) {
   const { policy } = circuit;
+  const path = () => circuitPath(circuit.name, "policy", { consistency: "local" });
+  /** @type {{ data?: { origins?: import("./policy.js").Origin[] } }} */
+  const { data } = usePolled(path, FLEET_INTERVAL_MS, JSON.stringify(policy));
   const origin = (/** @type {string} */ option) => {
+    const layers = originText(data?.origins, option);
+    if (layers) return html`<bdi>${layers}</bdi>`;
     if (policy?.own.includes(option)) return "this circuit";
     const from = policy?.inherited?.find(({ options }) => options.includes(option));
     if (from?.profile !== undefined) return html`profile <bdi>${visible(from.profile)}</bdi>`;
@@ -226,7 +231,7 @@ function Events({ events, isLoading, clients = [], now }) {
           <li key=${event.revision}>
             <time datetime=${event.time} title=${ago(now - Date.parse(event.time))}>${clock(event.time)}</time>
             <span class=${event.type}>${happened(event)}${suspectHosts(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}</span>
-            <bdi class="reason">${event.reason ?? changeText(event.policy_change ?? {})}</bdi>
+            <bdi class="reason">${event.reason ?? eventChangeText(event)}</bdi>
           </li>
         `)}
       </ol>

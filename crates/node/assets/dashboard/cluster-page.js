@@ -3,7 +3,7 @@
 import { request } from "./api.js";
 import { Audit } from "./audit.js";
 import { bytes, counted, duration, number, visible } from "./format.js";
-import { effectiveValues, setValues, valuesOf } from "./policy.js";
+import { effectiveValues, originText, setValues, valuesOf } from "./policy.js";
 import { ActionButton } from "./rights.js";
 import { html, useEffect, useState } from "./ui.js";
 
@@ -20,7 +20,7 @@ const NORMAL_LAG = 1_000;
 const DISKS = { ok: "ok", low: "almost full", slow: "does not respond", full: "full", unspecified: "unknown" };
 
 /**
- * @typedef {{ policy: EffectivePolicy, own?: object, limits?: Record<string, number>,
+ * @typedef {{ policy: EffectivePolicy, own?: object, origins?: import("./policy.js").Origin[], limits?: Record<string, number>,
  *   global?: { inactive_threshold_ms?: number, configured_inactive_threshold_ms?: number } }} Config
  *
  * @param {{ live: import("./live.js").Live, isPaused: boolean, version: number }} props
@@ -129,8 +129,8 @@ function Defaults({ config }) {
         ${limits && ` The cluster holds up to ${number(limits.max_circuits)} circuits.`}
       </p>
       <table>
-        <thead><tr><th scope="col">Option</th><th scope="col">Value</th></tr></thead>
-        <tbody>${effectiveValues(policy, own).map(({ option, text }) => html`<tr><th scope="row">${option.label}</th><td>${text}</td></tr>`)}</tbody>
+        <thead><tr><th scope="col">Option</th><th scope="col">Value</th><th scope="col">From</th></tr></thead>
+        <tbody>${effectiveValues(policy, own).map(({ option, text }) => html`<tr><th scope="row">${option.label}</th><td>${text}</td><td><bdi>${originText(config.origins, option.name)}</bdi></td></tr>`)}</tbody>
       </table>
       <p><${ActionButton} action=${{ kind: "defaults", policy, own }}>Change policy...<//></p>
     </section>
@@ -146,11 +146,11 @@ function Profiles({ profiles }) {
       <table>
         <thead><tr>${["Profile", "Circuits", "Options"].map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
         <tbody>
-          ${profiles.map(({ name, base, bindings, policy }) => html`
+          ${profiles.map(({ name, base, bindings, policy, origins }) => html`
             <tr>
               <th scope="row"><bdi>${visible(name)}</bdi>${base !== undefined && html`<br /><small>based on <bdi>${visible(base)}</bdi></small>`}</th>
               <td>${bindings.map((binding) => html`<div>${selected(binding)}</div>`)}</td>
-              <td>${setValues(policy).map(({ option, text }) => html`<div>${option.label}: ${text}</div>`)}</td>
+              <td>${setValues(policy).map(({ option, text }) => html`<div>${option.label}: ${text} <small><bdi>${originText(origins, option.name)}</bdi></small></div>`)}</td>
             </tr>
           `)}
         </tbody>

@@ -4,7 +4,7 @@ import { circuitPage, circuitPath, request } from "./api.js";
 import { Bulk } from "./bulk-dialog.js";
 import { durationIn, expiryIn } from "./commands.js";
 import { Actor, Dialog, Duration, Expiry, Field, Name, Reason, Select, nameText, why } from "./dialog.js";
-import { duration, parseDuration } from "./format.js";
+import { duration, parseDuration, visible } from "./format.js";
 import { TryPolicy } from "./history.js";
 import { EXPIRY, changesIn, valuesOf } from "./policy.js";
 import { MODES, STATES } from "./state.js";
@@ -210,12 +210,14 @@ function Register({ close }) {
  */
 function Policy({ title, policy, own, path, close }) {
   const submit = async (/** @type {FormData} */ form) => {
-    const { changed } = await request("PATCH", path(), { ...changesIn(form, own), ...why(form) });
-    return { text: changed ? "The policy is changed." : "The policy has these values already." };
+    const { changed, hidden = [] } = await request("PATCH", path(), { ...changesIn(form, own, policy), ...why(form) });
+    const notes = hidden.map((/** @type {{ text: string }} */ { text }) => `${visible(text)}.`);
+    const result = changed ? "The policy is changed." : "The policy has these values already.";
+    return { text: (changed || notes.length === 0 ? [result, ...notes] : notes).join(" ") };
   };
   return html`
     <${Dialog} title=${title} button="Change the policy" submit=${submit} close=${close}>
-      <p>Empty fields are inherited: the grey values apply. A new expiry also applies to open circuits.</p>
+      <p>Empty a field to show the value that it hides. Grey values are inherited. A new expiry also applies to open circuits.</p>
       ${valuesOf(policy, own).map(([subject, values], i) => html`
         <details open=${i === 0 || values.some(({ isOwn }) => isOwn)}>
           <summary>${subject}</summary>

@@ -18,6 +18,9 @@ import { duration, parseDuration, visible } from "./format.js";
  * @property {Form} form
  *
  * @typedef {{ option: Option, text: string, isOwn: boolean }} Value
+ *
+ * @typedef {{ value: string, layer: string, level: string, profile?: string, owner?: string }} LayerValue
+ * @typedef {{ option: string, applies: LayerValue, hides: LayerValue[] }} Origin
  */
 
 /** This text removes the value of an option, so that it is inherited. */
@@ -225,6 +228,38 @@ export function changeText({ before = {}, after = {} }) {
 }
 
 /**
+ * Who has set the value of an option, and the values that it hides.
+ * @param {Origin[] | undefined} origins
+ * @param {string} option
+ * @returns {string | undefined} Absent if the node has not said it.
+ */
+export function originText(origins, option) {
+  const origin = origins?.find((each) => each.option === option);
+  if (!origin) return undefined;
+  const hidden = origin.hides.map((each) => `${visible(each.value)} (${layerText(each)})`);
+  return layerText(origin.applies) + (hidden.length > 0 ? `; hides ${hidden.join(", ")}` : "");
+}
+
+/** @param {LayerValue} value */
+function layerText({ layer, level, profile, owner }) {
+  if (layer === "built_in") return "built-in";
+  if (layer === "configuration") return "configuration file";
+  const target = profile === undefined ? (level === "circuit" ? "this circuit" : "all circuits") : `profile ${visible(profile)}`;
+  return `${target}, ${layer === "hand" ? "by hand" : layer}${owner ? ` of ${visible(owner)}` : ""}`;
+}
+
+/**
+ * What an event has changed in a policy. A file or a deployment can change a hidden value.
+ * @param {{ policy_change?: object, layer_change?: { layer: string, owner: string, removed: boolean, change: object } }} event
+ */
+export function eventChangeText({ policy_change: applied = {}, layer_change: own }) {
+  if (!own) return changeText(applied);
+  const who = `${own.layer}${own.owner ? ` of ${visible(own.owner)}` : ""}`;
+  const removal = own.layer === "file" ? "entry removed" : "released";
+  return [who, own.removed ? removal : changeText(own.change)].filter(Boolean).join(": ");
+}
+
+/**
  * The options that are set or have an effect.
  * @param {EffectivePolicy} policy
  * @param {string[]} own The names of the options that are not inherited.
@@ -261,14 +296,18 @@ export function effectiveValues(policy, own) {
  * The changes in a form: the options to set, and the names of those to inherit again.
  * @param {FormData} form Has a text for each option; empty: inherited.
  * @param {string[]} own The names of the options that are set now.
+ * @param {EffectivePolicy} [shown] What the form began with. A field that the user has left alone is no change: set
+ *   by hand, it would hide later values of the code or of a file.
  * @returns {{ policy: Policy, clear: string[] }}
  */
-export function changesIn(form, own) {
+export function changesIn(form, own, shown) {
+  const initial = shown ? valuesOf(shown, own).flatMap(([, values]) => values.filter(({ isOwn }) => isOwn)) : [];
   /** @type {Policy} */
   const policy = {};
   const clear = [];
   for (const [name, field, label, { parse, example }] of SUBJECTS.flatMap(([, options]) => options)) {
     const text = String(form.get(name) ?? "").trim();
+    if (initial.some((each) => each.option.name === name && each.text === text)) continue;
     const value = parse(text);
     if (text === "" || text === INHERIT) {
       if (text === INHERIT || own.includes(name)) clear.push(name);

@@ -199,7 +199,7 @@ export function happened(event) {
     case "connection_removed":
       return "Removed, because it was not used";
     case "configured":
-      return "Policy changed";
+      return event.subtype === "entry_changed" ? "Policy changed before the registration" : "Policy changed";
     case "failure":
       return [counted(count, "failed call"), classFigures(classes)].filter(Boolean).join(", ");
     case "circuit_opened": {

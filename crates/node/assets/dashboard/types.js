@@ -79,6 +79,7 @@
  * @property {number} failure_count
  * @property {string} cause
  * @property {{ before?: Policy, after?: Policy }} [policy_change] Only the changed options.
+ * @property {{ layer: string, owner: string, removed: boolean, change: object }} [layer_change]
  * @property {string} [reason]
  * @property {number} generation
  * @property {number} count
@@ -116,7 +117,8 @@
  * @typedef {{ from: string, to: string, openings: TriedOpening[], recorded_openings: number,
  *   calls: number, gaps: HistoryGap[], cut_at?: string }} Trial
  *
- * @typedef {{ name: string, base?: string, policy: Policy, bindings: Selector[], priority: number }} Profile
+ * @typedef {{ name: string, base?: string, policy: Policy, bindings: Selector[], priority: number,
+ *   origins?: import("./policy.js").Origin[] }} Profile
  *
  * @typedef {{ scope?: string, identifier?: string, metadata?: Record<string, string>, states?: State[],
  *   modes?: Mode[] }} Selector
