@@ -79,6 +79,13 @@ def before_call(
         # Past calls cannot show what an adaptive policy does, not even an inherited one.
         if case.path.endswith("/try-policy"):
             body["policy"] = (body.get("policy") or {}) | {"adaptive": False}
+        # Only a circuit follows deployments, and then its registration keeps the rest.
+        if case.path == "/v1/policy":
+            body.pop("release", None)
+        if body.get("deployment") is not None:
+            body["if_exists"] = "keep"
+        if case.path.startswith("/v1/policies/"):
+            follow_rules_of_entries(body)
         # There must be a profile with this name.
         body.pop("base", None)
         for message in messages(body):
@@ -104,6 +111,24 @@ def before_call(
                     message.pop(name, None)
             if isinstance(summary := message.get("summary"), dict):
                 message["summary"] = {"ignored": summary.get("ignored", 0)}
+
+
+def follow_rules_of_entries(body: dict[str, Any]) -> None:
+    """Each name is there once, bases exist, and earlier requests have had other owners."""
+    body["adopt"] = True
+    for kind in ("circuits", "profiles"):
+        by_name = {}
+        for entry in body.get(kind) or []:
+            entry.pop("base", None)
+            name = entry["name"]
+            if kind == "circuits":
+                name = (name.get("scope"), name["identifier"])
+            else:
+                # A cluster has few profiles, and the other requests need room.
+                name = entry["name"] = "applied"
+            by_name[name] = entry
+        if by_name:
+            body[kind] = list(by_name.values())
 
 
 def messages(value: Any) -> Iterator[dict[str, Any]]:

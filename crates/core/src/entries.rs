@@ -38,7 +38,7 @@ pub struct Apply {
 
 impl Apply {
     /// The entries with their paths in the request, such as `circuits[3]`.
-    pub(crate) fn with_paths(&self) -> impl Iterator<Item = (String, &Entry)> {
+    pub fn with_paths(&self) -> impl Iterator<Item = (String, &Entry)> {
         let (mut circuits, mut profiles) = (0.., 0..);
         self.entries.iter().map(move |entry| {
             let path = match entry.target {

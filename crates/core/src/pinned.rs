@@ -6,6 +6,7 @@
 //! `PIN=1 cargo test -p brama-core pinned` writes the files again. Review the diff.
 
 mod eighth;
+mod layers;
 mod limits;
 mod seventh;
 
@@ -187,6 +188,17 @@ fn lines(level: FeatureLevel) -> String {
         let mut snapshot = Vec::new();
         machine.freeze().write_to(&mut snapshot).unwrap();
         add("snapshot", snapshot, &());
+
+        let (mut machine, batch) = (Machine::new(), layers::batch(level));
+        let bytes = encode_batch(level, &batch);
+        assert_eq!(decode_batch(&bytes).unwrap(), batch);
+        add("batch", bytes, &());
+        let answers = machine.apply(7, &batch);
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        add("answers", record(level, &answers), &());
+        let mut snapshot = Vec::new();
+        machine.freeze().write_to(&mut snapshot).unwrap();
+        add("snapshot", snapshot, &());
     }
     lines
 }
@@ -215,7 +227,13 @@ fn every_variant_is_pinned() {
     let newest = FeatureLevel::NEWEST;
     let with_seventh = || commands(newest).into_iter().chain(seventh::commands(newest));
     let with_limits = || with_seventh().chain(limits::commands(newest));
-    check::<Command>(with_limits());
+    let layers = layers::batch(newest);
+    let mut with_layers = Machine::new();
+    let layered = with_layers.apply(7, &layers);
+    let of_layers = with_layers.events_after(0, usize::MAX).unwrap();
+    check::<Command>(with_limits().chain(layers.commands.clone()));
+    check::<crate::layers::Target>(&layers.commands);
+    check::<crate::entries::Action>(&layered);
     check::<crate::webhook::Action>(with_seventh());
     check::<crate::webhook::Step>(with_seventh());
     check::<crate::webhook::Format>(with_seventh());
@@ -236,14 +254,19 @@ fn every_variant_is_pinned() {
     check::<Reply>(
         answers(newest)
             .into_iter()
-            .chain(Machine::new().apply(7, &seventh)),
+            .chain(Machine::new().apply(7, &seventh))
+            .chain(layered),
     );
     check::<Refusal>(answers(newest));
     check::<ItemReply>(answers(newest));
     check::<State>(circuits(newest));
     check::<StateName>(events(newest));
     check::<EventKind>(events(newest));
-    check::<EventSubkind>(events(newest));
+    check::<EventSubkind>(
+        events(newest)
+            .into_iter()
+            .chain(of_layers.iter().map(|event| Event::clone(event))),
+    );
     check::<Cause>(events(newest));
     check::<RuleKind>(events(newest));
     check::<Mode>(commands(newest));

@@ -121,10 +121,15 @@ async fn a_node_with_512_mib_refuses_the_worst_requests_of_each_method() {
         assert!(used < Duration::from_secs(1), "{head:?}: {used:?}");
     };
     let too_large = framed(&b"\x12\x00".repeat(1_000_000));
+    let too_large_files = framed(&b"\x12\x00".repeat(2_100_000));
     for service in POOL.services() {
         for method in service.methods() {
             let path = format!("/{}/{}", service.full_name(), method.name());
-            refuses(head("POST", &path, GRPC), too_large.clone(), "at most 1048576").await;
+            let (body, limit) = match method.input().get_field_by_name("prune") {
+                Some(_) => (too_large_files.clone(), "at most 4194304"),
+                None => (too_large.clone(), "at most 1048576"),
+            };
+            refuses(head("POST", &path, GRPC), body, limit).await;
             for (shape, content_type) in worst_shapes(&method.input())
                 .iter()
                 .zip([GRPC, "text/plain"].iter().cycle())

@@ -66,13 +66,13 @@ impl Entry {
     /// Checks the owner of entries.
     ///
     /// # Errors
-    /// [`Refusal::InvalidArgument`] that names `owner`.
-    pub fn check_owner(owner: &str) -> Result<(), Refusal> {
-        check_name("owner", owner)
+    /// [`Refusal::InvalidArgument`] that names `field`.
+    pub fn check_owner(field: &'static str, owner: &str) -> Result<(), Refusal> {
+        check_name(field, owner)
     }
 
     fn validate(&self) -> Result<(), Refusal> {
-        Self::check_owner(&self.owner)?;
+        check_name("owner", &self.owner)?;
         let Settings { policy, global, .. } = &self.settings;
         policy.validate()?;
         let allowed = match &self.target {

@@ -248,10 +248,16 @@ impl Caller {
             | Command::Reset { name, .. } => self.check_circuit(name),
             Command::Register(register) => self.check_circuit(&register.name),
             Command::Declare(declare) => self.check_circuit(&declare.register.name),
-            Command::Apply(apply) => apply.entries.iter().try_for_each(|entry| match &entry.target {
-                Target::Circuit(name) => self.check_circuit(name),
-                Target::Profile(_) => check_whole("profiles"),
-                Target::Cluster => check_whole("the policy of all circuits"),
+            Command::Apply(apply) => apply.with_paths().try_for_each(|(path, entry)| {
+                let checked = match &entry.target {
+                    Target::Circuit(name) => self.check_circuit(name),
+                    Target::Profile(_) => check_whole("profiles"),
+                    Target::Cluster => check_whole("the policy of all circuits"),
+                };
+                checked.map_err(|denied| {
+                    let text = format!("{path} is not allowed: {}", denied.message());
+                    errors::plain(Code::PermissionDenied, ErrorReason::PermissionDenied, text)
+                })
             }),
             Command::SetMode(set_mode) => self.check_circuit(&set_mode.name),
             Command::Configure(configure) => match &configure.name {

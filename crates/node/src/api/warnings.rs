@@ -2,12 +2,15 @@
 //!
 //! Each goes into the response. The node also logs it, because released clients do not.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 
 use super::Api;
@@ -18,9 +21,26 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const SESSION_OVERFLOW: &str = "the cluster's table of sessions is full, so reports of new sessions count \
     at least once, and a retry counts again; an admin can raise the limit max_sessions";
 
-/// When each kind was logged last. Cheap to clone.
-#[derive(Clone, Default)]
-pub(super) struct Warnings(Arc<[Mutex<Option<Instant>>; 2]>);
+/// The comparisons of policies that a node remembers. A forgotten one is only made again.
+const COMPARISONS: usize = 1 << 17;
+
+/// Keeps warnings from being repeated too often. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Warnings {
+    /// When each kind was logged last.
+    logged_at: Arc<[Mutex<Option<Instant>>; 2]>,
+    /// Hashes of a client, a circuit and a minute, each at the position that it determines.
+    compared: Arc<[AtomicU32]>,
+}
+
+impl Default for Warnings {
+    fn default() -> Self {
+        Self {
+            logged_at: Arc::default(),
+            compared: (0..COMPARISONS).map(|_| AtomicU32::new(0)).collect(),
+        }
+    }
+}
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -29,8 +49,18 @@ enum Kind {
 }
 
 impl Warnings {
+    /// Whether to compare the policy in a report of this client: once a minute, because clients
+    /// repeat their registrations in each report.
+    pub(super) fn compares(&self, instance: &str, name: &CircuitName, now: ClusterTime) -> bool {
+        let mut hasher = DefaultHasher::new();
+        (instance, name, now.as_micros() / 60_000_000).hash(&mut hasher);
+        let hash = hasher.finish();
+        let mark = (hash >> 32) as u32 | 1;
+        self.compared[hash as usize % COMPARISONS].swap(mark, Relaxed) != mark
+    }
+
     fn log(&self, kind: Kind, warning: String) -> String {
-        let mut logged_at = self.0[kind as usize].lock();
+        let mut logged_at = self.logged_at[kind as usize].lock();
         if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
             *logged_at = Some(Instant::now());
             drop(logged_at);

@@ -126,7 +126,7 @@ fn why_kept(
             }
             None => {
                 "An existing circuit keeps its policy. Change it with `brama configure`, or let the policy \
-                     follow the deployment"
+                     follow the deployment: the client's option `follow_deployment`"
                     .to_owned()
             }
         };

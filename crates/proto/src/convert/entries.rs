@@ -28,7 +28,10 @@ pub fn apply_policies(message: v1::ApplyPoliciesRequest) -> Result<Command, Refu
 /// See there.
 pub fn apply_command(message: v1::ApplyPoliciesRequest) -> Result<Apply, Refusal> {
     Apply::check_counts(message.circuits.len(), message.profiles.len())?;
-    Entry::check_owner(&message.owner)?;
+    Entry::check_owner("owner", &message.owner)?;
+    for owner in &message.other_owners {
+        Entry::check_owner("other_owners", owner)?;
+    }
     let entry = |(target, settings), owner: Option<String>| Entry {
         target,
         owner: Name::new(owner.as_ref().unwrap_or(&message.owner)),

@@ -435,6 +435,7 @@ pub struct PolicyNote {
     /// * "other_service": the policy follows the deployments of another service
     /// * "newer_process": a newer process of the service has declared other values
     /// * "feature_level": the cluster needs feature level 8 to follow deployments
+    /// * "refused": the policy follows the deployment, but is invalid
     /// * "hidden": the values are stored, but a file or an operator has set others
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,

@@ -55,8 +55,7 @@ impl Fleet for Api {
         // The rare parts are boxed, so that the future of a report is small.
         let mut policy_notes = Vec::new();
         if circuits.wanted.iter().any(|(_, register)| register.is_some()) {
-            let client = request.client.as_ref();
-            policy_notes = Box::pin(self.register_wanted(&mut circuits, client, arrived, deadline)).await?;
+            policy_notes = Box::pin(self.register_wanted(&mut circuits, &request, arrived, deadline)).await?;
         }
         let sessions = self.sessions_of(&request);
         let session = session_id(request.session.as_ref());

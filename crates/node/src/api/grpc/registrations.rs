@@ -6,8 +6,6 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use brama_core::deployment::Process;
-use brama_core::limits::MAX_REASON_BYTES;
-use brama_core::name::cut;
 use brama_core::policy::Policy;
 use brama_core::{ClusterTime, Command, Machine, Refusal};
 use brama_proto::{VOCABULARY, convert, v1};
@@ -17,6 +15,9 @@ use super::read_frozen;
 use crate::api::Api;
 use crate::errors;
 use crate::fleet::Wanted;
+
+/// More policies are compared on a thread for blocking work.
+const MAX_INLINE_NOTES: usize = 16;
 
 /// The `register` of a circuit in a request.
 struct Registration {
@@ -72,11 +73,11 @@ impl Api {
     /// notes about policies that do not apply.
     ///
     /// A missing circuit that the cluster refuses moves to `refused`. An existing one keeps its
-    /// view, and gets a warning. Other errors fail the request, so that the client repeats it.
+    /// view, and gets a note. Other errors fail the request, so that the client repeats it.
     pub(super) async fn register_wanted(
         &self,
         circuits: &mut Circuits,
-        client: Option<&v1::ClientInfo>,
+        request: &v1::SyncRequest,
         arrived: Instant,
         deadline: Instant,
     ) -> Result<Vec<v1::PolicyNote>, Status> {
@@ -98,9 +99,15 @@ impl Api {
         let (now, has_layers) = (self.replica.now(), self.has_layers());
         let waited = u64::try_from(arrived.elapsed().as_micros()).unwrap_or(u64::MAX);
         let sent_at = ClusterTime::from_micros(now.as_micros().saturating_sub(waited));
-        let client = client.cloned().unwrap_or_default();
+        let unnamed = v1::ClientInfo::default();
+        let client = request.client.as_ref().unwrap_or(&unnamed);
         let (mut writes, mut compared) = (Vec::new(), Vec::new());
         for (wanted, register) in std::mem::take(&mut circuits.wanted) {
+            let register = register.filter(|register| {
+                let is_repeated =
+                    !request.items.is_empty() && !self.warnings.compares(&client.instance, &wanted.name, now);
+                register.follow || !is_repeated || is_missing(&wanted)
+            });
             let Some(register) = register else {
                 circuits.wanted.push((wanted, None));
                 continue;
@@ -109,7 +116,7 @@ impl Api {
                 command,
                 declared,
                 process,
-            } = Registration::new(&wanted, register, &client, sent_at);
+            } = Registration::new(&wanted, register, client, sent_at);
             let follows = process.clone().filter(|_| has_layers);
             let is_due = is_missing(&wanted)
                 || (self.has_circuit(&wanted.name)
@@ -128,18 +135,19 @@ impl Api {
                 circuits.wanted.push((wanted, None));
             }
         }
+        let mut notes = Vec::new();
         for (wanted, result) in join_all(writes).await {
             match result {
                 Ok(_) => circuits.wanted.push((wanted, None)),
                 Err(status) if !is_refusal(&status) => return Err(status),
                 Err(status) if self.has_circuit(&wanted.name) => {
-                    if circuits.ignored.is_empty() {
-                        let problem = cut(status.message(), MAX_REASON_BYTES);
-                        let name = convert::escaped(&wanted.name);
-                        circuits
-                            .ignored
-                            .push(format!("the policy of {name}, because {problem}"));
-                    }
+                    let (name, problem) = (convert::escaped(&wanted.name), status.message());
+                    notes.push(v1::PolicyNote {
+                        name: Some((&wanted.name).into()),
+                        kind: "refused".to_owned(),
+                        options: Vec::new(),
+                        text: format!("the circuit {name} keeps its policy, because the declared one is invalid: {problem}"),
+                    });
                     circuits.wanted.push((wanted, None));
                 }
                 Err(status) => circuits
@@ -148,24 +156,21 @@ impl Api {
             }
         }
         if compared.is_empty() {
-            return Ok(Vec::new());
+            return Ok(notes);
         }
         let is_small = compared.len() <= MAX_INLINE_NOTES;
-        let notes = move |machine: &Machine| {
-            let notes = compared.iter().filter_map(|(name, declared, process)| {
+        let compare = move |machine: &Machine| {
+            notes.extend(compared.iter().filter_map(|(name, declared, process)| {
                 convert::policy_note(machine, name, declared, process.as_ref())
-            });
-            notes.collect()
+            }));
+            notes
         };
         match is_small {
-            true => Ok(self.replica.read(notes)),
-            false => read_frozen(self.replica.read(Machine::freeze), notes).await,
+            true => Ok(self.replica.read(compare)),
+            false => read_frozen(self.replica.read(Machine::freeze), compare).await,
         }
     }
 }
-
-/// More policies are compared on a thread for blocking work.
-const MAX_INLINE_NOTES: usize = 16;
 
 /// Whether a registration would fail again.
 fn is_refusal(status: &Status) -> bool {

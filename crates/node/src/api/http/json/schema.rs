@@ -7,9 +7,9 @@ use serde_json::{Map, Value, json};
 
 use brama_core::event::EventName;
 use brama_core::limits::{
-    MAX_BINDINGS, MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS,
+    MAX_APPLIED, MAX_BINDINGS, MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS,
     MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_MODE_MS,
-    MAX_NAME_BYTES, MAX_OUTCOMES, MAX_PATTERN_BYTES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA,
+    MAX_NAME_BYTES, MAX_OUTCOMES, MAX_PATTERN_BYTES, MAX_PROFILES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA,
     MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES, MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
 };
 use brama_core::mode::Mode;
@@ -199,6 +199,7 @@ fn limits() -> BTreeMap<String, Value> {
     let events: Vec<_> = EventName::names().collect();
     let at_least_one = json!({ "minimum": 1 });
     let pattern = json!({ "maxLength": MAX_PATTERN_BYTES });
+    let binding = json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } });
     let mode_ms = json!({ "minimum": 1, "maximum": MAX_MODE_MS });
     let normal_with_end =
         json!({ "required": ["duration_ms"], "properties": { "mode": { "const": "normal" } } });
@@ -284,10 +285,35 @@ fn limits() -> BTreeMap<String, Value> {
         ("Profile.name", name.clone()),
         ("Profile.base", name.clone()),
         ("Profile.bindings", json!({ "maxItems": MAX_BINDINGS })),
+        ("Profile.bindings[]", binding.clone()),
+        ("ApplyPoliciesRequest", json!({ "required": ["owner"] })),
+        ("ApplyPoliciesRequest.owner", name.clone()),
+        ("ApplyPoliciesRequest.other_owners[]", name.clone()),
         (
-            "Profile.bindings[]",
-            json!({ "properties": { "states": { "maxItems": 0 }, "modes": { "maxItems": 0 } } }),
+            "ApplyPoliciesRequest.circuits",
+            json!({ "maxItems": MAX_APPLIED }),
         ),
+        (
+            "ApplyPoliciesRequest.profiles",
+            json!({ "maxItems": MAX_PROFILES }),
+        ),
+        ("DiffPoliciesRequest", json!({ "required": ["owner"] })),
+        ("DiffPoliciesRequest.owner", name.clone()),
+        ("DiffPoliciesRequest.other_owners[]", name.clone()),
+        ("DiffPoliciesRequest.circuits", json!({ "maxItems": MAX_APPLIED })),
+        (
+            "DiffPoliciesRequest.profiles",
+            json!({ "maxItems": MAX_PROFILES }),
+        ),
+        ("CircuitEntry", json!({ "required": ["name"] })),
+        ("CircuitEntry.owner", name.clone()),
+        ("DefaultsEntry.owner", name.clone()),
+        ("ProfileEntry", json!({ "required": ["name"] })),
+        ("ProfileEntry.name", name.clone()),
+        ("ProfileEntry.owner", name.clone()),
+        ("ProfileEntry.base", name.clone()),
+        ("ProfileEntry.bindings", json!({ "maxItems": MAX_BINDINGS })),
+        ("ProfileEntry.bindings[]", binding),
         ("RemoveProfileRequest.name", name.clone()),
         ("SetLimitsRequest.max_circuits", at_least_one.clone()),
         ("SetLimitsRequest.max_sessions", at_least_one.clone()),
