@@ -12,6 +12,7 @@ use brama_core::{CircuitName, Command, Metadata, Summary};
 
 use crate::arguments::{Arguments, Result, duration, state};
 use crate::control;
+use crate::layers;
 use crate::run::Script;
 use crate::show;
 use crate::support::{TERM, outcomes};
@@ -58,6 +59,7 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
             let status = script.machine.status(&name(arguments.required("the circuit")?));
             Ok(format!("{:#?}", status.ok_or("not found")?.policy.warnings()))
         }
+        "declare" | "entry" | "apply" | "layers" => layers::run(script, command, arguments),
         "many" => many(script, arguments),
         "stopped" => stopped(script, arguments),
         "success" | "failure" | "ignored" | "report" | "summary" => {
@@ -218,7 +220,7 @@ fn query(script: &Script, command: &str, arguments: &mut Arguments<'_>) -> Resul
     }
 }
 
-fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
+pub(crate) fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
     Ok(match command {
         "bootstrap" => bootstrap(arguments)?,
         "register" => Command::Register(Box::new(Register {
@@ -246,7 +248,7 @@ fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Command> {
                 caller: arguments.caller(),
                 if_revision: arguments.number("if_revision")?,
                 clear_configured_inactive_threshold: false,
-                release: false,
+                release: arguments.number("release")?.unwrap_or(false),
             }))
         }
         "batch" => batch(arguments)?,

@@ -159,7 +159,7 @@ fn bulk(arguments: &mut Arguments<'_>) -> Result<Bulk> {
 }
 
 /// `scope=shop name="pay-*" metadata="team:pay" state=open in_mode=forced_open`.
-fn selector(arguments: &mut Arguments<'_>) -> Result<Selector> {
+pub(crate) fn selector(arguments: &mut Arguments<'_>) -> Result<Selector> {
     let metadata = arguments.metadata()?;
     let condition = |(key, value): (&str, &str)| (Name::new(key), Pattern::new(value));
     Ok(Selector {

@@ -12,6 +12,7 @@
 mod arguments;
 mod commands;
 mod control;
+mod layers;
 mod run;
 mod show;
 #[path = "../support/mod.rs"]
@@ -57,8 +58,11 @@ scripts! {
     configure
     configured_circuits_stay
     counts_rates_and_retry_after_open_for_all
+    deployments
     derived_expiry
     early_reports
+    entries
+    entries_of_profiles
     event_names
     events_are_bounded
     expiry
@@ -78,6 +82,7 @@ scripts! {
     inheritance
     last_calls
     late_reports
+    layers
     level_7_has_no_rules_for_fleets
     limits
     list

@@ -36,6 +36,8 @@ pub(crate) struct Script {
     pub(crate) remembered: Vec<Due>,
     /// The last sequence number of each deciding client.
     pub(crate) sequences: BTreeMap<u128, u64>,
+    /// The entries for the next `apply`.
+    pub(crate) entries: Vec<brama_core::entries::Entry>,
 }
 
 impl Runner for Script {
@@ -62,6 +64,7 @@ impl Script {
             random: 0,
             remembered: Vec::new(),
             sequences: BTreeMap::new(),
+            entries: Vec::new(),
         }
     }
 

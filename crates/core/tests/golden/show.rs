@@ -54,6 +54,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
         Reply::ProfileRemoved { existed: false } => "there was none".to_owned(),
         Reply::TokenRevoked { existed } => format!("revoked: {existed}"),
         Reply::WebhookRemoved { existed } => format!("removed: {existed}"),
+        Reply::Applied(changes) => crate::layers::changes(changes),
     }
 }
 
@@ -510,6 +511,7 @@ fn details(details: &EventDetails) -> Vec<String> {
             names(&change.after)
         ));
     }
+    shown.extend(details.layer_change.as_deref().map(crate::layers::layer_change));
     if details.late {
         shown.push("late".to_owned());
     }

@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod compare;
+mod layers;
 mod operation;
 mod reference_model;
 #[path = "../support/mod.rs"]
@@ -82,7 +83,8 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
 }
 
 /// Events of the cluster, and one that is counted by rule.
-const NOT_IN_MODEL: [&str; 8] = [
+const NOT_IN_MODEL: [&str; 9] = [
+    "entry_changed",
     "shedding_started",
     "shedding_changed",
     "shedding_ended",

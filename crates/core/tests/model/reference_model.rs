@@ -73,6 +73,8 @@ pub(crate) struct Circuit {
     /// on the time.
     pub(crate) status: CircuitStatus,
     pub(crate) own: Policy,
+    /// The registered policy. From level 8 on, `Configure` only hides its values.
+    code: Policy,
     opening_reason: Option<Arc<str>>,
     /// The command that opened the circuit specified no expiry.
     opened_by_policy: bool,
@@ -278,6 +280,7 @@ impl ReferenceModel {
         self.circuits.push(Circuit {
             id: self.next_id - 1,
             status,
+            code: own.clone(),
             own,
             opening_reason: None,
             opened_by_policy: false,
@@ -327,6 +330,9 @@ impl ReferenceModel {
         };
         let circuit = &mut self.circuits[at];
         circuit.active_at = self.now;
+        if if_exists == IfExists::Update {
+            circuit.code = own.clone();
+        }
         if if_exists == IfExists::Update && (circuit.own != *own || *circuit.status.metadata != *metadata) {
             let sets_options = circuit.own != *own;
             circuit.own = own.clone();

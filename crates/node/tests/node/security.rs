@@ -4,6 +4,7 @@
 
 mod audit;
 mod credentials;
+mod entries;
 mod limits;
 mod migration;
 mod registration;

@@ -235,6 +235,10 @@ impl Pair {
         reason: Option<Arc<str>>,
     ) -> Option<bool> {
         let model = &mut self.model;
+        if model.has_level_8 {
+            let cleared = |policy: &Policy| merged(policy, &Policy::default(), clear, clear_added);
+            return model.configure_by_hand(at, set, cleared, reason);
+        }
         let circuit = &model.circuits[at];
         let own = merged(&circuit.own, set, clear, clear_added);
         let profiles = model.profiles_for(&circuit.status.name, &circuit.status.metadata);

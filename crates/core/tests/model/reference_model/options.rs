@@ -1,5 +1,7 @@
 //! How the reference model compares policies: it splits them into policies with one option each.
 
+use std::sync::Arc;
+
 use brama_core::event::EventDetails;
 use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyChange, PolicyOption};
 
@@ -36,6 +38,43 @@ pub(super) fn each_option(policy: &Policy) -> Vec<Policy> {
 }
 
 impl ReferenceModel {
+    /// `Configure` at level 8. Whether the options have changed. `None`: they do not fit.
+    pub(crate) fn configure_by_hand(
+        &mut self,
+        at: usize,
+        set: &Policy,
+        cleared: impl Fn(&Policy) -> Policy,
+        reason: Option<Arc<str>>,
+    ) -> Option<bool> {
+        let circuit = &self.circuits[at];
+        let all = |options: Vec<Policy>| {
+            options
+                .iter()
+                .fold(Policy::default(), |all, one| all.overlaid(one))
+        };
+        let old_hand = all(circuit.configured.clone().unwrap_or_default());
+        let stays = |one: &Policy| !cleared(one).is_empty() || one.overlaid(&old_hand) == old_hand;
+        let code = all(each_option(&circuit.code).into_iter().filter(stays).collect());
+        let hand = cleared(&old_hand).overlaid(set);
+        let mut own = code.overlaid(&hand);
+        let sets_range = (set.initial_expiry_ms, set.max_expiry_ms) != (None, None);
+        if !sets_range && own.max_expiry_ms.is_some() && own.initial_expiry_ms > own.max_expiry_ms {
+            let by_hand = hand.initial_expiry_ms.or(hand.max_expiry_ms);
+            (own.initial_expiry_ms, own.max_expiry_ms) = (by_hand, by_hand);
+        }
+        let profiles = self.profiles_for(&circuit.status.name, &circuit.status.metadata);
+        if !self.fits(&profiles, &circuit.own, &own) {
+            return None;
+        }
+        let changed = self.configure(at, set, own, reason);
+        let circuit = &mut self.circuits[at];
+        circuit.code = code;
+        if let Some(configured) = &mut circuit.configured {
+            *configured = each_option(&hand);
+        }
+        Some(changed)
+    }
+
     /// What an event says about changed options. Tests change only one global option.
     pub(super) fn changed(&self, policies: [&Policy; 2], global: [GlobalOptions; 2]) -> EventDetails {
         let only_in = |one: &Policy, other: &Policy| {

@@ -1,0 +1,134 @@
+//! Policies that follow deployments, and the layers that hide them.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+use serde_json::{Value, json};
+
+use crate::common::http::{get, send_json};
+use crate::common::scrape::Scrape;
+use crate::common::{TestCluster, name};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// The first request of a process. Returns its notes. Without an age, it follows no deployment.
+async fn start(
+    cluster: &TestCluster,
+    node: usize,
+    service: &str,
+    age_ms: Option<u64>,
+    max_attempts: u32,
+) -> Value {
+    let register = json!({
+        "policy": {"max_attempts": max_attempts},
+        "follow": age_ms.is_some(),
+        "process_age_ms": age_ms.unwrap_or(0),
+    });
+    let request = json!({
+        "client": {"instance": rand::random::<u64>().to_string(), "service": service},
+        "circuits": [{"name": {"identifier": "pay"}, "register": register}],
+    });
+    let answer = send_json(cluster.address(node), "POST", "/v1/client/sync", &request)
+        .await
+        .json();
+    assert_eq!(answer["views"][0]["admit"], "all", "{answer}");
+    answer["policy_notes"].clone()
+}
+
+async fn max_attempts(cluster: &TestCluster) -> u32 {
+    cluster.status(0, &name("pay")).await.policy.unwrap().max_attempts
+}
+
+async fn configure(cluster: &TestCluster, path: &str, request: Value) -> Value {
+    let response = send_json(cluster.address(0), "PATCH", path, &request).await;
+    assert_eq!(response.status, 200, "{}", response.body);
+    response.json()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newest_process_of_one_service_decides_and_the_others_learn_why() {
+    const POLICY: &str = "/v1/circuits/pay/policy";
+    let cluster = TestCluster::start().await;
+    assert_eq!(start(&cluster, 0, "shop", None, 3).await, json!([]));
+    let kept = start(&cluster, 0, "shop", None, 7).await;
+    assert_eq!(
+        (&kept[0]["kind"], &kept[0]["options"]),
+        (&json!("kept"), &json!(["max_attempts"]))
+    );
+    let text = kept[0]["text"].as_str().unwrap();
+    assert!(
+        text.contains("max_attempts is 3 (registered), and this program declares 7"),
+        "{text}"
+    );
+
+    assert_eq!(start(&cluster, 1, "shop", Some(5 * HOUR_MS), 7).await, json!([]));
+    assert_eq!(
+        start(&cluster, 2, "shop", Some(6 * HOUR_MS), 3).await[0]["kind"],
+        "newer_process"
+    );
+    assert_eq!(
+        start(&cluster, 2, "mail", Some(0), 4).await[0]["kind"],
+        "other_service"
+    );
+    assert_eq!(start(&cluster, 2, "shop", Some(0), 0).await[0]["kind"], "refused");
+    assert_eq!(max_attempts(&cluster).await, 7);
+
+    configure(&cluster, POLICY, json!({"policy": {"max_attempts": 20}})).await;
+    assert_eq!(
+        start(&cluster, 0, "shop", Some(4 * HOUR_MS), 3).await[0]["kind"],
+        "hidden"
+    );
+    let hidden =
+        configure(&cluster, "/v1/policy", json!({"policy": {"max_attempts": 9}})).await["hidden"].clone();
+    assert_eq!(
+        (&hidden[0]["circuits"], &hidden[0]["by"]["value"]),
+        (&json!(1), &json!("20"))
+    );
+    let config = get(cluster.address(1), POLICY).await.json();
+    let origin = &config["origins"][0];
+    let values = [&origin["applies"], &origin["hides"][0], &origin["hides"][1]];
+    assert_eq!(
+        values.map(|value| format!(
+            "{} {}",
+            value["value"].as_str().unwrap(),
+            value["source"].as_str().unwrap()
+        )),
+        [
+            "20 by hand",
+            "3 by the code of \"shop\"",
+            "9 by hand for the cluster"
+        ]
+    );
+    configure(
+        &cluster,
+        POLICY,
+        json!({"clear": ["max_attempts"], "release": true}),
+    )
+    .await;
+    assert_eq!(max_attempts(&cluster).await, 3);
+    assert_eq!(start(&cluster, 2, "mail", Some(0), 4).await, json!([]));
+    assert_eq!(max_attempts(&cluster).await, 4);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollout_with_an_unchanged_policy_has_no_events_and_few_writes() {
+    const REPLICAS: u64 = 150;
+    let cluster = TestCluster::start().await;
+    start(&cluster, 0, "shop", Some(1000 * HOUR_MS), 3).await;
+    let (revision, began) = (cluster.revision(0).await, tokio::time::Instant::now());
+    for replica in 0..REPLICAS {
+        let age_ms = (REPLICAS - replica) * HOUR_MS;
+        assert_eq!(
+            start(&cluster, replica as usize % 3, "shop", Some(age_ms), 3).await,
+            json!([])
+        );
+    }
+    assert_eq!(cluster.revision(0).await, revision);
+    let scrape = Scrape::of(cluster.address(0)).await;
+    let writes = scrape.value(r#"brama_commands_total{command="declare",result="done"}"#);
+    assert!(writes <= 18.0 + began.elapsed().as_secs_f64() / 10.0, "{writes}");
+    // A change always counts.
+    start(&cluster, 1, "shop", Some(0), 7).await;
+    assert_eq!(max_attempts(&cluster).await, 7);
+    cluster.stop().await;
+}
