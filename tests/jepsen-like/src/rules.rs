@@ -214,8 +214,6 @@ impl Options {
 impl OptionName {
     /// The options that exist at every feature level.
     pub const FIRST: [Self; 3] = [Self::MaxAttempts, Self::Probes, Self::Successes];
-    /// The options that need feature level 3.
-    pub const ADDED: [Self; 3] = [Self::FailureRate, Self::MinReporters, Self::Classes];
 
     /// The name in the `clear` field of the request.
     pub fn name(self) -> &'static str {

@@ -225,10 +225,12 @@ impl Product {
             // The response of a faulty machine would show its policy.
             87..91 if self.fault == Fault::None => {
                 let mut set = self.policy(circuit);
+                // The checks do not model layers, so the option that is cleared is only registered.
+                set.probes = None;
                 let mut clear = Vec::new();
                 if has_rules && self.rng.random_bool(0.3) {
                     set = Options::default();
-                    clear = vec![OptionName::ADDED[self.rng.random_range(0..3)]];
+                    clear = vec![OptionName::Probes];
                 }
                 self.op(Action::Configure {
                     circuit: Some(circuit),
@@ -640,7 +642,11 @@ impl Product {
                 }
                 Answer::reported(&response)
             }
-            Reply::Admission(_) | Reply::Done | Reply::TokenRevoked { .. } | Reply::WebhookRemoved { .. } => {
+            Reply::Admission(_)
+            | Reply::Done
+            | Reply::TokenRevoked { .. }
+            | Reply::WebhookRemoved { .. }
+            | Reply::Applied(_) => {
                 unreachable!("no request has the reply {reply:?}")
             }
         }

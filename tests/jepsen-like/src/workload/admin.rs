@@ -148,14 +148,9 @@ impl Client {
         let circuit = if is_quiet(circuit) { circuit + 1 } else { circuit };
         let circuit = circuit.min(self.circuit_count - 1);
         let (set, clear) = if self.rng.random_bool(0.3) {
-            let has_rules = self.circuits.has_rules(circuit) && self.rng.random_bool(0.5);
-            let options = if has_rules {
-                OptionName::ADDED
-            } else {
-                OptionName::FIRST
-            };
-            let option = options[self.rng.random_range(0..options.len())];
-            (Options::default(), vec![option])
+            // No client sets this option by hand. Otherwise `clear` would show the registered
+            // value, and the checks do not model layers.
+            (Options::default(), vec![OptionName::Probes])
         } else {
             (self.some_options(circuit), Vec::new())
         };
@@ -225,7 +220,6 @@ impl Client {
                 ..Options::default()
             },
             1 => Options {
-                probes: all.probes,
                 probe_timeout_ms: all.probe_timeout_ms,
                 ..Options::default()
             },

@@ -91,14 +91,14 @@ impl Client {
             8 => BulkChange::Configure {
                 set: Box::new(Options {
                     successes: Some(self.rng.random_range(1..=3)),
-                    probes: self.rng.random_bool(0.5).then(|| self.rng.random_range(1..=3)),
                     ..Options::default()
                 }),
                 clear: Vec::new(),
             },
             _ => BulkChange::Configure {
                 set: Box::default(),
-                clear: vec![OptionName::Successes],
+                // See `configure`.
+                clear: vec![OptionName::Probes],
             },
         };
         // The history contains the result.
