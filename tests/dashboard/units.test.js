@@ -8,7 +8,7 @@ import { conditionOf, shownFigures } from "../../crates/node/assets/dashboard/co
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
 import { duration, parseDuration, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
-import { changeText, changesIn } from "../../crates/node/assets/dashboard/policy.js";
+import { changeText, changesIn, eventChangeText, originText } from "../../crates/node/assets/dashboard/policy.js";
 import { problemsOf } from "../../crates/node/assets/dashboard/problems.js";
 import { RecentEvents } from "../../crates/node/assets/dashboard/recent-events.js";
 import { failures, happened, stretches } from "../../crates/node/assets/dashboard/state.js";
@@ -384,4 +384,28 @@ test("a problem that several nodes list appears once", () => {
   const nodes = /** @type {any[]} */ ([{ node_id: 1, status: { problems } }, { node_id: 2, status: { problems } }, { node_id: 3 }, { node_id: 4, status: {} }]);
   const expected = ["Webhook pager fails", "Backups of node 1 fail", "Backups of node 2 fail", "Node 3 does not answer"];
   assert.deepEqual(problemsOf(nodes).map(({ summary }) => summary), expected);
+});
+
+test("a value says who has set it, and what it hides", () => {
+  const applies = { value: "20", layer: "hand", level: "circuit" };
+  const hides = [
+    { value: "3", layer: "code", level: "circuit", owner: "checkout" },
+    { value: "10", layer: "file", level: "profile", profile: "http", owner: "shop" },
+  ];
+  assert.equal(
+    originText([{ option: "max_attempts", applies, hides }], "max_attempts"),
+    "this circuit, by hand; hides 3 (this circuit, code of checkout), 10 (profile http, file of shop)",
+  );
+  const change = { before: { max_attempts: 3 }, after: { max_attempts: 7 } };
+  const event = { layer_change: { layer: "code", owner: "checkout", removed: false, change } };
+  assert.equal(eventChangeText(event), "code of checkout: max_attempts from 3 to 7");
+});
+
+test("a form sets by hand only what the user has changed", () => {
+  const own = ["max_attempts", "expiry"];
+  const form = new FormData();
+  form.set("max_attempts", "3");
+  form.set("expiry", "20s");
+  const shown = { max_attempts: 3, expiry: { ms: 10_000 }, own };
+  assert.deepEqual(changesIn(form, own, shown), { policy: { expiry: { ms: 20_000 } }, clear: [] });
 });

@@ -91,6 +91,8 @@ impl FeatureLevel {
     /// - Webhooks have a minimum duration and the format of PagerDuty, and send the end of each
     ///   start.
     /// - A bulk command can unregister circuits.
+    /// - Policies have [layers](crate::layers), follow [deployments](crate::deployment), and can be
+    ///   kept in [files](crate::entries).
     pub const EIGHTH: Self = Self(8);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::EIGHTH;
@@ -181,6 +183,8 @@ features! {
     webhooks_follow_incidents: EIGHTH,
     /// A full table of sessions refuses no report.
     accepts_session_overflow: EIGHTH,
+    /// A value that is set by hand hides that of a file or of the code, and does not replace it.
+    has_layers: EIGHTH,
 }
 
 impl Default for FeatureLevel {

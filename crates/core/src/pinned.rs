@@ -6,6 +6,7 @@
 //! `PIN=1 cargo test -p brama-core pinned` writes the files again. Review the diff.
 
 mod eighth;
+mod layers;
 mod limits;
 mod seventh;
 mod webhooks;
@@ -188,6 +189,17 @@ fn lines(level: FeatureLevel) -> String {
         let mut snapshot = Vec::new();
         machine.freeze().write_to(&mut snapshot).unwrap();
         add("snapshot", snapshot, &());
+
+        let (mut machine, batch) = (Machine::new(), layers::batch(level));
+        let bytes = encode_batch(level, &batch);
+        assert_eq!(decode_batch(&bytes).unwrap(), batch);
+        add("batch", bytes, &());
+        let answers = machine.apply(7, &batch);
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        add("answers", record(level, &answers), &());
+        let mut snapshot = Vec::new();
+        machine.freeze().write_to(&mut snapshot).unwrap();
+        add("snapshot", snapshot, &());
     }
     if level >= FeatureLevel::EIGHTH {
         let (batch, snapshot) = webhooks::encodings(level);
@@ -221,7 +233,13 @@ fn every_variant_is_pinned() {
     let newest = FeatureLevel::NEWEST;
     let with_seventh = || commands(newest).into_iter().chain(seventh::commands(newest));
     let with_limits = || with_seventh().chain(limits::commands(newest));
-    check::<Command>(with_limits());
+    let layers = layers::batch(newest);
+    let mut with_layers = Machine::new();
+    let layered = with_layers.apply(7, &layers);
+    let of_layers = with_layers.events_after(0, usize::MAX).unwrap();
+    check::<Command>(with_limits().chain(layers.commands.clone()));
+    check::<crate::layers::Target>(&layers.commands);
+    check::<crate::entries::Action>(&layered);
     check::<crate::webhook::Action>(with_seventh());
     check::<crate::webhook::Step>(with_seventh().chain(webhooks::commands(newest)));
     check::<crate::webhook::Format>(with_seventh().chain(webhooks::commands(newest)));
@@ -242,14 +260,19 @@ fn every_variant_is_pinned() {
     check::<Reply>(
         answers(newest)
             .into_iter()
-            .chain(Machine::new().apply(7, &seventh)),
+            .chain(Machine::new().apply(7, &seventh))
+            .chain(layered),
     );
     check::<Refusal>(answers(newest));
     check::<ItemReply>(answers(newest));
     check::<State>(circuits(newest));
     check::<StateName>(events(newest));
     check::<EventKind>(events(newest));
-    check::<EventSubkind>(events(newest));
+    check::<EventSubkind>(
+        events(newest)
+            .into_iter()
+            .chain(of_layers.iter().map(|event| Event::clone(event))),
+    );
     check::<Cause>(events(newest));
     check::<RuleKind>(events(newest));
     check::<Mode>(commands(newest));
@@ -471,6 +494,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             caller: Default::default(),
             if_revision: None,
             clear_configured_inactive_threshold: false,
+            release: false,
         })),
         Command::Configure(Box::new(Configure {
             name: None,
@@ -481,6 +505,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             caller: Default::default(),
             if_revision: None,
             clear_configured_inactive_threshold: false,
+            release: false,
         })),
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 1 }),
@@ -601,6 +626,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             caller: caller(),
             if_revision: None,
             clear_configured_inactive_threshold: false,
+            release: false,
         }))
     };
     vec![
@@ -1017,6 +1043,8 @@ fn circuits_4() -> [Circuit; 2] {
             configured: None,
             replaced_modes: Vec::new(),
             incident: None,
+            code: None,
+            declarer: None,
         })),
         ..circuit::sample(2)
     })

@@ -199,7 +199,7 @@ export function happened(event) {
     case "connection_removed":
       return "Removed, because it was not used";
     case "configured":
-      return "Policy changed";
+      return event.subtype === "entry_changed" ? "Policy changed before the registration" : "Policy changed";
     case "failure": {
       const since = event.since && clock(event.since) !== clock(event.time) ? ` since ${clock(event.since)}` : "";
       return [counted(count, "failed call") + since, classFigures(classes)].filter(Boolean).join(", ");
