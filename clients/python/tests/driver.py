@@ -70,8 +70,10 @@ class Driver:
             **in_seconds(settings),
         )
 
-    def register(self, name: Json, policy: Json) -> None:
-        circuit = self._circuit(name, brama.Policy(**in_seconds(policy)))
+    def register(self, name: Json, policy: Json, follow_deployment: bool = False) -> None:
+        circuit = self._circuit(name, brama.Policy(**in_seconds(policy)), follow_deployment=follow_deployment)
+        if follow_deployment:
+            return None  # As in most programs, the first call registers it.
         deadline = time.monotonic() + min(self._patience, 10)
         while time.monotonic() < deadline:
             try:

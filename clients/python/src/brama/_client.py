@@ -131,6 +131,7 @@ class Client:
         policy: Policy | None = None,
         *,
         scope: str | None = None,
+        follow_deployment: bool = False,
         metadata: Mapping[str, str] | None = None,
         exclude: Exceptions = (),
         ignore: Exceptions = (),
@@ -141,6 +142,9 @@ class Client:
     ) -> Circuit:
         """Declares a circuit. Its first use registers it, unless the cluster has it already.
 
+        With `follow_deployment`, the newest process of this client's `service` sets the policy of a
+        circuit that exists. Otherwise that circuit keeps its policy, and the log says what differs.
+
         Exceptions in `exclude` count as successes, and those in `ignore` for no rule. Both take
         types or a predicate. A call fails with the class `timeout` if it runs for `timeout`
         seconds, or if it is cancelled after `drop_limit` seconds. `reason` and `classify` give the
@@ -149,6 +153,8 @@ class Client:
         Raises `ConfigError` for an invalid name or option, or too much metadata.
         """
         _check_functions(reason=reason, classify=classify)
+        if not isinstance(follow_deployment, bool):
+            raise ConfigError(f"follow_deployment must be True or False, not {follow_deployment!r}")
         rules = replace(
             self._rules,
             timeout=checked_seconds("timeout", timeout),
@@ -165,11 +171,14 @@ class Client:
         if len(texts) > _MAX_METADATA_ENTRIES or max(sizes, default=0) > _MAX_METADATA_BYTES:
             raise ConfigError("metadata can have at most 32 entries of 1 KiB")
         # Handles of one circuit share this, so it does not matter which of them is used first.
-        registration = self._registrations.setdefault((scope, name), {"policy": {}, "metadata": {}})
+        registration = self._registrations.setdefault((scope, name), {"metadata": {}})
         if policy:
             registration["policy"] = to_json(policy)
             if not self._settings.endpoints:
                 self._runtime().warn_of_ignored_options(registration["policy"])
+        if follow_deployment:
+            registration.setdefault("policy", {})
+            registration["follow"] = True
         if texts:
             registration["metadata"] = texts
         return Circuit(self._runtime, full_name, registration, _matcher(exclude), _matcher(ignore), rules)

@@ -9,6 +9,14 @@ if hasattr(time, "clock_gettime"):
 else:
     real_time = partial(time.monotonic)
 
+# A fork inherits this with the code, so a late worker is as old as the release that it runs.
+_LOADED_AT = real_time()
+
+
+def process_age() -> float:
+    """The time since this package was loaded, in this process or in one from which it is forked."""
+    return real_time() - _LOADED_AT
+
 
 def program_time() -> float:
     """The clock of a standalone client. A test can move it, to let an open circuit expire."""

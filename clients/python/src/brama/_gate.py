@@ -39,8 +39,8 @@ class Patience(NamedTuple):
 class Gate:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
         self.shared, self.name, self.key = shared, name, key_of(name)
-        self.standing = Standing(shared, name, View(offline_view(declared["policy"], {}), shared.now()))
         self.registration = Registration(shared, name, declared)
+        self.standing = Standing(shared, name, View(offline_view(self.registration.policy, {}), shared.now()))
         self.recorder = Recorder(shared, self.key, self.standing)
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
@@ -201,7 +201,7 @@ class Gate:
         self.recorder.settle(now)
         view = View(message, now)
         if view.missing:
-            own = offline_view(self.registration.declared["policy"], message.get("offline", {}))
+            own = offline_view(self.registration.policy, message.get("offline", {}))
             view = View(message | own, now)
         if "report" in message and (streamed or not standing.streamed):
             standing.report, standing.streamed = Reporting(message["report"]), streamed

@@ -1,5 +1,6 @@
 """The requests of a client to its cluster, and what their answers mean for the circuits."""
 
+import logging
 import os
 import socket
 import ssl
@@ -7,7 +8,7 @@ from contextlib import closing
 from math import inf
 from weakref import WeakSet
 
-from ._clock import real_time
+from ._clock import process_age, real_time
 from ._errors import ClusterError, log
 from ._gate import Gate
 from ._json import Json, Key, key_of
@@ -20,6 +21,10 @@ from ._view import seconds
 _ATTEMPT_SECONDS = 2
 # From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies.
 _CROWDED_SPREAD = 0.1
+_OLD_NODE = (
+    "follow_deployment has no effect on %s, because the node is older than Brama 0.8.0: "
+    "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8"
+)
 
 
 class Link:
@@ -84,6 +89,9 @@ class Link:
         timeout, first = min(timeout, self.attempt_seconds), not connection.failures
         if first and self.node:
             connection.use(self.node)
+        following = [entry for entry in request.get("circuits", ()) if "follow" in entry.get("register", ())]
+        for entry in following:
+            entry["register"]["process_age_ms"] = int(process_age() * 1000)
         response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
         for asked, answered in (("items", "results"), ("acquire", "permits")):
             if len(response.get(answered, ())) < len(request.get(asked, ())):
@@ -91,6 +99,7 @@ class Link:
         if warning := response.get("warning"):
             self.shared.warn("the cluster warns: %s", warning)
         if response.get("has_quorum"):
+            self._on_registered([self.gates[key_of(entry["name"])] for entry in following], response)
             self.apply(response, streamed=False)
             if not self.streaming:
                 self.node = connection.node
@@ -98,6 +107,22 @@ class Link:
             raise ClusterError(f"{connection.node}: the node has no quorum", "NO_LEADER")
         connection.failures = 0
         return response
+
+    def _on_registered(self, following: list[Gate], response: Json) -> None:
+        """Logs once what the cluster says about the policies of a request."""
+        notes = [
+            (gate, note["kind"], note["text"])
+            for note in response.get("policy_notes", ())
+            if (gate := self.gates.get(key_of(note["name"])))
+        ]
+        if "policy_notes" not in response:
+            notes = [(gate, "feature_level", _OLD_NODE % gate) for gate in following]
+        with self.shared.lock:
+            for gate in following:
+                gate.registration.on_followed()
+            news = [(kind, text) for gate, kind, text in notes if gate.registration.take_note(kind)]
+        for kind, text in news:
+            log.log(logging.INFO if kind == "newer_process" else logging.WARNING, "%s", text)
 
     def request(self, path: str, body: Json | None, deadline: float, repeatable: bool = True) -> Json:
         """Sends a request of the general API in the caller's thread."""
@@ -115,7 +140,7 @@ class Link:
 
     def fetch_view(self, gate: Gate, deadline: float, register: bool = False) -> None:
         """Reads a view in the caller's thread. Raises `ClusterError`, also for a refused policy."""
-        wanted = {"name": gate.name, "register": gate.registration.declared} if register else gate.wanted()
+        wanted = {"name": gate.name, "register": gate.registration.message()} if register else gate.wanted()
         with closing(self.connect()) as connection:
             while True:
                 try:

@@ -46,7 +46,7 @@ class Runtime:
         self._ignored_options: set[str] = set()
 
     def gate(self, name: Json, declared: Json) -> Gate:
-        self.warn_of_ignored_options(declared["policy"])
+        self.warn_of_ignored_options(declared.get("policy", {}))
         with self.shared.lock:
             if not (gate := self.gates.get(key_of(name))):
                 gate = self.gates[key_of(name)] = Gate(self.shared, name, declared)
