@@ -82,6 +82,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     this.circuit = client.circuit(name, {
       ...forCircuit,
       policy: policyOf({ ...options }),
+      followDeployment: rest.followDeployment,
     } as CircuitOptions);
     const { judge } = this.circuit;
     this.#plan = {

@@ -17,8 +17,10 @@ import * as wire from "./wire.js";
 export interface CircuitOptions<Args extends unknown[] = []> extends FailureOptions {
   /** Circuits of the same name in different scopes are different circuits. */
   scope?: string | undefined;
-  /** Applies if the cluster does not have the circuit yet. An existing one keeps its policy. */
+  /** A circuit that the cluster has keeps its own, except with `followDeployment`. */
   policy?: Policy | undefined;
+  /** The newest process of the client's `service` sets the policy, also if the circuit exists. */
+  followDeployment?: boolean | undefined;
   metadata?: Readonly<Record<string, string>> | undefined;
   /** A call fails with a `TimeoutError` after so many milliseconds. Default, `false`, 0: never. */
   timeout?: number | false | undefined;
@@ -124,7 +126,7 @@ export class Circuit {
     const { gate } = this;
     const { runtime } = this.client;
     if (gate.view.missing) gate.registration.forgetRemoval();
-    const wanted = { name: gate.name, register: this.declaration.registration };
+    const wanted = { name: gate.name, register: gate.registration.message() };
     if (!runtime.context.alone)
       await fetchView(runtime, gate, wanted, now() + runtime.context.settings.timeout);
   }

@@ -34,6 +34,7 @@ export interface SubscribeOptions {
 export const CIRCUIT_OPTIONS = [
   "scope",
   "policy",
+  "followDeployment",
   "metadata",
   "timeout",
   "errorFilter",
@@ -72,14 +73,21 @@ export class Client {
     if (options.scope !== undefined) fullName.scope = checkName("scope", options.scope);
     const policy = options.policy && encodePolicy(options.policy);
     const metadata = options.metadata && checkMetadata(options.metadata);
+    const { followDeployment = false } = options;
+    if (typeof followDeployment !== "boolean")
+      throw new ConfigError("followDeployment must be true or false");
     const key = wire.keyOf(fullName);
-    const declaration = this.#declarations.get(key) ?? {
+    const declaration: Declaration = this.#declarations.get(key) ?? {
       name: fullName,
-      registration: { policy: {}, metadata: {} },
+      registration: { metadata: {} },
       observers: new Set(),
     };
     this.#declarations.set(key, declaration);
     if (policy) declaration.registration.policy = policy;
+    if (followDeployment) {
+      declaration.registration.policy ??= {};
+      declaration.registration.follow = true;
+    }
     if (metadata) declaration.registration.metadata = metadata;
     if (policy) this.runtime.warnOfIgnored(policy);
     return new Circuit(this, declaration, options);

@@ -14,6 +14,14 @@ export const VERSION = "0.8.0";
 /** From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies. */
 const CROWDED_SPREAD = 100;
 
+/** A node before 0.8.0 ignores `follow`, and says nothing. */
+function noteOfOldNode(name: wire.Name): wire.PolicyNote {
+  const text =
+    `followDeployment has no effect on ${wire.labelOf(name)}, because the node is older than Brama 0.8.0: ` +
+    "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8";
+  return { name, kind: "feature_level", text };
+}
+
 export class Cluster {
   private readonly instance = randomId();
   private readonly host = hostname();
@@ -45,6 +53,12 @@ export class Cluster {
   ): Promise<wire.SyncResponse> {
     const timeout = Math.min(limit, this.context.attemptTimeout);
     if (connection.failures === 0) connection.use(this.context.nodes.preferred);
+    const following: wire.Name[] = [];
+    for (const { name, register } of request.circuits ?? []) {
+      if (!register?.follow) continue;
+      register.process_age_ms = Math.floor(process.uptime() * 1000);
+      following.push(name);
+    }
     const body = { ...this.envelope(timeout), ...request };
     const response = await connection.request<wire.SyncResponse>("/v1/client/sync", body, timeout);
     if (response.warning) this.context.log.warn("the cluster warns", response.warning);
@@ -54,12 +68,21 @@ export class Cluster {
       throw new ClusterError(`${connection.node.endpoint.label}: the answer lacks its results`);
     }
     if (response.has_quorum) {
+      this.onRegistered(following, response.policy_notes ?? following.map(noteOfOldNode));
       this.apply(response, false);
     } else if (!response.results?.length && !response.permits?.length) {
       throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");
     }
     connection.failures = 0;
     return response;
+  }
+
+  private onRegistered(following: wire.Name[], notes: wire.PolicyNote[]): void {
+    for (const name of following) this.gates.get(wire.keyOf(name))?.registration.onFollowed();
+    for (const { name, kind, text } of notes) {
+      if (this.gates.get(wire.keyOf(name))?.registration.takeNote(kind))
+        this.context.log.write(kind === "newer_process" ? "info" : "warn", text);
+    }
   }
 
   /** Makes attempts for a caller, on one node after the other. Throws a `ClusterError`. */

@@ -69,7 +69,7 @@ export class Runtime {
     if (!gate) {
       gate = new Gate(this.context, this.tasks, declaration);
       this.gates.set(key, gate);
-      this.warnOfIgnored(declaration.registration.policy);
+      this.warnOfIgnored(gate.registration.policy);
       if (!this.context.alone) detached(this.watch.bind(this, gate));
     }
     return gate;

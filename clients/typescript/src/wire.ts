@@ -23,8 +23,16 @@ export interface Policy {
 }
 
 export interface Registration {
-  policy: Policy;
+  policy?: Policy;
   metadata: Record<string, string>;
+  follow?: boolean | undefined;
+  process_age_ms?: number;
+}
+
+export interface PolicyNote {
+  name: Name;
+  kind: string;
+  text: string;
 }
 
 export interface Wanted {
@@ -128,6 +136,8 @@ export interface SyncResponse {
   results?: { error?: Problem }[];
   permits?: Permit[];
   warning?: string;
+  /** Nodes before 0.8.0 lack it. */
+  policy_notes?: PolicyNote[];
 }
 
 export interface Status {

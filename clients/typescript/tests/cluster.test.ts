@@ -67,6 +67,19 @@ describe("with a cluster", { concurrency: 3 }, () => {
     assert.equal(admitted, 1);
   });
 
+  test("a breaker lets opossum's options follow the deployment, also after another use", async (t) => {
+    await connected(t, { logger })
+      .circuit("deployed", { policy: { maxAttempts: 2 } })
+      .register();
+    const client = connected(t, { logger });
+    await client.circuit("deployed").call(() => 1);
+    const options = { client, name: "deployed", volumeThreshold: 33, followDeployment: true };
+    await new CircuitBreaker(() => 1, options).fire();
+    assert(await client.flush());
+    const policy = (await cluster.circuit("deployed"))?.policy ?? {};
+    assert.deepEqual([policy.max_attempts, policy.minimum_calls], [5, 33]);
+  });
+
   test("the node takes each option of a policy, and refuses values beyond its limits", async (t) => {
     const policy = ALL_OPTIONS;
     const client = connected(t, { logger });
@@ -74,7 +87,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const { data } = await circuit.status();
     assert.deepEqual(data.metadata, { team: "shop" });
     const registered = (await cluster.circuit("policy"))?.policy ?? {};
-    for (const [field, value] of Object.entries(circuit.declaration.registration.policy)) {
+    for (const [field, value] of Object.entries(circuit.gate.registration.policy)) {
       assert.deepEqual(field === "classes" ? { rules: registered[field] } : registered[field], value, field);
     }
     const refused = client.circuit("refused", { policy: { minReporters: 17 } });

@@ -26,6 +26,7 @@ interface Command {
   standalone?: boolean;
   drop_limit_ms?: number;
   policy: Record<string, number | undefined>;
+  follow_deployment?: boolean;
   nested?: boolean;
   takes_ms?: number;
   outcomes: string;
@@ -44,8 +45,8 @@ const declared = new Set<string>();
 const events: string[] = [];
 const hooks = { success: 0, failure: 0, ignored: 0, rejected: 0, connectivity: [] as boolean[] };
 
-function circuit({ name }: Command, policy?: Policy): Circuit {
-  return client.circuit(name.identifier, { scope: name.scope, policy });
+function circuit({ name, follow_deployment: followDeployment }: Command, policy?: Policy): Circuit {
+  return client.circuit(name.identifier, { scope: name.scope, policy, followDeployment });
 }
 
 function create(command: Command): void {

@@ -1,4 +1,4 @@
-/** When a missing circuit is registered: "Register" in docs/protocol.md. */
+/** When a circuit is registered: "Register" in docs/protocol.md. */
 
 import type { State } from "../errors.js";
 import { now as clock } from "../time.js";
@@ -21,6 +21,10 @@ export class Registration {
   awaitUntil = 0;
   private unregistered = false;
   private retryAt = 0;
+  private wasMissing = false;
+  /** Whether the cluster has answered a registration with `follow`. Only the first one counts. */
+  private hasFollowed = false;
+  private readonly noted = new Set<string>();
 
   constructor(
     private readonly declaration: Declaration,
@@ -28,10 +32,20 @@ export class Registration {
     private readonly send: () => void,
   ) {}
 
+  get policy(): wire.Policy {
+    return this.declaration.registration.policy ?? {};
+  }
+
+  /** The field `register`. `Cluster.sync` adds the age of the process. */
+  message(): wire.Registration {
+    const { registration } = this.declaration;
+    return { ...registration, follow: this.hasFollowed ? undefined : registration.follow };
+  }
+
   /** The entry of `circuits` in a Sync. */
   wanted(view: View): wire.Wanted {
-    const { name, registration } = this.declaration;
-    const register = !this.unregistered && clock() >= this.retryAt ? registration : undefined;
+    const { name } = this.declaration;
+    const register = !this.unregistered && clock() >= this.retryAt ? this.message() : undefined;
     return { name, tag: view.missing ? "" : view.tag, seen: this.seen, register };
   }
 
@@ -48,7 +62,11 @@ export class Registration {
   }
 
   onView(view: View, unregistered: boolean): void {
-    if (!view.missing) this.seen = view.revision;
+    if (view.missing) this.hasFollowed = false;
+    else this.seen = view.revision;
+    // The process that has restored the circuit can be older than this one.
+    if (this.wasMissing && !view.missing && this.message().follow) this.send();
+    this.wasMissing = view.missing;
     this.unregistered = view.missing && (this.unregistered || unregistered);
     if (this.unregistered || !view.missing) this.retryAt = this.awaitUntil = 0;
   }
@@ -58,8 +76,20 @@ export class Registration {
     this.awaitUntil = 0;
   }
 
+  onFollowed(): void {
+    this.hasFollowed = true;
+  }
+
+  /** Says whether the log needs a note of this kind. */
+  takeNote(kind: string): boolean {
+    // Later registrations of a policy that follows lack `follow`, so `kept` says nothing.
+    if (this.noted.has(kind) || (kind === "kept" && this.declaration.registration.follow)) return false;
+    this.noted.add(kind);
+    return true;
+  }
+
   onNewCluster(): void {
     this.seen = 0;
-    this.unregistered = false;
+    this.unregistered = this.hasFollowed = false;
   }
 }
