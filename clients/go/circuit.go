@@ -27,9 +27,13 @@ type Settings struct {
 	// Name and Scope identify the circuit in the whole fleet. Each has at most 255 bytes, and no
 	// control characters.
 	Name, Scope string
-	// Policy and Metadata register the circuit. A circuit that the cluster has keeps its own.
+	// Policy and Metadata register the circuit. A circuit that the cluster has keeps its own, and
+	// the log says which options differ.
 	Policy   Policy
 	Metadata map[string]string
+	// FollowDeployment lets the newest process of [Config.Service] set the Policy, also if the
+	// cluster has the circuit.
+	FollowDeployment bool
 
 	// IsSuccessful reports whether a call with this error, which can be nil, is a success. Without
 	// it, only nil is.
@@ -144,6 +148,9 @@ func (g *gate) declare(settings *Settings) error {
 		return err
 	}
 	g.listeners = withListener(g.listeners, settings.OnStateChange)
+	if declared.follows && !g.registration.follows && !g.client.alone.Load() {
+		g.client.registrar.add(g)
+	}
 	if g.registration = declared; g.view.missing() {
 		g.view.classes, g.view.offline = declared.policy.classRules(), declared.policy.offlineRules(g.view.defaults)
 		g.refresh(clock())
@@ -155,9 +162,10 @@ func (g *gate) declare(settings *Settings) error {
 func (r registration) with(settings *Settings) (registration, error) {
 	samePolicy := reflect.DeepEqual(settings.Policy, Policy{}) || reflect.DeepEqual(settings.Policy, r.policy)
 	sameMetadata := len(settings.Metadata) == 0 || maps.Equal(settings.Metadata, r.metadata)
-	if samePolicy && sameMetadata && r.encoded != nil {
+	if samePolicy && sameMetadata && (r.follows || !settings.FollowDeployment) {
 		return r, nil
 	}
+	r.follows = r.follows || settings.FollowDeployment
 	if !samePolicy {
 		r.policy = settings.Policy
 		r.policy.Classes = maps.Clone(r.policy.Classes)
@@ -175,7 +183,9 @@ func (r registration) with(settings *Settings) (registration, error) {
 		return r, err
 	}
 	r.clusterOnly = r.policy.clusterOnly(policy)
-	r.encoded = encode(object{"policy": policy, "metadata": r.metadata})
+	if len(policy) > 0 || r.follows {
+		r.encodedPolicy = encode(policy)
+	}
 	return r, nil
 }
 

@@ -50,7 +50,7 @@ func (c *Circuit) Register(ctx context.Context) error {
 	ctx, cancel := client.limit(ctx)
 	defer cancel()
 	entry := wantedCircuit{Name: g.name}
-	g.update(func(instant) { entry.Register = g.registration.encoded })
+	g.update(func(instant) { entry.Register = g.registerMessage() })
 	return c.syncView(ctx, func() wantedCircuit { return entry })
 }
 

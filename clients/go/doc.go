@@ -14,7 +14,7 @@ package brama
 //	breaker    decides for a gate without the cluster
 //	watcher    keeps the views of up to 1,000 gates current
 //	reporter   sends outcomes, exactly once
-//	registrar  registers missing circuits
+//	registrar  registers circuits, and declares their policies
 //	network    makes the requests
 //	nodes      has the addresses of the endpoints, and knows which are down
 //	stallMeter measures the time in which the process does not run

@@ -74,6 +74,12 @@ type gate struct {
 	unregistered   bool
 	registerAt     instant
 	awaitViewUntil instant
+	// The cluster has answered a registration that follows the deployment. Only the first one counts.
+	hasFollowed bool
+	// The last view of the cluster was that of a missing circuit.
+	wasMissing bool
+	// The kinds of the notes about the policy that the log has.
+	noted []string
 
 	changes   broadcast
 	state     State

@@ -13,7 +13,9 @@ const registerPause = 10 * time.Second
 type registration struct {
 	policy   Policy
 	metadata map[string]string
-	encoded  json.RawMessage
+	follows  bool
+	// It is nil if the program has declared no policy.
+	encodedPolicy json.RawMessage
 	// The options that the local breaker lacks.
 	clusterOnly []string
 }
@@ -34,9 +36,15 @@ func (g *gate) wanted() wantedCircuit {
 	defer g.mu.Unlock()
 	entry := wantedCircuit{Name: g.name, Tag: g.view.tag, Seen: g.seen}
 	if !g.unregistered && clock() >= g.registerAt {
-		entry.Register = g.registration.encoded
+		entry.Register = g.registerMessage()
 	}
 	return entry
+}
+
+// registerMessage needs the lock held. Client.sync adds the age of the process.
+func (g *gate) registerMessage() *circuitRegistration {
+	r := &g.registration
+	return &circuitRegistration{Policy: r.encodedPolicy, Metadata: r.metadata, Follow: r.follows && !g.hasFollowed}
 }
 
 // watched is the entry of the circuit in a Watch.
@@ -119,6 +127,7 @@ func (g *gate) onNewCluster() {
 		g.beginEpoch(now)
 		g.view.tag, g.view.revision, g.streamed = "", 0, false
 		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
+		g.hasFollowed = false
 	})
 }
 
@@ -134,6 +143,7 @@ func (g *gate) onView(message *circuitView, fromStream bool) {
 		}
 		if message.Revision >= g.view.revision {
 			g.replaceView(newView(message, &g.registration.policy, now), now)
+			g.followAfterRemoval()
 			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
 			if g.unregistered || !g.view.missing() {
 				g.registerAt, g.awaitViewUntil = 0, 0

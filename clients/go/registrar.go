@@ -9,7 +9,7 @@ import (
 // A registration with all its metadata can have 200 KiB in JSON.
 const registrationBytes = 128 << 10
 
-// The registrar registers missing circuits: "Register" in docs/protocol.md.
+// The registrar registers circuits: "Register" in docs/protocol.md.
 type registrar struct {
 	client *Client
 	wake   signal
@@ -72,7 +72,7 @@ func (r *registrar) first() (gates []*gate, entries []wantedCircuit) {
 	r.mu.Unlock()
 	for size := 0; len(entries) < len(gates) && size < registrationBytes; {
 		entry := gates[len(entries)].wanted()
-		entries, size = append(entries, entry), size+len(entry.Register)
+		entries, size = append(entries, entry), size+len(encode(entry))
 	}
 	return gates[:len(entries)], entries
 }

@@ -59,10 +59,23 @@ type syncRequest struct {
 }
 
 type wantedCircuit struct {
-	Name     name            `json:"name"`
-	Tag      string          `json:"tag,omitempty"`
-	Seen     uint64          `json:"seen,omitempty"`
-	Register json.RawMessage `json:"register,omitempty"`
+	Name     name                 `json:"name"`
+	Tag      string               `json:"tag,omitempty"`
+	Seen     uint64               `json:"seen,omitempty"`
+	Register *circuitRegistration `json:"register,omitempty"`
+}
+
+type circuitRegistration struct {
+	Policy     json.RawMessage   `json:"policy,omitempty"`
+	Metadata   map[string]string `json:"metadata,omitempty"`
+	Follow     bool              `json:"follow,omitempty"`
+	ProcessAge millis            `json:"process_age_ms,omitempty"`
+}
+
+type policyNote struct {
+	Name name   `json:"name"`
+	Kind string `json:"kind"`
+	Text string `json:"text"`
 }
 
 type session struct {
@@ -122,8 +135,9 @@ type syncResponse struct {
 	Results   []struct {
 		Error *entryError `json:"error"`
 	} `json:"results"`
-	Permits []permitResult `json:"permits"`
-	Warning string         `json:"warning"`
+	Permits     []permitResult `json:"permits"`
+	Warning     string         `json:"warning"`
+	PolicyNotes []policyNote   `json:"policy_notes"`
 }
 
 type pace struct {

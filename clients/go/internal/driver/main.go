@@ -41,6 +41,7 @@ type command struct {
 	Name               circuitName
 	Policy             policy
 	Standalone, Nested bool
+	FollowDeployment   bool              `json:"follow_deployment"`
 	DropLimit          millis            `json:"drop_limit_ms"`
 	Takes              millis            `json:"takes_ms"`
 	OnUnreachable      brama.Unreachable `json:"on_unreachable"`
@@ -169,7 +170,7 @@ func (d *driver) register(ctx context.Context, c *command) error {
 	circuit, err := d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, Policy: brama.Policy{
 		MaxAttempts: p.MaxAttempts, Expiry: p.Expiry.duration(), FailureRateThreshold: p.FailureRateThreshold,
 		InitialExpiry: p.InitialExpiry.duration(), MaxExpiry: p.MaxExpiry.duration(), HalfOpenSuccesses: p.HalfOpenSuccesses,
-	}})
+	}, FollowDeployment: c.FollowDeployment})
 	if err != nil {
 		return err
 	}
