@@ -113,6 +113,7 @@ defmodule Brama.ConformanceDriver do
   defp run("register", %{"policy" => policy} = command) do
     {named, further} = Map.split(policy, Map.keys(@options))
     opts = [policy: further] ++ for({name, value} <- named, do: {@options[name], value})
+    opts = [follow_deployment: command["follow_deployment"] == true] ++ opts
 
     with {:error, :already_registered} <-
            Brama.register(identifier(command), opts ++ scope(command)),

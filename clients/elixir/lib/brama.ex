@@ -26,7 +26,8 @@ defmodule Brama do
 
   Takes `:metadata`, the options of `Brama.Policy`, and `:timeout`, `:drop_limit`, `:classify` and
   `:reason` for the calls of this VM (see `call/3`). A circuit that exists in the cluster keeps its
-  state and policy. Waits for the cluster for at most `acquire_timeout`, and succeeds without it.
+  state. It also keeps its policy, except with `follow_deployment: true`. Waits for the cluster for
+  at most `acquire_timeout`, and succeeds without it.
   `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
 
   An invalid or misspelt option is an error, and registers nothing. If the cluster refuses the name
@@ -113,7 +114,7 @@ defmodule Brama do
 
   With an identifier, it changes that circuit for the whole fleet, and needs the role `operate`.
   Without one, it sets defaults for the circuits that this VM registers from now on, and also takes
-  `:cleanup_interval` and `:inactive_threshold`.
+  `:follow_deployment`, `:cleanup_interval` and `:inactive_threshold`.
   """
   @spec configure(id() | nil, keyword()) :: :ok | error()
   defdelegate configure(identifier \\ nil, opts), to: Commands

@@ -61,8 +61,22 @@ defmodule Brama.ClusterTest do
     restart_client(:cluster)
     {result, log} = with_log(fn -> Brama.register(id, max_attempts: 9) end)
     assert {:ok, %{state: :open, max_attempts: 2}} = result
-    assert log =~ "keeps max_attempts: 2"
+    assert log =~ ~r/max_attempts.*follow.*deployment/
     assert stored(id)["policy"]["half_open_max_probes"] == 3
+  end
+
+  test "a call lets the policy follow the deployment after another use", %{id: id} do
+    {_, 0} = brama(["register", id, "--max-attempts", "2"])
+    assert Brama.call(id, fn -> :ok end) == :ok
+    assert Brama.call(id, fn -> :ok end, max_attempts: 9, follow_deployment: true) == :ok
+    assert eventually(fn -> stored(id)["policy"]["max_attempts"] == 9 end)
+  end
+
+  test "the defaults of a VM can follow the deployment", %{id: id} do
+    {_, 0} = brama(["register", id, "--max-attempts", "2", "--expiry", "90s"])
+    assert {:error, %Brama.Error{}} = Brama.configure(follow_deployment: "yes")
+    Brama.configure(max_attempts: 9, follow_deployment: true)
+    assert {:ok, %{max_attempts: 9, expiry: 60_000}} = Brama.register(id)
   end
 
   test "the circuits of others have neither our defaults nor unnamed subscribers", %{id: id} do

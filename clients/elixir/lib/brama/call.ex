@@ -78,11 +78,16 @@ defmodule Brama.Call do
   defp acquire(identifier, opts, via, asked) do
     name = Name.new(identifier, opts)
 
-    if gate = Gate.lookup(name) do
+    gate = Gate.lookup(name)
+
+    if gate && (gate.follows or opts[:follow_deployment] != true) do
       admit(permit(gate, opts, asked), take_permit(name), via)
     else
-      with {:error, error} <- ConnectionManager.start_circuit(identifier, opts, :call),
-           do: raise(error)
+      case ConnectionManager.start_circuit(identifier, opts, :call) do
+        {:error, error} -> raise error
+        {:running, pid, %{follows: true} = backup} -> Circuit.call(pid, {:follow, backup}, :ok)
+        _ -> :ok
+      end
 
       with {:ok, permit} <- acquire(identifier, opts, via, asked),
            do: {:ok, %{permit | started: System.monotonic_time()}}

@@ -8,7 +8,7 @@ defmodule Brama.Circuit do
   use GenServer, restart: :temporary
 
   alias Brama.{Clock, Cluster, EventDispatcher, Settings, Status}
-  alias Brama.Circuit.{Admission, Backup, Breaker, Gate, Reports, Running, State}
+  alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, State}
 
   @max_sleep 3_600_000
 
@@ -106,9 +106,12 @@ defmodule Brama.Circuit do
     else
       # A guarded call that has come first has no options for the circuit.
       options = if circuit.declared, do: circuit.options, else: backup.options
-      {:reply, :already_registered, %{circuit | declared: true, options: options}}
+      circuit = State.follow(%{circuit | declared: true, options: options}, backup)
+      {:reply, :already_registered, circuit}
     end
   end
+
+  defp request({:follow, backup}, _, circuit), do: {:reply, :ok, State.follow(circuit, backup)}
 
   defp request(:registered, from, %{refusal: nil} = circuit), do: request(:status, from, circuit)
   defp request(:registered, _, circuit), do: {:reply, {:error, circuit.refusal}, circuit}
@@ -149,7 +152,11 @@ defmodule Brama.Circuit do
       )
 
   defp request({:await, condition, until}, from, circuit) do
-    circuit = if condition in [:flush, :exit, :synced], do: Reports.flush(circuit), else: circuit
+    circuit =
+      if condition in [:flush, :exit, :synced, :declared],
+        do: Reports.flush(circuit),
+        else: circuit
+
     parked = %{from: from, condition: condition, mark: circuit.reports.recorded, until: until}
     %{circuit | parked: [parked | circuit.parked]}
   end
@@ -160,6 +167,7 @@ defmodule Brama.Circuit do
   defp info({:cluster, id}, circuit), do: State.set_cluster(circuit, id)
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Reports.answered(circuit, mark, count)
+  defp info({:notes, register, notes}, circuit), do: Declaration.answer(circuit, register, notes)
   defp info({:permit, result}, circuit), do: Admission.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
   defp info({:waited, key}, circuit), do: Admission.waited(circuit, key)
@@ -183,8 +191,9 @@ defmodule Brama.Circuit do
   defp back_up(circuit, before) do
     changed? = circuit.local == :standalone and circuit.breaker != before.breaker
 
-    if changed? or circuit.policy != before.policy or circuit.declared != before.declared,
-      do: Backup.put(State.backup(circuit))
+    if changed? or circuit.policy != before.policy or circuit.declared != before.declared or
+         circuit.follows != before.follows,
+       do: Backup.put(State.backup(circuit))
 
     circuit
   end
@@ -219,6 +228,12 @@ defmodule Brama.Circuit do
 
   defp met?(%{condition: :synced, mark: mark}, circuit),
     do: circuit.reports.answered >= mark and circuit.registering_until == nil
+
+  # A stream can bring the view before the cluster has answered the registration.
+  defp met?(%{condition: :declared} = parked, circuit) do
+    met?(%{parked | condition: :synced}, circuit) and
+      (circuit.declaration.answered or circuit.view.admit == :missing)
+  end
 
   # With a cluster, a declared circuit stays: its next call registers it again.
   defp removable?(circuit) do

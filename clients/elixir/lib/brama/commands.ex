@@ -22,7 +22,7 @@ defmodule Brama.Commands do
   def register(identifier, opts) do
     with {how, pid, backup} <- ConnectionManager.start_circuit(identifier, opts, :register) do
       if how == :started or Circuit.call(pid, {:declare, backup}, :ok) == :ok do
-        await(pid, :synced, Clock.deadline(Settings.get().acquire_timeout))
+        await(pid, :declared, Clock.deadline(Settings.get().acquire_timeout))
         EventFeed.await_start()
         Circuit.call(pid, :registered, {:ok, backup.status})
       else

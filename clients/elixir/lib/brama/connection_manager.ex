@@ -10,6 +10,8 @@ defmodule Brama.ConnectionManager do
   alias Brama.Circuit.{Backup, Gate}
 
   @cleanup %{cleanup_interval: 10_000, inactive_threshold: 86_400_000}
+  # What the defaults have beside a policy.
+  @further [:follow_deployment | Map.keys(@cleanup)]
 
   defdelegate register(identifier, opts \\ []), to: Brama
   defdelegate unregister(identifier, opts \\ []), to: Brama
@@ -32,14 +34,17 @@ defmodule Brama.ConnectionManager do
   def start_circuit(identifier, opts, by) do
     {scope, _} = name = Name.new(identifier, opts)
 
-    with {:ok, own} <- Policy.parse(opts), :ok <- check(name, opts, own, by) do
-      policy = call(:defaults) |> Map.drop(Map.keys(@cleanup)) |> Map.merge(own)
+    with {:ok, own} <- Policy.parse(opts, [:follow_deployment]),
+         :ok <- check(name, opts, own, by) do
+      options = Map.merge(call(:defaults), own)
+      policy = Map.drop(options, @further)
       Policy.warn_if_ignored(policy)
 
       backup = %Backup{
         name: name,
         status: Status.new(identifier, scope, policy, opts[:metadata] || %{}),
         policy: policy,
+        follows: options[:follow_deployment] == true,
         options:
           CallOptions.merge(Settings.get().call_options, if(by == :register, do: opts, else: [])),
         declared: by == :register
@@ -65,7 +70,7 @@ defmodule Brama.ConnectionManager do
   @doc false
   @spec put_defaults(keyword()) :: :ok | {:error, Brama.Error.t()}
   def put_defaults(opts) do
-    with {:ok, changes} <- Policy.parse(opts, Map.keys(@cleanup)),
+    with {:ok, changes} <- Policy.parse(opts, @further),
          :ok <- Policy.check(opts, changes),
          do: call({:merge, changes})
   end
@@ -141,7 +146,7 @@ defmodule Brama.ConnectionManager do
   end
 
   defp configured! do
-    case Policy.parse(Application.get_all_env(:brama), Map.keys(@cleanup)) do
+    case Policy.parse(Application.get_all_env(:brama), @further) do
       {:ok, config} -> Map.merge(@cleanup, config)
       {:error, error} -> raise error
     end

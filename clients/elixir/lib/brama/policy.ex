@@ -14,6 +14,9 @@ defmodule Brama.Policy do
   | `:adaptive` | `false` | sheds load by the results of the whole fleet, instead of opening for all; needs a cluster |
   | `:policy` | | a map with further fields of the HTTP API's policy; needs a cluster |
 
+  With `follow_deployment: true`, the newest VM of the `service` sets these options, also for a
+  circuit that exists. Otherwise that circuit keeps its own, and the log says which differ.
+
   A misspelt option, or an unknown field in `:policy`, is an error.
   """
 
@@ -40,7 +43,7 @@ defmodule Brama.Policy do
              honor_retry_after adaptive) ++ @shares
   # What else functions take beside a policy.
   @others ~w(identifier scope metadata error_handler fallback timeout drop_limit reason classify
-             cleanup_interval inactive_threshold)a
+             follow_deployment cleanup_interval inactive_threshold)a
   # The Jaro similarity from which an unknown option is a misspelt one.
   @similar 0.88
   @built_in %{
@@ -54,10 +57,10 @@ defmodule Brama.Policy do
 
   @doc false
   @spec parse(Enumerable.t(), [atom()]) :: {:ok, t()} | {:error, Error.t()}
-  def parse(opts, further_durations \\ []) do
+  def parse(opts, further \\ []) do
     # As in every keyword list, the first of two equal keys counts.
     given = opts |> Enum.reverse() |> Map.new(&normalize/1)
-    policy = Map.take(given, further_durations ++ @options)
+    policy = Map.take(given, further ++ @options)
 
     Enum.find_value(policy, {:ok, policy}, fn {key, value} ->
       {valid?, expected} = check_value(key, value)
@@ -80,7 +83,9 @@ defmodule Brama.Policy do
     do: {s in [:fixed, :progressive], ":fixed or :progressive"}
 
   defp check_value(:backoff_factor, f), do: {is_number(f) and f >= 1 and f <= 100, "1 to 100"}
-  defp check_value(:adaptive, flag), do: {is_boolean(flag), "true or false"}
+
+  defp check_value(key, flag) when key in [:adaptive, :follow_deployment],
+    do: {is_boolean(flag), "true or false"}
 
   defp check_value(:policy, fields),
     do: {is_map(fields) and json?(fields), "a map of JSON values"}

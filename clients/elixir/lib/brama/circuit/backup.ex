@@ -7,7 +7,7 @@ defmodule Brama.Circuit.Backup do
 
   # `declared` says that `Brama.register/2` was called, not only a guarded function. Only a
   # standalone circuit has `breaker`: other ones get their state from the cluster.
-  defstruct [:name, :status, :policy, :options, :breaker, declared: false]
+  defstruct [:name, :status, :policy, :options, :breaker, declared: false, follows: false]
 
   @type t :: %__MODULE__{
           name: Name.t(),
@@ -15,7 +15,8 @@ defmodule Brama.Circuit.Backup do
           policy: Policy.t(),
           options: CallOptions.t(),
           breaker: Breaker.t() | nil,
-          declared: boolean()
+          declared: boolean(),
+          follows: boolean()
         }
 
   @spec create_table() :: :ets.table()

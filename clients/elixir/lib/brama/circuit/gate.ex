@@ -11,7 +11,7 @@ defmodule Brama.Circuit.Gate do
   alias Brama.{Name, Status}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, probing: false, options: %{}]
+              [:pause, probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
 

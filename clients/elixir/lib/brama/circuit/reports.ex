@@ -66,6 +66,7 @@ defmodule Brama.Circuit.Reports do
           pause: circuit.pause,
           probing: circuit.running.probers != %{},
           options: circuit.options,
+          follows: circuit.follows,
           retry_at: State.retry_at(circuit)
       }
 
@@ -387,7 +388,16 @@ defmodule Brama.Circuit.Reports do
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
         wanted = State.wanted(circuit, :sync)
-        %{pid: self(), wanted: wanted, items: items, mark: reports.recorded, due: reports.due}
+
+        part = %{
+          pid: self(),
+          wanted: wanted,
+          items: items,
+          mark: reports.recorded,
+          due: reports.due
+        }
+
+        Map.put(part, :declares?, wanted.register != nil and not circuit.declaration.answered)
       end
 
     {part, %{circuit | reports: %{reports | outbox: outbox, due: nil, regular: false}}}

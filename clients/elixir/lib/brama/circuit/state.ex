@@ -3,7 +3,7 @@ defmodule Brama.Circuit.State do
   # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Settings, Stalls, Status, Text}
-  alias Brama.Circuit.{Admission, Backup, Breaker, Gate, Reports, Running, View}
+  alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, View}
 
   defstruct [
     :name,
@@ -35,6 +35,9 @@ defmodule Brama.Circuit.State do
     :reports,
     :admission,
     running: %Running{},
+    declaration: %Declaration{},
+    # Whether the policy follows the deployment.
+    follows: false,
     view: %View{},
     # The last reasons of this VM, as `{text, term}`. The cluster's events come a little later.
     reasons: [],
@@ -80,7 +83,7 @@ defmodule Brama.Circuit.State do
     struct!(
       Backup,
       Map.put(
-        Map.take(circuit, [:name, :status, :policy, :options, :declared]),
+        Map.take(circuit, [:name, :status, :policy, :follows, :options, :declared]),
         :breaker,
         breaker
       )
@@ -90,7 +93,8 @@ defmodule Brama.Circuit.State do
   @doc "Registers the circuit, also if somebody has unregistered it."
   @spec declare(t(), Backup.t()) :: t()
   def declare(circuit, backup) do
-    circuit = Map.merge(circuit, Map.take(backup, [:status, :policy, :options, :declared]))
+    fields = Map.take(backup, [:status, :policy, :follows, :options, :declared])
+    circuit = circuit |> Map.merge(fields) |> unanswered()
 
     circuit = %{
       circuit
@@ -102,6 +106,21 @@ defmodule Brama.Circuit.State do
     circuit = follow_view(%{circuit | seen: 0, unregistered: false})
     if Settings.get().standalone, do: circuit, else: register(circuit)
   end
+
+  @doc "Lets the policy follow the deployment, if the circuit has begun without that choice."
+  @spec follow(t(), Backup.t()) :: t()
+  def follow(%{follows: false} = circuit, %{follows: true} = backup) do
+    circuit =
+      unanswered(%{circuit | follows: true, policy: Map.merge(circuit.policy, backup.policy)})
+
+    if Settings.get().standalone,
+      do: configure(circuit, %{}),
+      else: Reports.request(circuit, :urgent)
+  end
+
+  def follow(circuit, _backup), do: circuit
+
+  defp unanswered(circuit), do: put_in(circuit.declaration.answered, false)
 
   @spec register(t()) :: t()
   def register(%{registering_until: nil} = circuit) do
@@ -120,10 +139,7 @@ defmodule Brama.Circuit.State do
 
   def wanted(circuit, :sync) do
     paused? = circuit.unregistered or (Clock.left(circuit.refused_until) || 0) > 0
-
-    register =
-      if not paused?, do: %{policy: Policy.to_wire(circuit.policy), metadata: circuit.metadata}
-
+    register = if not paused?, do: Declaration.message(circuit)
     tag = if circuit.view.admit != :missing, do: circuit.view.tag
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
@@ -279,6 +295,7 @@ defmodule Brama.Circuit.State do
     circuit = %{circuit | cluster_id: id, seen: 0, unregistered: false, suspension: nil}
 
     %{circuit | view: %{circuit.view | revision: 0, tag: nil}}
+    |> unanswered()
     |> Reports.outdate()
     |> Reports.end_hold()
   end
@@ -288,7 +305,9 @@ defmodule Brama.Circuit.State do
     {old, new} = {circuit.view, View.parse(wire)}
     current? = new.revision >= old.revision or wire["error"] != nil
     streamed? = source == :watch and new.admit != :missing
+    returns? = source != :sync and old.admit == :missing and circuit.seen > 0
     circuit = if current?, do: replace_view(circuit, new, wire), else: circuit
+    circuit = if returns?, do: follow_again(circuit), else: circuit
     report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
     tag = if source != :sync and current?, do: new.tag
     circuit = if source == :sync, do: circuit, else: %{circuit | stale_until: nil}
@@ -296,9 +315,16 @@ defmodule Brama.Circuit.State do
     if streamed?, do: Reports.obey_stream(%{circuit | watched: true}), else: circuit
   end
 
+  # The VM that has restored a missing circuit can be older than this one.
+  defp follow_again(%{follows: true, declaration: %{answered: false}, view: view} = circuit)
+       when view.admit != :missing,
+       do: Reports.request(circuit, :urgent)
+
+  defp follow_again(circuit), do: circuit
+
   defp replace_view(circuit, %{admit: :missing} = view, wire) do
     circuit = if circuit.view.admit == :missing, do: circuit, else: forget_state(circuit)
-    circuit = %{circuit | view: view, watched: false}
+    circuit = unanswered(%{circuit | view: view, watched: false})
 
     cond do
       error = wire["error"] ->
@@ -329,7 +355,8 @@ defmodule Brama.Circuit.State do
     status = %{status | reason: view.reason || status.reason}
     # The view can lack outcomes that this VM has counted already.
     own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
-    if circuit.seen == 0, do: compare_policy(circuit, wire["status"]["policy"])
+    found = if circuit.seen == 0, do: Policy.from_wire(wire["status"]["policy"])
+    circuit = update_in(circuit.declaration.found, &(found || &1))
     if not Settings.get().stream, do: announce_change(circuit, status)
 
     circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
@@ -366,15 +393,6 @@ defmodule Brama.Circuit.State do
     }
 
     circuit |> Reports.end_hold() |> follow_view()
-  end
-
-  defp compare_policy(circuit, wire) do
-    for {key, value} <- Policy.from_wire(wire), Map.get(circuit.policy, key, value) != value do
-      Log.warning(
-        "#{Name.describe(circuit.name)} exists in the cluster and keeps #{key}: " <>
-          "#{inspect(value)}. To change it, use Brama.configure/2 or `brama configure`."
-      )
-    end
   end
 
   defp suspend(circuit, suspension) do
@@ -484,5 +502,7 @@ defmodule Brama.Circuit.State do
     %{circuit | policy: policy, breaker: breaker, status: Map.merge(circuit.status, rules)}
   end
 
+  # A change by hand must not become a part of the policy that the deployment declares.
+  def configure(%{follows: true} = circuit, _changes), do: circuit
   def configure(circuit, changes), do: %{circuit | policy: Map.merge(circuit.policy, changes)}
 end

@@ -6,8 +6,8 @@ defmodule Brama.Cluster.Reporter do
   # that it is due, and once more if that becomes urgent.
   use GenServer
 
-  alias Brama.{Circuit, Clock, Cluster, Log}
-  alias Brama.Circuit.{Gate, Outbox}
+  alias Brama.{Circuit, Clock, Cluster, Log, Name}
+  alias Brama.Circuit.{Declaration, Gate, Outbox}
 
   @burst 8
   @gap 15
@@ -142,7 +142,7 @@ defmodule Brama.Cluster.Reporter do
     request = %{
       cluster_id: batch.cluster_id,
       session: if(items != [], do: session),
-      circuits: Enum.map(parts, & &1.wanted),
+      circuits: Enum.map(parts, &Declaration.with_age(&1.wanted)),
       items: items,
       can_wait: Enum.all?(parts, &(&1.due != :urgent))
     }
@@ -150,6 +150,7 @@ defmodule Brama.Cluster.Reporter do
     case Cluster.sync_once(request) do
       {:ok, reply} ->
         Cluster.deliver(reply, Map.new(parts, &{&1.wanted.name, &1.pid}), :sync)
+        if reply["has_quorum"], do: deliver_notes(parts, reply["policy_notes"])
         results = reply["results"] || []
         refused = for {item, %{"error" => %{}}} <- Enum.zip(items, results), do: item
         Cluster.put(in_flight: 0)
@@ -162,6 +163,14 @@ defmodule Brama.Cluster.Reporter do
           batch.give_up_at || if(error.maybe_applied, do: Clock.deadline(@give_up_after))
 
         recover(%{batch | give_up_at: give_up_at, failures: batch.failures + 1}, session, error)
+    end
+  end
+
+  defp deliver_notes(parts, notes) do
+    by_name = Enum.group_by(notes || [], &Name.to_wire(Name.from_wire(&1["name"])))
+
+    for %{wanted: wanted} = part <- parts, part.declares? or is_map_key(by_name, wanted.name) do
+      send(part.pid, {:notes, wanted.register, notes && Map.get(by_name, wanted.name, [])})
     end
   end
 
