@@ -27,7 +27,12 @@ class Cluster:
     """Its processes and files end with `owner`."""
 
     def __init__(
-        self, owner: ExitStack, nodes: int = 3, secure: bool = False, settings: Sequence[str] = ()
+        self,
+        owner: ExitStack,
+        nodes: int = 3,
+        secure: bool = False,
+        settings: Sequence[str] = (),
+        backup: str = "",
     ) -> None:
         program, environment = os.environ["BRAMA_BIN"], clean_environment()
         self.folder = Path(owner.enter_context(tempfile.TemporaryDirectory(prefix="brama-")))
@@ -48,6 +53,16 @@ class Cluster:
             config = self.folder / f"node{number}.toml"
             if not secure:
                 config.write_text(config.read_text().partition("[security]")[0])
+            if backup and number == 1:
+                restore = [
+                    program,
+                    "restore",
+                    str(Path(__file__).parent.parent / backup),
+                    "--config",
+                    str(config),
+                ]
+                restored = subprocess.run(restore, env=environment, check=False, capture_output=True)
+                assert restored.returncode == 0, restored.stderr
             serve = [program, "serve", "--config", str(config), "--log-level", "error"]
             serve += [f"--set=raft.{setting}" for setting in _ELECTIONS if nodes > 1]
             serve += [f"--set={setting}" for setting in settings]

@@ -17,7 +17,7 @@ from typing import Literal, get_args
 from .expect import Json
 from .ports import HOST, reserve
 
-Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "hints", "no_interval"]
+Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "hints", "no_interval", "no_notes"]
 _HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n"
 _LARGE_HEADER = b"\r\nX-Padding: " + 40_000 * b"x" + b"\r\n"
 
@@ -127,6 +127,8 @@ class Proxy:
         if self._mode == "no_interval":
             # The spaces keep the length of the body.
             return reply.replace(b'"every_ms":1000', b'"every_ms":   0')
+        if self._mode == "no_notes":
+            return reply.replace(b'"policy_notes"', b'"other_fields"')
         return reply
 
     def _requests(self, reader: BufferedReader, client: socket.socket) -> Iterator[bytes]:

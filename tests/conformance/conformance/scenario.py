@@ -1,6 +1,7 @@
 """Runs the steps of one scenario. ../README.md describes them."""
 
 import json
+import re
 import signal
 import time
 from collections import Counter
@@ -180,8 +181,28 @@ class Run:
         for name in names:
             assert self._ask("calls", name=name, outcomes="s").get("admitted"), f"{name} is not admitted"
 
-    def do_log(self) -> Json:
-        return {"text": self.drivers[self._client].log()}
+    def do_log(self, about: str = "") -> Json:
+        lines = [line for line in self.drivers[self._client].log().splitlines() if re.search(about, line)]
+        return {"text": "\n".join(lines), "lines": len(lines)}
+
+    def do_deploy(self, policy: Json, service: str = "shop", follow_deployment: bool = True) -> None:
+        if self._client not in self.drivers:
+            self.do_start(variables={"BRAMA_SERVICE": service})
+        until(
+            partial(self._ask, "register", policy=policy, follow_deployment=follow_deployment),
+            {"error": None},
+            0,
+        )
+        self.do_calls("s")
+        until(partial(self._ask, "flush"), {"error": None}, 0)
+
+    def do_await_stream(self) -> None:
+        client, marker = self._client, {"identifier": self._id, "scope": "marker"}
+        self._step("node", path="/v1/circuits", body={"name": marker})
+        self._step("node", scope="marker", path="mode", body={"mode": "forced_open", "reason": "marker"})
+        self._step("try", client, "marker", until={"reason": "marker"})
+        self._step("node", scope="marker", path="mode", body={"mode": "normal"})
+        self._step("try", client, "marker", until={"admitted": True})
 
     def do_signal(self, name: str) -> None:
         self.drivers[self._client].process.send_signal(signal.Signals[name])

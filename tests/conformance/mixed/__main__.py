@@ -58,7 +58,9 @@ class Fleet:
         self._owner = owner
         # A count opens the circuit for all. A run would stop only the member that fails.
         policy = {"failure_count_threshold": 1, "max_attempts": 1000, "expiry": {"never": True}}
-        self.cluster.request("POST", "/v1/circuits", {"name": NAME, "policy": policy})
+        self.cluster.request("POST", "/v1/circuits", {"name": NAME})
+        # Values by hand precede those that the services declare.
+        self.request("PATCH", "/policy", {"policy": policy})
         variables = {key.removeprefix("BRAMA_"): value for key, value in self.cluster.environment.items()}
         client = brama.Client(
             variables["ENDPOINTS"],
