@@ -83,9 +83,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .await?;
     let payments = client.circuit("payment_api").scope("quickstart");
 
-    // Every replica does this when it starts. The first one creates the circuit.
+    // Every replica does this when it starts. The newest one sets the policy.
     let policy = Policy::new().max_attempts(2).expiry(Duration::from_millis(500));
-    let registered = payments.register_with(policy).await?;
+    let registered = payments.follow_deployment().register(policy).await?;
     println!(
         "registered: {}, created: {}",
         registered.circuit.state.name(),

@@ -191,6 +191,15 @@ impl Circuit {
         }
     }
 
+    /// As [`Circuit::follow_deployment`](crate::Circuit::follow_deployment).
+    #[must_use]
+    pub fn follow_deployment(&self) -> Self {
+        Self {
+            circuit: self.circuit.follow_deployment(),
+            runtime: self.runtime.clone(),
+        }
+    }
+
     /// As [`Circuit::register_with`](crate::Circuit::register_with).
     ///
     /// # Errors

@@ -13,6 +13,7 @@ use crate::connectivity::OnUnreachable;
 use crate::error::Error;
 use crate::hooks::{CallOutcome, Hooks};
 use crate::outcome::failure::{Failure, Reasons};
+use crate::process_age;
 use crate::random;
 use crate::transport::channel::{CredentialSources, TokenSource};
 use crate::transport::pool::Pool;
@@ -204,7 +205,8 @@ impl ClientBuilder {
     }
 
     /// Who changes circuits with this client: a person or a program. Events of registrations,
-    /// changed policies and manual commands show it. At most 255 bytes; longer texts are cut.
+    /// changed policies and manual commands show it. It is also the service whose deployments
+    /// [a policy follows](crate::Circuit::follow_deployment). Texts are cut to 255 bytes.
     /// Default: `BRAMA_SERVICE`, or the name of this program's file.
     pub fn actor(mut self, actor: impl AsRef<str>) -> Self {
         self.actor = Some(actor.as_ref().into());
@@ -303,6 +305,8 @@ impl ClientBuilder {
         state.caller = caller::this_program();
         state.caller.actor = self.actor.clone().or(state.caller.actor);
         state.caller.origin = self.origin.clone().or(state.caller.origin);
+        // On some systems, the age counts from here.
+        process_age::get();
         state.info = caller::client_info(&state.caller);
         state.acquire_timeout = clamp(self.acquire_timeout.unwrap_or(DEFAULT_ACQUIRE_TIMEOUT));
         state.view_timeout = match self.acquire_timeout {

@@ -5,6 +5,7 @@
 use std::sync::{Arc, OnceLock};
 
 use brama_core::circuit::StateName;
+use brama_core::command::IfExists;
 use brama_core::policy::{EffectivePolicy, Expiry, Policy};
 use brama_core::query::{Availability, CircuitStatus};
 use brama_core::reply::ItemReply;
@@ -34,6 +35,7 @@ pub struct Circuit {
     name: CircuitName,
     /// Set at the first decision.
     cached: OnceLock<Arc<CachedCircuit>>,
+    follows_deployment: bool,
 }
 
 impl Circuit {
@@ -42,6 +44,7 @@ impl Circuit {
             client,
             name,
             cached: OnceLock::new(),
+            follows_deployment: false,
         }
     }
 
@@ -52,6 +55,7 @@ impl Circuit {
             client,
             name: cached.name().clone(),
             cached: OnceLock::from(cached),
+            follows_deployment: false,
         }
     }
 
@@ -65,7 +69,24 @@ impl Circuit {
     pub fn scope(&self, scope: impl Into<Name>) -> Self {
         let scope = Some(scope.into());
         let identifier = self.name.identifier.clone();
-        Self::new(self.client.clone(), CircuitName { scope, identifier })
+        Self {
+            follows_deployment: self.follows_deployment,
+            ..Self::new(self.client.clone(), CircuitName { scope, identifier })
+        }
+    }
+
+    /// The same circuit, with a policy that follows the deployment: [`Circuit::register`] sets it
+    /// also if the circuit exists, and removes the options that the code no longer sets.
+    ///
+    /// The newest process of the [service](crate::ClientBuilder::actor) wins, and only its first
+    /// registration counts. State and metadata stay, and so do the values of files and operators.
+    /// The log says once why a policy does not apply. Needs feature level 8 of the cluster.
+    #[must_use]
+    pub fn follow_deployment(&self) -> Self {
+        Self {
+            follows_deployment: true,
+            ..self.clone()
+        }
     }
 
     /// The state in this client's cache. `None` if the circuit is not registered, or the cluster
@@ -159,7 +180,7 @@ impl Circuit {
     }
 
     /// Registers the circuit with this policy. An existing circuit stays as it is, so every replica
-    /// can do this when it starts.
+    /// can do this when it starts. With [`Circuit::follow_deployment`] it gets this policy.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`], [`Error::LimitReached`], or the cluster did not respond. In the
@@ -182,6 +203,8 @@ impl Circuit {
     /// # Errors
     /// As [`Circuit::register`]. With [`IfExists::Refuse`](crate::IfExists::Refuse) also
     /// [`Error::AlreadyRegistered`], and [`Error::OutcomeUnknown`] if the response is lost.
+    /// [`Circuit::follow_deployment`] needs [`IfExists::Keep`]; with another choice the error is
+    /// [`Error::InvalidArgument`].
     pub async fn register_with(&self, register: impl Into<Register>) -> Result<Registered, Error> {
         let result = self.try_register(register.into()).await;
         if let Err(error @ Error::InvalidArgument { .. }) = &result
@@ -197,11 +220,17 @@ impl Circuit {
     async fn try_register(&self, register: Register) -> Result<Registered, Error> {
         register.policy.validate()?;
         register.metadata.validate()?;
+        if self.follows_deployment && register.if_exists != IfExists::Keep {
+            return Err(Error::InvalidArgument {
+                field: "if_exists".into(),
+                message: "a policy that follows the deployment needs `IfExists::Keep`".into(),
+            });
+        }
         let cached = self.cached()?;
         if self.client.pool().is_standalone() {
             return standalone::register(cached, register);
         }
-        let pending = cached.begin_registration(register.clone());
+        let pending = cached.begin_registration(register.clone(), self.follows_deployment);
         let deadline = Instant::now() + self.client.timeout();
         let mut registered = match send_register(self.client.pool(), cached, &register, deadline).await {
             Ok(registered) => registered,

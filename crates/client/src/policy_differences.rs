@@ -1,29 +1,13 @@
-//! Warns if a circuit has another policy than the program sets in its code.
-//!
-//! A registration leaves an existing circuit as it is, so a changed policy in a new version of the
-//! program has no effect. Without this warning, nobody would notice.
+//! Compares the policy in the code with that of a circuit, for nodes that do not.
 
 use std::time::Duration;
 
-use brama_core::CircuitName;
 use brama_core::policy::spec::{Kind, OPTIONS, Value};
 use brama_core::policy::{EffectivePolicy, Policy};
-use brama_proto::convert::{class_rule_text, escaped, option_text};
-
-pub(crate) fn warn(name: &CircuitName, in_code: &Policy, in_cluster: &EffectivePolicy) {
-    let differences = differences(in_code, in_cluster);
-    if !differences.is_empty() {
-        tracing::warn!(
-            circuit = escaped(name),
-            differences = differences.join(", "),
-            "the circuit keeps another policy than the code sets; to change it, register with \
-             `IfExists::Update`"
-        );
-    }
-}
+use brama_proto::convert::{class_rule_text, option_text};
 
 /// The options that the code sets, and that have another value in the cluster.
-fn differences(in_code: &Policy, in_cluster: &EffectivePolicy) -> Vec<String> {
+pub(crate) fn between(in_code: &Policy, in_cluster: &EffectivePolicy) -> Vec<String> {
     let in_cluster = in_cluster.to_policy();
     let differences = OPTIONS.iter().filter_map(|option| {
         let found = option.value(&in_cluster);
@@ -62,9 +46,9 @@ mod tests {
     #[test]
     fn both_values_of_each_other_option_are_named() {
         let in_cluster = EffectivePolicy::default();
-        assert!(differences(&Policy::new(), &in_cluster).is_empty());
+        assert!(between(&Policy::new(), &in_cluster).is_empty());
         let same = Policy::new().max_attempts(5).expiry(Duration::from_secs(60));
-        assert!(differences(&same, &in_cluster).is_empty());
+        assert!(between(&same, &in_cluster).is_empty());
         let others = Policy::new()
             .max_attempts(50)
             .expiry(Expiry::Never)
@@ -93,7 +77,7 @@ mod tests {
             .expiry_jitter(0.3)
             .honor_retry_after(true);
         assert_eq!(
-            differences(&others, &in_cluster),
+            between(&others, &in_cluster),
             [
                 "max_attempts is 5, not 50",
                 "expiry is 60s, not never",

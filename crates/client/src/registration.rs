@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use brama_core::command::IfExists;
+use brama_core::policy::Policy;
 use brama_core::reply::Kept;
 use brama_proto::convert::{circuit_name, escaped, metadata_message, option_names, policy};
 use brama_proto::rpc::Rpc as _;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::{VOCABULARY, v1};
 use tokio::time::Instant;
+use tonic::{Request, Response, Status};
 
 use crate::cache::CachedCircuit;
 use crate::cache::client_state::ClientState;
@@ -17,8 +19,10 @@ use crate::cache::registry::Registry;
 use crate::caller;
 use crate::circuit::required;
 use crate::error::Error;
-use crate::policy_differences;
+use crate::policy_notes;
+use crate::process_age;
 use crate::requests::{Register, Registered};
+use crate::transport::channel::Channel;
 use crate::transport::pool::Pool;
 use crate::transport::retry::{self, pauses};
 
@@ -39,24 +43,28 @@ pub(crate) async fn send_register(
         IfExists::Update => v1::IfExists::Update,
     };
     let (actor, origin) = caller::fields(circuit.caller());
+    let keeps = register.if_exists == IfExists::Keep;
+    let follows = keeps && circuit.must_follow();
+    let declares = follows || !keeps || register.policy != Policy::default();
     let request = v1::RegisterRequest {
         name: Some(name.into()),
-        policy: Some((&register.policy).into()),
+        policy: declares.then(|| (&register.policy).into()),
+        deployment: follows.then(|| v1::Deployment {
+            service: circuit.client().info.service.clone(),
+            process_age_ms: 0,
+        }),
         metadata: metadata_message(&register.metadata),
         if_exists: if_exists.into(),
         vocabulary: VOCABULARY,
         actor,
         origin,
     };
-    let response = retry::call(
-        pool,
-        request.idempotency(),
-        deadline,
-        request,
-        |channel, request| async move { CircuitsClient::new(channel).register(request).await },
-    )
-    .await
-    .inspect_err(|failed| {
+    let send = |node, request| attempt(node, request, circuit);
+    let result = retry::call(pool, request.idempotency(), deadline, request, send).await;
+    if !result.as_ref().is_err_and(|failed| failed.error.is_temporary()) {
+        circuit.on_declared(follows);
+    }
+    let response = result.inspect_err(|failed| {
         if !failed.error.is_temporary() && !matches!(failed.error, Error::AlreadyRegistered { .. }) {
             pool.set_last_error(&failed.error.to_string());
         }
@@ -73,29 +81,42 @@ pub(crate) async fn send_register(
             "other circuits have names that look the same; each counts its own calls"
         );
     }
-    let circuit = required(response.circuit)?;
+    let status = required(response.circuit)?;
     let kept = response.kept.map(|kept| Kept {
         options: policy(kept.options).unwrap_or_default(),
         opening: kept.opening,
     });
-    match &kept {
-        Some(kept) => tracing::warn!(
+    match (&kept, &response.note) {
+        (Some(kept), _) => tracing::warn!(
             circuit = escaped(name),
             options = option_names(&kept.options.options(), &kept.options.added_options()).join(", "),
             manual_opening = kept.opening,
             "the cluster has kept what an operator has set; changing it needs the role operate"
         ),
-        None => policy_differences::warn(name, &register.policy, &circuit.policy),
+        (None, Some(note)) => policy_notes::log(circuit, note),
+        (None, None) => policy_notes::compare(circuit, &register.policy, &status.policy),
     }
-    for warning in circuit.policy.warnings() {
+    for warning in status.policy.warnings() {
         tracing::warn!(circuit = escaped(name), "{warning}");
     }
     Ok(Registered {
-        circuit,
+        circuit: status,
         created: response.created,
         look_alikes,
         kept,
     })
+}
+
+async fn attempt(
+    node: Channel,
+    mut request: Request<v1::RegisterRequest>,
+    circuit: &CachedCircuit,
+) -> Result<Response<v1::RegisterResponse>, Status> {
+    if let Some(deployment) = &mut request.get_mut().deployment {
+        policy_notes::warn_of_old_node(node.clone(), circuit).await;
+        deployment.process_age_ms = u64::try_from(process_age::get().as_millis()).unwrap_or(u64::MAX);
+    }
+    CircuitsClient::new(node).register(request).await
 }
 
 /// Registers a circuit that the cluster does not have, as the program has registered it.
@@ -143,7 +164,7 @@ pub(crate) async fn register_for_report(
 }
 
 /// Sends the registrations that got no answer, because the program started while the cluster was
-/// away. Never ends.
+/// away, and those that declare the policy of a circuit which no call has found missing. Never ends.
 pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, state: Arc<ClientState>) {
     loop {
         state.registration_unanswered.notified().await;

@@ -9,6 +9,8 @@ use brama_core::selector::Selector;
 use brama_core::{CircuitName, Metadata};
 use brama_proto::v1;
 
+use crate::origins::OptionOrigin;
+
 /// How to register a circuit; see [`Circuit::register_with`](crate::Circuit::register_with).
 #[derive(Clone, Debug)]
 pub struct Register {
@@ -77,6 +79,13 @@ pub struct Config {
     pub policy: EffectivePolicy,
     /// The global options in effect. Empty for a circuit.
     pub global: GlobalOptions,
+    /// For each option with a value: where it comes from, and what it hides. Empty if the node is
+    /// older than 0.8.0.
+    pub origins: Vec<OptionOrigin>,
+    /// The service whose deployments the policy of the circuit follows.
+    pub service: Option<String>,
+    /// The owner of the file that has an entry for the circuit, or for the defaults.
+    pub owner: Option<String>,
 }
 
 /// How fresh a response must be.

@@ -44,7 +44,7 @@ pub(crate) fn register(circuit: &CachedCircuit, register: Register) -> Result<Re
     circuit.check_local_policy(&register.policy)?;
     warn_of_ignored(circuit, &register.policy);
     let created = circuit.registration().is_none();
-    circuit.begin_registration(register).confirm();
+    circuit.begin_registration(register, false).confirm();
     Ok(Registered {
         circuit: status(circuit)?,
         created,

@@ -12,6 +12,7 @@ struct Arguments {
     scope: Option<Expr>,
     client: Option<Expr>,
     policy: Option<Expr>,
+    follow_deployment: Option<Expr>,
     timeout: Option<Expr>,
     on_error: Option<Path>,
     fallback: Option<Path>,
@@ -29,6 +30,7 @@ impl Parse for Arguments {
             scope: None,
             client: None,
             policy: None,
+            follow_deployment: None,
             timeout: None,
             on_error: None,
             fallback: None,
@@ -44,11 +46,12 @@ impl Parse for Arguments {
                 "scope" => once(&mut arguments.scope, &key, input.parse()?)?,
                 "client" => once(&mut arguments.client, &key, input.parse()?)?,
                 "policy" => once(&mut arguments.policy, &key, input.parse()?)?,
+                "follow_deployment" => once(&mut arguments.follow_deployment, &key, input.parse()?)?,
                 "timeout" => once(&mut arguments.timeout, &key, input.parse()?)?,
                 "on_error" => once(&mut arguments.on_error, &key, input.parse()?)?,
                 "fallback" => once(&mut arguments.fallback, &key, input.parse()?)?,
                 other => {
-                    let known = "scope, client, policy, timeout, on_error, fallback";
+                    let known = "scope, client, policy, follow_deployment, timeout, on_error, fallback";
                     let message = format!("unknown argument `{other}`; available: {known}");
                     return Err(Error::new(key.span(), message));
                 }
@@ -110,12 +113,13 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
     } = &arguments;
     let scope = option(arguments.scope.as_ref().map(|scope| quote!(#scope)));
     let client = option(arguments.client.as_ref().map(|client| quote!(#client)));
-    let policy = match &arguments.policy {
-        Some(policy) => quote!(|| #policy),
-        None => quote!(<::brama_client::Policy as ::core::default::Default>::default),
+    let policy = option(arguments.policy.as_ref().map(|policy| quote!(#policy)));
+    let follows = match &arguments.follow_deployment {
+        Some(choice) => quote!(#choice),
+        None => quote!(false),
     };
     let wait = sig.asyncness.map(|_| quote!(.await));
-    let target = quote!(#client, #scope, #identifier, #policy);
+    let target = quote!(#client, #scope, #identifier, || #policy, #follows);
     let acquire = if sig.asyncness.is_some() {
         let limit = option(arguments.timeout.as_ref().map(|_| quote!(__brama_timeout)));
         quote!(#guard::acquire(#target, #limit).await)

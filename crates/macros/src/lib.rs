@@ -16,6 +16,8 @@ use proc_macro::TokenStream;
 /// - `policy = expression`: if the circuit is not registered, the client registers it with this
 ///   policy. By default, the circuit inherits all options. An existing circuit stays as it is. A
 ///   circuit that somebody has unregistered is not registered again.
+/// - `follow_deployment = true`: an existing circuit also gets the policy, after the first call.
+///   See `Circuit::follow_deployment`.
 /// - `timeout = expression`: a `Duration`, for async functions. A call without a result within this
 ///   time is cancelled and counts as a failure. `From<Elapsed>` creates the function's error.
 /// - `on_error = path`: a `fn(&E) -> Classified`, which decides what an error means for the

@@ -112,6 +112,9 @@ pub(crate) struct CachedCircuit {
     allows_part: AtomicBool,
     call_window: CallWindow,
     shown_state: ShownState,
+    /// Lets the calls of `#[circuit_breaker]` skip the lock.
+    #[cfg(feature = "macros")]
+    has_offer_to_follow: AtomicBool,
 }
 
 /// What calls of a closed circuit without failures do not need.
@@ -161,6 +164,8 @@ impl CachedCircuit {
             allows_part: AtomicBool::new(false),
             call_window: CallWindow::default(),
             shown_state: ShownState::default(),
+            #[cfg(feature = "macros")]
+            has_offer_to_follow: AtomicBool::new(false),
         })
     }
 

@@ -24,6 +24,12 @@ pub(super) struct Registration {
     /// Whether the program has said how it registers the circuit. `#[circuit_breaker]` says it only
     /// once.
     is_set: bool,
+    declared: Declared,
+    /// Whether the cluster has answered what is `declared`. Only the first registration follows the
+    /// deployment, and the first one after the circuit was missing.
+    is_declared: bool,
+    /// The kinds of the notes about the policy that the log has.
+    noted: Vec<String>,
     answer: Answer,
     /// The client has created the circuit for a caller that does not know it: its own request got
     /// no answer.
@@ -34,6 +40,18 @@ pub(super) struct Registration {
     refused_at: Option<Instant>,
     /// Whether the program has tried to register the circuit with a policy that was refused.
     has_invalid_policy: bool,
+}
+
+/// What the program says about the policy of a circuit that exists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Declared {
+    /// It has no policy for the circuit.
+    #[default]
+    Nothing,
+    /// The circuit keeps its own, and the node compares them.
+    Policy,
+    /// The policy follows the deployment.
+    Following,
 }
 
 /// Whether the program waits for the answer to its registration.
@@ -61,18 +79,28 @@ impl Registration {
     pub(super) fn forget(&mut self) {
         *self = Self {
             is_set: self.is_set,
+            noted: std::mem::take(&mut self.noted),
             ..Self::default()
         };
     }
 
-    /// The cluster has the circuit.
-    pub(super) fn on_registered(&mut self) {
+    /// The cluster has the circuit. Returns whether the client must now declare its policy.
+    pub(super) fn on_registered(&mut self) -> bool {
         self.was_registered = true;
+        self.must_declare()
+    }
+
+    /// Whether the circuit exists without a registration of this process. Then no call sends one.
+    fn must_declare(&self) -> bool {
+        let is_due = self.declared != Declared::Nothing && !self.is_declared;
+        is_due && self.was_registered && self.answer == Answer::Known
     }
 
     /// Another cluster answers, or this one has removed the circuit because it was idle.
     pub(super) fn on_removed(&mut self) {
         self.was_registered = false;
+        // The process that restores the circuit can be older than this one.
+        self.is_declared &= self.declared != Declared::Following;
     }
 
     /// The cluster had the circuit, and does not have it any more.
@@ -99,17 +127,24 @@ impl Registration {
 
 impl CachedCircuit {
     /// Remembers how the program registers the circuit, while it waits for the answer.
-    pub(crate) fn begin_registration(&self, register: Register) -> PendingRegistration<'_> {
+    pub(crate) fn begin_registration(&self, register: Register, follows: bool) -> PendingRegistration<'_> {
         let register = Arc::new(register);
         let mut locked = self.locked.lock();
         let before = locked.registration.clone();
+        let followed = before.declared == Declared::Following && register.if_exists == IfExists::Keep;
         locked.registration = Registration {
             register: Some(register.clone()),
             is_set: true,
+            declared: if follows || followed {
+                Declared::Following
+            } else {
+                Declared::Policy
+            },
+            is_declared: followed && before.is_declared,
             answer: Answer::Awaited,
             refused_at: None,
             has_invalid_policy: false,
-            ..before
+            ..before.clone()
         };
         self.update_local_policy(&mut locked);
         PendingRegistration {
@@ -121,13 +156,86 @@ impl CachedCircuit {
 
     /// Remembers how this program would register the circuit, unless it has said so before.
     #[cfg(feature = "macros")]
-    pub(crate) fn offer_registration(&self, register: impl FnOnce() -> Register) {
+    pub(crate) fn offer_registration(&self, policy: impl FnOnce() -> Option<Policy>) {
         let mut locked = self.locked.lock();
         if !locked.registration.is_set {
-            locked.registration.is_set = true;
-            locked.registration.register = Some(Arc::new(register()));
-            self.update_local_policy(&mut locked);
+            let policy = policy();
+            let declared = policy.as_ref().map_or(Declared::Nothing, |_| Declared::Policy);
+            self.set_offer(&mut locked, policy.unwrap_or_default().into(), declared);
         }
+    }
+
+    /// Whether [`CachedCircuit::offer_to_follow`] was called.
+    #[cfg(feature = "macros")]
+    #[inline]
+    pub(crate) fn has_offer_to_follow(&self) -> bool {
+        self.has_offer_to_follow
+            .load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    /// Lets the policy follow the deployment, also if the program has used the circuit without
+    /// that choice. Without a policy, that of the earlier use stays.
+    #[cfg(feature = "macros")]
+    pub(crate) fn offer_to_follow(&self, policy: Option<Policy>) {
+        let mut locked = self.locked.lock();
+        self.has_offer_to_follow
+            .store(true, std::sync::atomic::Ordering::Relaxed);
+        let registration = &mut locked.registration;
+        let is_unregistered = registration.is_set && registration.register.is_none();
+        if is_unregistered || registration.declared == Declared::Following {
+            return;
+        }
+        let earlier = registration.register.as_deref().cloned().unwrap_or_default();
+        let register = Register {
+            policy: policy.unwrap_or(earlier.policy),
+            metadata: earlier.metadata,
+            if_exists: IfExists::Keep,
+        };
+        if registration.answer == Answer::Awaited {
+            // That answer is about the registration which this one replaces.
+            registration.answer = Answer::Missing;
+            self.client.registration_unanswered.notify_one();
+        }
+        self.set_offer(&mut locked, register, Declared::Following);
+    }
+
+    #[cfg(feature = "macros")]
+    fn set_offer(&self, locked: &mut LockedState, register: Register, declared: Declared) {
+        let registration = &mut locked.registration;
+        registration.register = Some(Arc::new(register));
+        (
+            registration.is_set,
+            registration.declared,
+            registration.is_declared,
+        ) = (true, declared, false);
+        if registration.must_declare() {
+            self.client.registration_unanswered.notify_one();
+        }
+        self.update_local_policy(locked);
+    }
+
+    /// Whether the next registration follows the deployment.
+    pub(crate) fn must_follow(&self) -> bool {
+        let registration = &self.locked.lock().registration;
+        registration.declared == Declared::Following && !registration.is_declared
+    }
+
+    /// The cluster has accepted or refused a registration. `followed`: it had the deployment.
+    pub(crate) fn on_declared(&self, followed: bool) {
+        let registration = &mut self.locked.lock().registration;
+        registration.is_declared |= followed || registration.declared != Declared::Following;
+    }
+
+    /// Returns whether the log needs a note of this kind.
+    pub(crate) fn take_note(&self, kind: &str) -> bool {
+        let Registration { noted, declared, .. } = &mut self.locked.lock().registration;
+        // Later registrations of a policy that follows do not say so, so `kept` means nothing.
+        let is_void = kind == "kept" && *declared == Declared::Following;
+        let is_new = !is_void && !noted.iter().any(|noted| noted == kind);
+        if is_new {
+            noted.push(kind.to_owned());
+        }
+        is_new
     }
 
     /// How to register the circuit when the cluster does not have it. `None` if this program has
@@ -147,14 +255,14 @@ impl CachedCircuit {
             .filter(|_| !registration.was_registered)
     }
 
-    /// The registration that got no answer.
+    /// The registration that got no answer, or that must still declare the policy.
     pub(crate) fn unanswered_registration(&self) -> Option<Arc<Register>> {
         let locked = self.locked.lock();
         let registration = &locked.registration;
         registration
             .register
             .clone()
-            .filter(|_| registration.answer == Answer::Missing)
+            .filter(|_| registration.answer == Answer::Missing || registration.must_declare())
     }
 
     /// The cluster has answered the registration that the client sent again. Returns whether the

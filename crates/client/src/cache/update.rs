@@ -175,8 +175,8 @@ impl CachedCircuit {
             Some(StateName::Open) => Tag::Open,
             Some(StateName::HalfOpen) => Tag::HalfOpen,
         };
-        if details.state.is_some() {
-            locked.registration.on_registered();
+        if details.state.is_some() && locked.registration.on_registered() {
+            self.client.registration_unanswered.notify_one();
         }
         let success_matters =
             tag == Tag::Closed && details.counts_outcomes() && locked.outcomes.awaits_success();

@@ -20,8 +20,6 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
-use crate::policy_differences;
-use crate::requests::Register;
 use crate::standalone;
 #[cfg(feature = "testing")]
 use crate::testing::scope;
@@ -97,16 +95,13 @@ pub async fn acquire(
     client: Option<&Client>,
     scope: Option<&str>,
     identifier: &str,
-    policy: impl FnOnce() -> Policy,
+    policy: impl FnOnce() -> Option<Policy>,
+    follows_deployment: bool,
     limit: Option<Duration>,
 ) -> Result<OwnedPermit, NotMade> {
-    match acquire_if_closed(client, scope, identifier, policy)? {
+    match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
-        Acquired::NotClosed(circuit, new_policy) => {
-            let acquired = circuit.try_acquire_within(limit).await.map(Permit::into_owned);
-            compare_policy(&circuit, new_policy);
-            acquired
-        }
+        Acquired::NotClosed(circuit) => circuit.try_acquire_within(limit).await.map(Permit::into_owned),
     }
 }
 
@@ -118,15 +113,12 @@ pub fn acquire_blocking(
     client: Option<&Client>,
     scope: Option<&str>,
     identifier: &str,
-    policy: impl FnOnce() -> Policy,
+    policy: impl FnOnce() -> Option<Policy>,
+    follows_deployment: bool,
 ) -> Result<OwnedPermit, NotMade> {
-    match acquire_if_closed(client, scope, identifier, policy)? {
+    match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
-        Acquired::NotClosed(circuit, new_policy) => {
-            let acquired = wait_for_permit(client, &circuit);
-            compare_policy(&circuit, new_policy);
-            acquired
-        }
+        Acquired::NotClosed(circuit) => wait_for_permit(client, &circuit),
     }
 }
 
@@ -212,9 +204,8 @@ pub fn complete<T, E, O: ErrorOutcome>(
 
 enum Acquired {
     Permit(OwnedPermit),
-    /// The circuit is open, half-open, not registered, or its state is not known. At its first use
-    /// with the policy that the function sets.
-    NotClosed(Circuit, Option<Box<Policy>>),
+    /// The circuit is open, half-open, not registered, or its state is not known.
+    NotClosed(Circuit),
 }
 
 /// The fast path: a permit of a closed circuit.
@@ -222,7 +213,8 @@ fn acquire_if_closed(
     client: Option<&Client>,
     scope: Option<&str>,
     identifier: &str,
-    policy: impl FnOnce() -> Policy,
+    policy: impl FnOnce() -> Option<Policy>,
+    follows_deployment: bool,
 ) -> Result<Acquired, NotMade> {
     let installed;
     let client = match client {
@@ -237,23 +229,21 @@ fn acquire_if_closed(
     };
     let key = Key { scope, identifier };
     let cached = client.cached_key(key).map_err(CallError::Cluster)?;
-    if let Some(permit) = owned_permit_if_closed(&cached) {
+    let mut offered = None;
+    let policy = || {
+        offered = policy().map(Box::new);
+        offered.as_deref().cloned()
+    };
+    if follows_deployment && !cached.has_offer_to_follow() {
+        cached.offer_to_follow(policy());
+    } else if let Some(permit) = owned_permit_if_closed(&cached) {
         return Ok(Acquired::Permit(permit));
+    } else {
+        // A circuit that is not registered will be registered with this policy.
+        cached.offer_registration(policy);
     }
-    // A circuit that is not registered will be registered with this policy.
-    let mut new_policy = None;
-    cached.offer_registration(|| Register::from(Policy::clone(new_policy.insert(Box::new(policy())))));
-    let circuit = Circuit::from_cached(client.clone(), cached);
-    Ok(Acquired::NotClosed(circuit, new_policy))
-}
-
-/// Warns if the circuit existed before with another policy than the function sets.
-fn compare_policy(circuit: &Circuit, new_policy: Option<Box<Policy>>) {
-    if let (Some(policy), Some(cached)) = (new_policy, circuit.used()) {
-        standalone::warn_of_ignored(cached, &policy);
-        let details = cached.details();
-        if let Some(known) = details.policy() {
-            policy_differences::warn(circuit.name(), &policy, known);
-        }
+    if let Some(policy) = offered {
+        standalone::warn_of_ignored(&cached, &policy);
     }
+    Ok(Acquired::NotClosed(Circuit::from_cached(client.clone(), cached)))
 }

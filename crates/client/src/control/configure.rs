@@ -12,6 +12,8 @@ use tonic::Request;
 use crate::circuit::Circuit;
 use crate::client::Client;
 use crate::error::Error;
+use crate::origins;
+use crate::policy_notes;
 use crate::requests::{Config, Configure, Consistency};
 use crate::transport::channel::Channel;
 use crate::transport::from_proto;
@@ -94,6 +96,9 @@ impl Client {
             own: from_proto::policy(response.own)?,
             policy: from_proto::effective(response.policy)?,
             global: brama_proto::convert::global_options(response.global.unwrap_or_default()),
+            origins: response.origins.into_iter().map(origins::from_proto).collect(),
+            service: response.service,
+            owner: response.owner,
         })
     }
 
@@ -118,6 +123,7 @@ impl Client {
     ) -> Result<(EffectivePolicy, bool), Error> {
         let request = self.config_request(name, set, clear, global);
         let response = self.call(request).await?;
+        policy_notes::warn_of_hidden(&response.hidden);
         Ok((from_proto::effective(response.policy)?, response.changed))
     }
 
@@ -163,6 +169,7 @@ impl Client {
         };
         let idempotency = request.idempotency();
         let response = retry::call(self.pool(), idempotency, deadline, request, send).await?;
+        policy_notes::warn_of_hidden(&response.hidden);
         Ok((from_proto::effective(response.policy)?, response.changed))
     }
 }

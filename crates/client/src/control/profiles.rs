@@ -6,6 +6,7 @@ use brama_proto::v1;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::policy_notes;
 use crate::selection;
 use crate::transport::from_proto;
 
@@ -45,6 +46,7 @@ impl Client {
             origin,
         };
         let response = self.call(request).await?;
+        policy_notes::warn_of_hidden(&response.hidden);
         Ok((response.revision, response.changed))
     }
 

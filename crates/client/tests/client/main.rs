@@ -5,6 +5,7 @@
 mod adaptive;
 mod blame;
 mod calls;
+mod deployments;
 mod edges;
 mod failover;
 mod fake;

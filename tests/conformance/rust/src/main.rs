@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 enum Command {
     Features,
     Create(Settings),
-    Register { name: CircuitName, policy: Options },
+    Register(Declaration),
     Calls(Calls),
     Begin { name: CircuitName, call: String },
     End(Ending),
@@ -46,6 +46,14 @@ struct Settings {
     on_unreachable: Option<String>,
     standalone: Option<bool>,
     drop_limit_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Declaration {
+    name: CircuitName,
+    policy: Options,
+    #[serde(default)]
+    follow_deployment: bool,
 }
 
 #[derive(Deserialize)]
@@ -99,7 +107,7 @@ impl Driver {
         match command {
             Command::Features => return Ok(json!({ "features": ["standalone"] })),
             Command::Create(settings) => self.client = Some(create(&settings, &self.seen)?),
-            Command::Register { name, policy } => self.register(name, &policy).await?,
+            Command::Register(declaration) => self.register(declaration).await?,
             Command::Calls(calls) => return calls.make(self.client()?).await,
             Command::Begin { name, call } => return self.begin(name, call).await,
             Command::End(ending) => self.end(ending)?,
@@ -133,7 +141,12 @@ impl Driver {
         self.client.as_ref().ok_or_else(|| "there is no client".into())
     }
 
-    async fn register(&self, name: CircuitName, options: &Options) -> Fallible<()> {
+    async fn register(&self, declaration: Declaration) -> Fallible<()> {
+        let Declaration {
+            name,
+            policy: options,
+            follow_deployment,
+        } = declaration;
         let policy = Policy {
             max_attempts: options.max_attempts,
             expiry: options.expiry_ms.map(Expiry::Ms),
@@ -143,7 +156,10 @@ impl Driver {
             half_open_successes: options.half_open_successes,
             ..Policy::default()
         };
-        let circuit = self.client()?.with_timeout(Duration::from_secs(3)).named(name);
+        let mut circuit = self.client()?.with_timeout(Duration::from_secs(3)).named(name);
+        if follow_deployment {
+            circuit = circuit.follow_deployment();
+        }
         match circuit.register(policy).await {
             Err(error @ (Error::InvalidArgument { .. } | Error::LimitReached { .. })) => Err(error.into()),
             // Without an answer, the client registers the circuit later.

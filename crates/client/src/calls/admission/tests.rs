@@ -75,7 +75,7 @@ async fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     state.has_holds.store(true, Ordering::Relaxed);
     state.acquire_timeout = Duration::from_secs(60);
     let cached = CachedCircuit::new(CircuitName::new(None, "payment_api").unwrap(), Arc::new(state));
-    cached.begin_registration(Policy::new().into()).confirm();
+    cached.begin_registration(Policy::new().into(), false).confirm();
     cached.update_from_status(&status(StateName::Closed, 2, 9), &clock());
     for _ in 0..5 {
         end(&cached, allowed(&cached), Outcome::Failure);
