@@ -34,8 +34,9 @@ func main() {
 		log.Fatal(err)
 	}
 	payments := client.MustCircuit(brama.Settings{
-		Name:   "payments",
-		Policy: brama.Policy{MaxAttempts: 3, Expiry: 5 * time.Second},
+		Name:             "payments",
+		Policy:           brama.Policy{MaxAttempts: 3, Expiry: 5 * time.Second},
+		FollowDeployment: true,
 	})
 	if err := payments.Register(context.Background()); err != nil {
 		log.Fatal(err)

@@ -18,6 +18,7 @@ const payments = CircuitBreaker.withSignal(charge, {
   name: "payments",
   timeout: 10_000,
   policy: { maxAttempts: 3, expiry: 5000 },
+  followDeployment: true,
 });
 payments.fallback((error) => (error instanceof RejectedError ? [503, "rejected\n"] : [502, "failed\n"]));
 

@@ -33,13 +33,14 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::builder()
         .endpoints(env::var("BRAMA_ENDPOINTS")?.split(','))
         .credentials_from_env()
+        .actor("checkout-rust")
         .timeout(Duration::from_secs(30))
         .unreachable_after(Duration::from_secs(30))
         .connect()
         .await?;
     let payments = client.circuit("payments");
     let policy = Policy::new().max_attempts(3).expiry(Duration::from_secs(5));
-    payments.register(policy).await?;
+    payments.follow_deployment().register(policy).await?;
 
     let bank: Uri = env::var("PAYMENTS_URL")?.parse()?;
     let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new()).build_http();
