@@ -143,6 +143,7 @@ impl Client {
             actor,
             origin,
             if_revision: None,
+            release: false,
         }
     }
 
