@@ -7,6 +7,7 @@ use std::sync::Arc;
 use brama_core::command::{ClusterId, Command, PermitId};
 use brama_core::cursor;
 use brama_core::event::{Event, EventName};
+use brama_core::policy::Policy;
 use brama_core::query::ListQuery;
 use brama_core::reply::{Admission, BatchReply, Reply};
 use brama_core::selector::Selector;
@@ -175,7 +176,18 @@ fn event_message(cluster: ClusterId, event: &Event) -> v1::SubscribeResponse {
 #[tonic::async_trait]
 impl Circuits for Services {
     async fn register(&self, request: Request<v1::RegisterRequest>) -> RpcResult<v1::RegisterResponse> {
-        match self.apply(convert::register(request.into_inner()))? {
+        let request = request.into_inner();
+        // The clients share one process, and the clock stands still. So each counts as a new one.
+        let process = request.deployment.clone().map(|mut deployment| {
+            deployment.process_age_ms = 0;
+            convert::process(&deployment, "", self.state.now())
+        });
+        let command = convert::register(request);
+        let declared = match &command {
+            Ok(Command::Register(register)) => register.policy.clone(),
+            _ => Policy::default(),
+        };
+        match self.apply(command.map(|command| convert::declaration(command, process.clone())))? {
             (
                 Reply::Registered {
                     created,
@@ -189,7 +201,9 @@ impl Circuits for Services {
                 created,
                 look_alikes: Vec::new(),
                 kept: kept.as_deref().map(Into::into),
-                note: None,
+                note: self.state.read(|machine| {
+                    convert::policy_note(machine, &circuit.name, &declared, process.as_ref())
+                }),
             })),
             (reply, _) => Err(unexpected(&reply)),
         }
@@ -219,26 +233,15 @@ impl Circuits for Services {
 
     async fn get_config(&self, request: Request<v1::GetConfigRequest>) -> RpcResult<v1::GetConfigResponse> {
         self.check_reachable()?;
-        let response = match request.into_inner().name {
-            Some(name) => {
-                let name = convert::circuit_name(Some(&name)).map_err(refusal)?;
-                let found = self.state.read(|machine| machine.circuit_config(&name));
-                let (own, policy) = found.ok_or_else(|| not_found(&name))?;
-                v1::GetConfigResponse {
-                    own: Some((&own).into()),
-                    policy: Some((&policy).into()),
-                    ..Default::default()
-                }
-            }
-            None => {
-                let (own, policy, global) = self.state.read(|machine| machine.global_config());
-                v1::GetConfigResponse {
-                    own: Some((&own).into()),
-                    policy: Some((&policy).into()),
-                    global: Some(global.into()),
-                    ..Default::default()
-                }
-            }
+        let name = request.into_inner().name;
+        let name = name
+            .map(|name| convert::circuit_name(Some(&name)))
+            .transpose()
+            .map_err(refusal)?;
+        let config = self.state.read(|machine| convert::config(machine, name.as_ref()));
+        let response = match (config, name) {
+            (None, Some(name)) => return Err(not_found(&name)),
+            (config, _) => config.unwrap_or_default(),
         };
         let mut response = Response::new(response);
         if self.serves_views {
