@@ -164,7 +164,7 @@ pub(crate) async fn register_for_report(
 }
 
 /// Sends the registrations that got no answer, because the program started while the cluster was
-/// away, and those that declare the policy of a circuit which no call has found missing. Never ends.
+/// away. It also declares the policies of circuits that no call has found missing. Never ends.
 pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, state: Arc<ClientState>) {
     loop {
         state.registration_unanswered.notified().await;
