@@ -76,6 +76,9 @@ impl Frozen {
         for webhook in self.state.webhooks.iter_mut() {
             let receiver = &mut Arc::make_mut(&mut webhook.settings).receiver;
             (receiver.url, receiver.key) = (NO_RECEIVER.into(), [0; 32]);
+            if let Some(routing_key) = &mut receiver.routing_key {
+                *routing_key = "0".repeat(32).into();
+            }
         }
         self
     }
