@@ -5,6 +5,7 @@ use std::time::Duration;
 use brama_core::Name;
 use brama_core::policy::ClassRule;
 use brama_proto::convert::{OFF, has_months};
+pub(crate) use brama_proto::convert::{parse_mode, parse_state};
 use brama_proto::{convert, v1};
 use clap::{Args, ValueEnum};
 
@@ -356,16 +357,6 @@ pub(crate) fn parse_permit(text: &str) -> Result<PermitId, String> {
 #[derive(Clone, Debug)]
 pub(crate) struct PermitId(pub(crate) Vec<u8>);
 
-/// Parses the name of a state.
-pub(crate) fn parse_state(text: &str) -> Result<v1::State, String> {
-    match text {
-        "closed" => Ok(v1::State::Closed),
-        "open" => Ok(v1::State::Open),
-        "half-open" | "half_open" => Ok(v1::State::HalfOpen),
-        _ => Err("expected closed, open or half-open".to_owned()),
-    }
-}
-
 /// Returns a field that responses of this version always have.
 pub(crate) fn require_field<T>(field: Option<T>, name: &str) -> Result<T, CommandError> {
     field.ok_or_else(|| {
@@ -402,13 +393,6 @@ impl ModeName {
             Self::MetricsOnly => v1::Mode::MetricsOnly,
         }
     }
-}
-
-/// Parses the name of a mode.
-pub(crate) fn parse_mode(text: &str) -> Result<v1::Mode, String> {
-    let mode = ModeName::from_str(text, false);
-    mode.map(ModeName::to_proto)
-        .map_err(|_| "expected normal, forced_open, forced_closed or metrics_only".to_owned())
 }
 
 #[cfg(test)]

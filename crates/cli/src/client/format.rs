@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use brama_core::{ClusterTime, ramp};
+pub(crate) use brama_proto::convert::{mode_text as mode, state_text as state};
 use brama_proto::{convert, v1};
 
 pub(crate) use self::policy::*;
@@ -32,20 +33,6 @@ pub(crate) fn circuit_name(name: Option<&v1::CircuitName>) -> String {
         }) => unicode::escape_name(identifier).into_owned(),
         None => "(all circuits)".to_owned(),
     }
-}
-
-pub(crate) fn state(state: v1::State) -> &'static str {
-    match state {
-        v1::State::Unspecified => "-",
-        v1::State::Closed => "closed",
-        v1::State::Open => "open",
-        v1::State::HalfOpen => "half-open",
-    }
-}
-
-/// The name of a mode, as the command line takes it.
-pub(crate) fn mode(mode: v1::Mode) -> String {
-    mode.as_str_name().trim_start_matches("MODE_").to_lowercase()
 }
 
 /// The state that clients obey, with its details: "open, half-open in 6.8s, opened 3.2s ago". With

@@ -22,12 +22,18 @@ pub struct OptionSpec {
     /// The field in refusals.
     pub(crate) path: &'static str,
     pub(super) get: fn(&Policy) -> Option<Value<'_>>,
+    pub(super) set: fn(&mut Policy, Value<'_>),
 }
 
 impl OptionSpec {
     /// The value that a policy sets.
     pub fn value<'a>(&self, policy: &'a Policy) -> Option<Value<'a>> {
         (self.get)(policy)
+    }
+
+    /// Sets the option, without a check of its range. A value of another type clears it.
+    pub fn set(&self, policy: &mut Policy, value: Value<'_>) {
+        (self.set)(policy, value);
     }
 }
 
@@ -73,6 +79,15 @@ macro_rules! values {
         $(impl<'a> From<&'a $type> for Value<'a> {
             fn from(value: &'a $type) -> Self {
                 Self::$variant(value)
+            }
+        })*
+
+        $(impl From<Value<'_>> for Option<$type> {
+            fn from(value: Value<'_>) -> Self {
+                match value {
+                    Value::$variant(value) => Some(Clone::clone(value)),
+                    _ => None,
+                }
             }
         })*
     };
@@ -165,6 +180,7 @@ macro_rules! options {
             level: FeatureLevel::$level,
             path: concat!("policy.", stringify!($field)),
             get: |policy| policy.$field.as_ref().map(|value: &$type| Value::from(value)),
+            set: |policy, value| policy.$field = value.into(),
         }),*];
 
         /// Times are rounded up to milliseconds. Values out of range are refused when the policy is

@@ -4,6 +4,7 @@
 //! message.
 
 mod access;
+mod conditions;
 mod control;
 mod event;
 mod from_proto;
@@ -18,6 +19,7 @@ mod to_proto;
 mod webhook;
 
 pub use access::*;
+pub use conditions::*;
 pub use control::*;
 pub use event::*;
 pub use from_proto::*;
