@@ -41,6 +41,8 @@ pub(crate) enum ExitCode {
     PolicyChanged = 9,
     /// The node does not know the caller, or the caller may not do this.
     Denied = 10,
+    /// Not an error: the policy files differ from the cluster.
+    Differences = 12,
 }
 
 pub(crate) type CommandResult = Result<(), CommandError>;

@@ -1,6 +1,10 @@
 //! Modes, profiles and bulk commands: JSON, many circuits, and unknown outcomes. The text output is
 //! in `golden/control.trycmd` and `golden/profile.trycmd`.
 
+#[path = "control/generated_policies.rs"]
+mod generated_policies;
+#[path = "control/policy_files.rs"]
+mod policy_files;
 mod support;
 
 use brama_proto::v1;

@@ -21,6 +21,7 @@ pub mod lifecycle;
 pub mod logging;
 mod metrics;
 mod monitor;
+pub mod policy_file;
 mod security;
 mod server;
 pub mod system_clock;

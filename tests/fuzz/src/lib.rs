@@ -12,6 +12,7 @@ mod configuration;
 mod cursor;
 mod filter;
 mod journal;
+mod policy_file;
 mod records;
 mod snapshot;
 mod wire;
@@ -30,7 +31,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 8] = [
+pub static TARGETS: [Target; 9] = [
     wire::TARGET,
     commands::TARGET,
     records::TARGET,
@@ -39,6 +40,7 @@ pub static TARGETS: [Target; 8] = [
     cursor::TARGET,
     filter::TARGET,
     configuration::TARGET,
+    policy_file::TARGET,
 ];
 
 /// The target with this name.

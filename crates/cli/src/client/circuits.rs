@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use brama_proto::{VOCABULARY, v1};
+use brama_proto::{VOCABULARY, convert, v1};
 use clap::{ArgGroup, Args, ValueEnum};
 use v1::bulk_request::Action;
 
@@ -15,9 +15,10 @@ use super::bulk::{BulkArgs, Target, TargetArgs};
 use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
 use super::json::print_json;
-use super::output::{print_circuit, print_field, print_policy};
+use super::output::{print_circuit, print_field, print_policy, print_policy_with_origins};
 use super::{format, limits, policy_notes};
 use crate::exit::{CommandError, CommandResult, eprint_line};
+use crate::unicode;
 
 /// `brama register ..`
 #[derive(Args, Debug)]
@@ -30,6 +31,10 @@ pub(crate) struct Register {
     /// What to do if the circuit already exists, instead of failing
     #[arg(long, value_name = "WHAT")]
     if_exists: Option<IfExists>,
+    /// Let the policy follow the deployments of this service: the options replace those that it has
+    /// registered before, and all else stays. An existing circuit is no error
+    #[arg(long, value_name = "SERVICE", conflicts_with = "if_exists")]
+    follow_deployment: Option<String>,
     #[command(flatten)]
     caller: CallerArgs,
     #[command(flatten)]
@@ -71,9 +76,13 @@ pub(crate) struct Unregister {
 pub(crate) struct Configure {
     #[command(flatten)]
     name: OptionalNameArg,
-    /// An option to remove, so that it is inherited again, e.g. max_attempts; may be repeated
+    /// An option whose value to remove, so that the next layer decides, e.g. max_attempts; may be
+    /// repeated
     #[arg(long, value_name = "OPTION", value_delimiter = ',')]
     clear: Vec<String>,
+    /// Forget the service whose deployments the policy follows, so that another one can declare it
+    #[arg(long, requires = "identifier", conflicts_with = "select")]
+    release: bool,
     /// Without NAME only: remove circuits that were not used for this time
     #[arg(long, value_name = "TIME", value_parser = parse_milliseconds, conflicts_with = "target")]
     inactive_threshold: Option<u64>,
@@ -145,6 +154,7 @@ pub(crate) struct Close {
 
 pub(crate) async fn register(args: Register) -> CommandResult {
     let if_exists = match args.if_exists {
+        None if args.follow_deployment.is_some() => v1::IfExists::Keep,
         None => v1::IfExists::Unspecified,
         Some(IfExists::Keep) => v1::IfExists::Keep,
         Some(IfExists::Update) => v1::IfExists::Update,
@@ -157,6 +167,10 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         vocabulary: VOCABULARY,
         actor: args.caller.actor(),
         origin: origin(),
+        deployment: args.follow_deployment.clone().map(|service| v1::Deployment {
+            service,
+            process_age_ms: 0,
+        }),
     };
     let response = args.connection.call(request).await?;
     if !response.look_alikes.is_empty() {
@@ -180,17 +194,40 @@ pub(crate) async fn register(args: Register) -> CommandResult {
     if let Some(kept) = &response.kept {
         eprint_line(&policy_notes::kept(kept));
     }
+    if let Some(note) = &response.note {
+        eprint_line(&format!("note: {}", note.text));
+    }
     if args.connection.json {
         return print_json(&response);
     }
     let circuit = require_field(response.circuit.as_ref(), "circuit")?;
+    let is_stored = response.note.as_ref().is_none_or(|note| note.kind == "hidden");
     let done = match (response.created, args.if_exists) {
         (true, _) => "registered",
+        (false, None) if is_stored && follows(&args.connection, args.name.name()).await => {
+            "already exists, policy follows the deployment"
+        }
         (false, Some(IfExists::Update)) => "already exists, policy and metadata updated",
         (false, _) => "already exists, unchanged",
     };
     let prefix = format!("{} {done}: ", format::circuit_name(circuit.name.as_ref()));
     print_circuit(&prefix, circuit, response.header.as_ref())
+}
+
+/// Whether the policy of a circuit follows deployments. Nodes before 0.8 ignore the request for that.
+async fn follows(connection: &Connection, name: v1::CircuitName) -> bool {
+    let request = v1::GetConfigRequest {
+        name: Some(name),
+        consistency: None,
+    };
+    let is_ignored = connection
+        .call(request)
+        .await
+        .is_ok_and(|response| response.origins.is_empty());
+    if is_ignored {
+        eprint_line("warning: --follow-deployment has no effect: it needs Brama 0.8 on all nodes");
+    }
+    !is_ignored
 }
 
 pub(crate) async fn unregister(args: Unregister) -> CommandResult {
@@ -254,8 +291,10 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
         actor: args.caller.actor(),
         origin: origin(),
         if_revision: args.if_revision,
+        release: args.release,
     };
     let response = args.connection.call(request.clone()).await?;
+    policy_notes::hidden(&response.hidden);
     if args.connection.json {
         return print_json(&response);
     }
@@ -279,18 +318,26 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
     let policy = require_field(response.policy.as_ref(), "policy")?;
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}:", format::circuit_name(name.as_ref()))?;
-    print_policy(&mut out, policy)?;
-    if let Some(global) = &response.global {
-        let ms = |ms: Option<u64>| ms.map_or_else(|| "-".to_owned(), format::exact_duration);
-        print_field(&mut out, "inactive_threshold", &ms(global.inactive_threshold_ms))?;
-        print_field(&mut out, "cleanup_interval", &ms(global.cleanup_interval_ms))?;
-        if let Some(ms) = global.configured_inactive_threshold_ms {
-            print_field(
-                &mut out,
-                "configured_inactive_threshold",
-                &format::exact_duration(ms),
-            )?;
-        }
+    print_policy_with_origins(&mut out, policy, &response.origins)?;
+    for (option, value) in
+        format::global_options(convert::global_options(response.global.unwrap_or_default()))
+    {
+        print_field(
+            &mut out,
+            option,
+            &format::with_origin(&value, option, &response.origins),
+        )?;
+    }
+    if let Some(owner) = &response.owner {
+        print_field(&mut out, "file_owner", &unicode::escape_name(owner))?;
+    }
+    if let Some(service) = &response.service {
+        let service = if service.is_empty() {
+            "(a service without a name)"
+        } else {
+            service
+        };
+        print_field(&mut out, "follows_deployment", &unicode::escape_name(service))?;
     }
     if let Some(limits) = &response.limits {
         limits::print(&mut out, limits)?;

@@ -95,13 +95,7 @@ fn details(event: &v1::Event) -> Vec<String> {
         _ => {}
     }
     details.extend((event.shedding.as_deref()).map(|share| format!("{place}{}", shedding(share))));
-    details.extend(
-        event
-            .policy_change
-            .as_deref()
-            .into_iter()
-            .flat_map(policy_notes::changes),
-    );
+    details.extend(policy_notes::changes(event));
     details.extend(event.by_registration.then(|| "registered again".to_owned()));
     details.extend(caller(event.actor.as_deref(), event.origin.as_deref()));
     details.extend(event.verified.then(|| "verified".to_owned()));

@@ -33,6 +33,8 @@ named! {
     RemoveWebhookResponse TestWebhookResponse WebhookResponse
 }
 
+named! { ApplyPoliciesResponse ExportPoliciesResponse }
+
 /// Prints a message as one line of JSON.
 pub(super) fn print_json<M: Named>(message: &M) -> CommandResult {
     print_json_lines([message])

@@ -21,6 +21,7 @@ mod limits;
 mod modes;
 mod output;
 mod period;
+mod policy_files;
 mod policy_notes;
 mod profiles;
 mod queries;
@@ -70,6 +71,12 @@ pub(crate) enum ClientCommand {
     /// Show and change profiles, which are named policies for many circuits
     #[command(subcommand)]
     Profile(profiles::Profile),
+    /// Print the policies of circuits, profiles and defaults as a file
+    Export(policy_files::Export),
+    /// Show what applying policy files would change (exit code 12: there are differences)
+    Diff(policy_files::Diff),
+    /// Set the policies that files describe: all of them, or none
+    Apply(policy_files::Apply),
     /// Show what happened to a circuit in the last days or weeks
     History(history::History),
     /// List the times in which circuits were not closed, and why
@@ -131,6 +138,9 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Configure(args) => circuits::configure(args).await,
             ClientCommand::Policy(args) => circuits::policy(args).await,
             ClientCommand::Profile(command) => profiles::run(command).await,
+            ClientCommand::Export(args) => policy_files::export(args).await,
+            ClientCommand::Diff(args) => policy_files::diff(args).await,
+            ClientCommand::Apply(args) => policy_files::apply(args).await,
             ClientCommand::History(args) => history::history(args).await,
             ClientCommand::Incidents(args) => incidents::incidents(args).await,
             ClientCommand::Clients(args) => fleet::clients(args).await,

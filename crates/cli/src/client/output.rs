@@ -26,14 +26,33 @@ const LABEL_WIDTH: usize = 21;
 
 /// Prints each option, and where its value comes from, unless it is built in.
 pub(super) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
-    let options = format::policy(policy);
+    print_policy_with_origins(out, policy, &[])
+}
+
+/// As [`print_policy`], with the layer of each value and what it hides. Nodes before 0.8 send no
+/// `origins`.
+pub(super) fn print_policy_with_origins(
+    out: &mut impl Write,
+    policy: &v1::EffectivePolicy,
+    origins: &[v1::OptionOrigin],
+) -> CommandResult {
+    let options = format::policy_with(policy, origins);
     let longest = options.iter().map(|(option, _)| option.len()).max();
     let width = longest.unwrap_or_default().max(LABEL_WIDTH);
     if let Some(profile) = &policy.profile {
         print_line(out, width, "profile", &unicode::escape_name(profile), "")?;
     }
     for (option, value) in options {
-        print_line(out, width, option, &value, &format::origin(policy, option))?;
+        match origins {
+            [] => print_line(out, width, option, &value, &format::origin(policy, option))?,
+            _ => print_line(
+                out,
+                width,
+                option,
+                &format::with_origin(&value, option, origins),
+                "",
+            )?,
+        }
     }
     if policy.revision > 0 {
         print_line(out, width, "policy_revision", &policy.revision.to_string(), "")?;

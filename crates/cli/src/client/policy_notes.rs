@@ -1,4 +1,5 @@
-//! Says what has changed in a policy, what a registration has kept, and which rules never hold.
+//! Says what has changed in a policy, what a registration has kept, what is hidden, and
+//! which rules never hold.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +8,19 @@ use brama_proto::{convert, v1};
 
 use super::format;
 use crate::exit::eprint_line;
+use crate::unicode;
 
 /// Prints the warnings about a policy.
 pub(super) fn warn(warnings: &[String]) {
     for warning in warnings {
         eprint_line(&format!("warning: {warning}"));
+    }
+}
+
+/// Says which changes do not apply.
+pub(super) fn hidden(hidden: &[v1::HiddenValue]) {
+    for value in hidden {
+        eprint_line(&format!("note: {}", value.text));
     }
 }
 
@@ -29,8 +38,62 @@ pub(super) fn kept(kept: &v1::Kept) -> String {
     )
 }
 
-/// "expiry 1m -> 5m" for each changed option.
-pub(super) fn changes(change: &v1::PolicyChange) -> Vec<String> {
+/// "expiry 1m -> 5m" for each option that an event changes. A change by a file or by a deployment
+/// begins with its owner, and also has the values that another layer hides.
+pub(super) fn changes(event: &v1::Event) -> Vec<String> {
+    let applied = event
+        .policy_change
+        .as_deref()
+        .map(|change| changed(change, "inherited"));
+    let applied = applied.unwrap_or_default();
+    let Some(layer) = &event.layer_change else {
+        return applied
+            .iter()
+            .map(|(option, [before, after])| format!("{option} {before} -> {after}"))
+            .collect();
+    };
+    let mut stored = layer
+        .change
+        .as_ref()
+        .map(|change| changed(change, "unset"))
+        .unwrap_or_default();
+    // The circuit's own values say more: a new entry can replace a value of the code.
+    stored.retain(|option, _| !applied.contains_key(option));
+    let note = if event.subtype.as_deref() == Some("entry_changed") {
+        ""
+    } else {
+        " (no effect)"
+    };
+    let changes = applied
+        .iter()
+        .map(|change| (change, ""))
+        .chain(stored.iter().map(|change| (change, note)));
+    let changes =
+        changes.map(|((option, [before, after]), note)| format!("{option} {before} -> {after}{note}"));
+    std::iter::once(layer_text(layer)).chain(changes).collect()
+}
+
+/// "file of shop", "code of checkout, released".
+fn layer_text(change: &v1::LayerChange) -> String {
+    let mut text = unicode::escape_text(&change.layer).into_owned();
+    if !change.owner.is_empty() {
+        text += &format!(" of {}", unicode::escape_name(&change.owner));
+    }
+    if let Some(previous) = &change.previous_owner {
+        text += &format!(", taken over from {}", unicode::escape_name(previous));
+    }
+    if change.removed {
+        text += if change.layer == "file" {
+            ", entry removed"
+        } else {
+            ", released"
+        };
+    }
+    text
+}
+
+/// The old and the new value of each changed option. `unset` stands for none.
+fn changed(change: &v1::PolicyChange, unset: &str) -> BTreeMap<&'static str, [String; 2]> {
     let change = convert::policy_change(change).unwrap_or_default();
     let mut changed = BTreeMap::new();
     let sides = [
@@ -41,26 +104,14 @@ pub(super) fn changes(change: &v1::PolicyChange) -> Vec<String> {
         for (option, value) in values {
             changed
                 .entry(option)
-                .or_insert_with(|| ["inherited"; 2].map(str::to_owned))[side] = value;
+                .or_insert_with(|| [unset; 2].map(str::to_owned))[side] = value;
         }
     }
     changed
-        .into_iter()
-        .map(|(option, [before, after])| format!("{option} {before} -> {after}"))
-        .collect()
 }
 
 fn values(policy: &Policy, global: GlobalOptions) -> Vec<(&'static str, String)> {
     let mut values = format::profile_options(policy);
-    for (option, ms) in [
-        ("inactive_threshold", global.inactive_threshold_ms),
-        ("cleanup_interval", global.cleanup_interval_ms),
-        (
-            GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD,
-            global.configured_inactive_threshold_ms,
-        ),
-    ] {
-        values.extend(ms.map(|ms| (option, format::exact_duration(ms))));
-    }
+    values.extend(format::global_options(global));
     values
 }

@@ -12,11 +12,11 @@ use clap::{Args, Subcommand};
 use super::args::{ConsistencyArg, PolicyArgs, parse_consistency};
 use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
-use super::format;
 use super::json::{print_json, print_json_lines};
 use super::output::print_field;
 use super::selector::{self, parse_selector};
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use super::{format, policy_notes};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::unicode;
 
 /// How often `set` reads the profile again because another change came between.
@@ -144,19 +144,25 @@ async fn set(args: SetProfile) -> CommandResult {
             response => break (current, profile, response?),
         }
     };
-    super::policy_notes::warn(&response.warnings);
+    policy_notes::warn(&response.warnings);
+    policy_notes::hidden(&response.hidden);
     if args.connection.json {
         return print_json(&response);
     }
-    let done = match (response.changed, current) {
+    let done = match (response.changed, &current) {
         (false, _) => "unchanged",
         (true, None) => "created",
         (true, Some(_)) => "changed",
     };
-    let profile = v1::Profile {
+    // A file decides about the options that the request leaves out.
+    let of_file = match current.is_some_and(|current| current.owner.is_some()) {
+        true => find(&args.connection, &args.name).await.ok().flatten(),
+        false => None,
+    };
+    let profile = of_file.unwrap_or(v1::Profile {
         revision: response.revision,
         ..profile
-    };
+    });
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}, {done}:", unicode::escape_name(&profile.name))?;
     print_profile(&mut out, &profile, format::cluster_time(response.header.as_ref()))
@@ -321,6 +327,9 @@ pub(super) fn print_table(response: &v1::ListProfilesResponse) -> CommandResult 
 }
 
 async fn remove(args: RemoveProfile) -> CommandResult {
+    let owner = find(&args.connection, &args.name)
+        .await?
+        .and_then(|profile| profile.owner);
     let request = v1::RemoveProfileRequest {
         name: args.name.clone(),
         if_revision: args.if_revision,
@@ -328,6 +337,12 @@ async fn remove(args: RemoveProfile) -> CommandResult {
         origin: origin(),
     };
     let response = args.connection.call(request).await?;
+    if let Some(owner) = owner {
+        let owner = unicode::escape_name(&owner);
+        eprint_line(&format!(
+            "note: a file of {owner} has this profile, so its next `brama apply` creates it again"
+        ));
+    }
     if args.connection.json {
         return print_json(&response);
     }
@@ -344,15 +359,23 @@ async fn remove(args: RemoveProfile) -> CommandResult {
 }
 
 fn print_profile(out: &mut impl Write, profile: &v1::Profile, now: SystemTime) -> CommandResult {
+    let with_origin = |value: &str, option| format::with_origin(value, option, &profile.origins);
     for circuits in bindings(profile) {
-        print_field(out, "circuits", &circuits)?;
+        print_field(out, "circuits", &with_origin(&circuits, "bindings"))?;
     }
-    print_field(out, "priority", &profile.priority.to_string())?;
+    print_field(
+        out,
+        "priority",
+        &with_origin(&profile.priority.to_string(), "priority"),
+    )?;
     if let Some(base) = &profile.base {
-        print_field(out, "base", &unicode::escape_name(base))?;
+        print_field(out, "base", &with_origin(&unicode::escape_name(base), "base"))?;
     }
     for (option, value) in profile_options(profile) {
-        print_field(out, option, &value)?;
+        print_field(out, option, &with_origin(&value, option))?;
+    }
+    if let Some(owner) = &profile.owner {
+        print_field(out, "file_owner", &unicode::escape_name(owner))?;
     }
     print_field(out, "revision", &profile.revision.to_string())?;
     if profile.changed_at.is_some() {

@@ -6,6 +6,7 @@ mod bounded;
 mod certificates;
 mod monitor;
 mod operations;
+mod policy_files;
 mod procedures;
 mod proxies;
 mod site;

@@ -43,6 +43,22 @@ impl Problem {
         }
     }
 
+    /// What is wrong, for people.
+    pub(crate) fn detail(&self) -> &str {
+        &self.detail
+    }
+
+    /// This problem with another text, and with further metadata.
+    pub(crate) fn explained(
+        mut self,
+        detail: String,
+        metadata: impl Iterator<Item = (&'static str, String)>,
+    ) -> Self {
+        self.metadata
+            .extend(metadata.map(|(key, value)| (key.to_owned(), value)));
+        Self { detail, ..self }
+    }
+
     /// The JSON object.
     pub(crate) fn json(&self) -> Value {
         let mut object = json!({

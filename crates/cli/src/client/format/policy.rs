@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use brama_core::FeatureLevel;
 use brama_core::policy::spec::{OPTIONS, Value};
-use brama_core::policy::{EffectivePolicy, ExpiryStrategy, Policy};
+use brama_core::policy::{EffectivePolicy, ExpiryStrategy, GlobalOptions, Policy};
 use brama_core::relevance::has_rate_rules;
 use brama_proto::convert::{NO_CLASSES, OFF, effective_policy, option_text};
 use brama_proto::v1;
@@ -14,6 +14,14 @@ use crate::unicode;
 
 /// The options that have an effect or that the circuit sets, and their values.
 pub(crate) fn policy(message: &v1::EffectivePolicy) -> Vec<(&'static str, String)> {
+    policy_with(message, &[])
+}
+
+/// As [`policy`], and also the options that hide a value.
+pub(crate) fn policy_with(
+    message: &v1::EffectivePolicy,
+    origins: &[v1::OptionOrigin],
+) -> Vec<(&'static str, String)> {
     let Ok(policy) = effective_policy(message.clone()) else {
         return Vec::new();
     };
@@ -30,7 +38,8 @@ pub(crate) fn policy(message: &v1::EffectivePolicy) -> Vec<(&'static str, String
             "ramp_min" => policy.ramp_duration_ms > 0,
             _ => option.level == FeatureLevel::FIRST || option.value(&values) != option.value(&built_in),
         };
-        has_effect || message.own.iter().any(|own| own == option.name)
+        let hides = |origin: &v1::OptionOrigin| origin.option == option.name && !origin.hides.is_empty();
+        has_effect || origins.iter().any(hides) || message.own.iter().any(|own| own == option.name)
     });
     let texts = shown.map(|option| match option.value(&values) {
         Some(Value::Classes(_)) => (option.name, class_rules(&message.classes)),
@@ -57,6 +66,39 @@ pub(crate) fn origin(policy: &v1::EffectivePolicy, option: &str) -> String {
         v1::PolicySource::Defaults => "(defaults)".to_owned(),
         _ => String::new(),
     }
+}
+
+/// A value, its layer, and the values that it hides: "20 (by hand), hides 3 (by the code)".
+pub(crate) fn with_origin(value: &str, option: &str, origins: &[v1::OptionOrigin]) -> String {
+    let Some(origin) = origins.iter().find(|origin| origin.option == option) else {
+        return value.to_owned();
+    };
+    let source = origin.applies.as_ref().map_or("", |applies| &applies.source);
+    let hidden = origin
+        .hides
+        .iter()
+        .map(|hidden| format!("{} ({})", hidden.value, hidden.source));
+    let text = match hidden.collect::<Vec<_>>().join(", ").as_str() {
+        "" => format!("({source})"),
+        hidden => format!("({source}), hides {hidden}"),
+    };
+    format!("{value} {}", unicode::escape_text(&text))
+}
+
+/// The options that only the cluster has, if they are set, and their values.
+pub(crate) fn global_options(global: GlobalOptions) -> Vec<(&'static str, String)> {
+    let options = [
+        ("inactive_threshold", global.inactive_threshold_ms),
+        ("cleanup_interval", global.cleanup_interval_ms),
+        (
+            GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD,
+            global.configured_inactive_threshold_ms,
+        ),
+    ];
+    options
+        .into_iter()
+        .filter_map(|(option, ms)| Some((option, exact_duration(ms?))))
+        .collect()
 }
 
 /// The options that a profile sets, and their values.

@@ -9,12 +9,13 @@
 //! ```
 //!
 //! So validation, limits, errors and metrics are those of gRPC. [`route`] reads the rules, and
-//! [`openapi`] describes the routes.
+//! [`openapi`] describes the routes. Only [`policy_files`] adds a second format for some methods.
 
 mod call;
 mod idempotency;
 mod nullable;
 mod openapi;
+mod policy_files;
 mod request;
 mod route;
 mod schema;
@@ -33,6 +34,7 @@ use axum::routing::{MethodFilter, get, on};
 use brama_raft::Replica;
 
 use self::call::Calls;
+pub(crate) use self::schema::comment;
 use super::guard::{Guard, check_host};
 use crate::access::AccessControl;
 use crate::errors::problem::Problem;

@@ -5,9 +5,9 @@ use axum::http::Method;
 use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value, json};
 
-use super::idempotency;
 use super::route::{Form, Parameter, Route};
 use super::schema::{Schemas, comment, describe};
+use super::{idempotency, policy_files};
 
 const DESCRIPTION: &str = "Circuit breakers that a whole fleet shares. 64-bit numbers are JSON numbers. Ignore \
     fields and values that you do not know: newer versions add some.";
@@ -92,7 +92,14 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
             },
         },
     });
-    describe(&mut operation, comment(&service.parent_file(), method.path()));
+    let description = comment(&service.parent_file(), method.path());
+    describe(
+        &mut operation,
+        description.map(|text| match policy_files::description(route) {
+            Some(of_files) => format!("{text}\n\n{of_files}"),
+            None => text,
+        }),
+    );
     if let Some(body) = &route.body {
         let schema = schemas.object(&body.message, body.fields.iter().cloned(), true);
         operation["requestBody"] = json!({

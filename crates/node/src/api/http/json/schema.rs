@@ -426,7 +426,7 @@ pub(super) fn describe(schema: &mut Value, text: Option<String>) {
 }
 
 /// The comment of an element of a `.proto` file.
-pub(super) fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
+pub(crate) fn comment(file: &FileDescriptor, path: &[i32]) -> Option<String> {
     let info = file.file_descriptor_proto().source_code_info.as_ref()?;
     let location = info.location.iter().find(|location| location.path == path)?;
     let comment = location

@@ -1,0 +1,234 @@
+//! The commands `export`, `diff` and `apply`: policies in files.
+
+mod changes;
+mod input;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+
+use brama_core::limits::MAX_APPLIED;
+use brama_node::policy_file::{self, PolicyFiles};
+use brama_proto::v1;
+use clap::Args;
+
+use super::caller::{CallerArgs, origin};
+use super::connection::Connection;
+use super::format::count;
+use super::json::print_json;
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+
+/// `brama export ..`
+#[derive(Args, Debug)]
+pub(crate) struct Export {
+    /// Only the entries that files of this owner have applied
+    #[arg(long, value_name = "OWNER")]
+    owner: Option<String>,
+    /// Only circuits of this scope, and neither profiles nor defaults
+    #[arg(long, value_name = "SCOPE")]
+    scope: Option<String>,
+    /// Whether to include registered values; by default, only of circuits that follow no deployment
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    with_code: Option<bool>,
+    /// Print the JSON schema of policy files instead, for editors; needs no cluster
+    #[arg(long, conflicts_with_all = ["owner", "scope", "with_code"])]
+    schema: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// What `diff` and `apply` share.
+#[derive(Args, Debug)]
+struct FileArgs {
+    /// Policy files, folders with such files (*.toml), or - for standard input
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Also remove the entries of the files' owners that the files no longer have; never a circuit
+    #[arg(long)]
+    prune: bool,
+    /// Take over entries of other owners, and equal values that were set by hand
+    #[arg(long)]
+    adopt: bool,
+}
+
+/// `brama diff ..`
+#[derive(Args, Debug)]
+pub(crate) struct Diff {
+    #[command(flatten)]
+    files: FileArgs,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// `brama apply ..`
+#[derive(Args, Debug)]
+pub(crate) struct Apply {
+    #[command(flatten)]
+    files: FileArgs,
+    /// Only check the files; needs no cluster
+    #[arg(long)]
+    check: bool,
+    #[command(flatten)]
+    caller: CallerArgs,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) async fn export(args: Export) -> CommandResult {
+    if args.schema {
+        return Ok(writeln!(std::io::stdout(), "{:#}", policy_file::schema())?);
+    }
+    let mut request = v1::ExportPoliciesRequest {
+        owner: args.owner,
+        scope: args.scope,
+        with_code: args.with_code,
+        ..Default::default()
+    };
+    let mut export = args.connection.call(request.clone()).await.map_err(of_old_node)?;
+    while !export.next_page_token.is_empty() {
+        request.page_token.clone_from(&export.next_page_token);
+        policy_file::add_page(&mut export, args.connection.call(request.clone()).await?);
+    }
+    if args.connection.json {
+        return print_json(&export);
+    }
+    let file = policy_file::write(&request, &export).map_err(|refusal| {
+        CommandError::new(
+            ExitCode::General,
+            format!("the cluster has a value of a newer version: {refusal}"),
+        )
+        .with_hint("use the `brama` of the nodes")
+    })?;
+    std::io::stdout().write_all(file.as_bytes())?;
+    let is_empty = export.circuits.is_empty() && export.profiles.is_empty() && export.defaults.is_none();
+    if is_empty && request.owner.is_some() {
+        eprint_line("note: this owner has no entries; without --owner, export has all that is set");
+    } else if export.circuits.len() > MAX_APPLIED {
+        eprint_line(&format!(
+            "note: the file has {} circuits, and one apply takes at most {MAX_APPLIED}; --scope or --owner \
+             exports a part",
+            export.circuits.len()
+        ));
+    }
+    Ok(())
+}
+
+pub(crate) async fn diff(args: Diff) -> CommandResult {
+    let files = input::read(&args.files.files)?;
+    // An export can be larger than one request. Only `prune` needs all circuits in one.
+    match files.check_size() {
+        Err(error) if args.files.prune => return Err(CommandError::usage(error.to_string())),
+        Err(error) => eprint_line(&format!("warning: {error}")),
+        Ok(()) => {}
+    }
+    let mut rest = policy_file::diff_request(args.files.request(&files));
+    let mut circuits = std::mem::take(&mut rest.circuits).into_iter();
+    let mut all = v1::ApplyPoliciesResponse::default();
+    for skipped in (0..circuits.len().max(1)).step_by(MAX_APPLIED) {
+        let request = v1::DiffPoliciesRequest {
+            circuits: circuits.by_ref().take(MAX_APPLIED).collect(),
+            profiles: std::mem::take(&mut rest.profiles),
+            defaults: rest.defaults.take(),
+            ..rest.clone()
+        };
+        let part = match args.connection.call(request).await {
+            Ok(part) => part,
+            Err(error) => return Err(located(error, &files, skipped, &args.connection).await),
+        };
+        all.header = part.header;
+        all.changed |= part.changed;
+        all.differs |= part.differs;
+        all.unchanged += part.unchanged;
+        all.entries.extend(part.entries);
+    }
+    let printed = match args.connection.json {
+        true => print_json(&all),
+        false => changes::print_differences(&all),
+    };
+    match printed {
+        Err(error) if error.code != ExitCode::OutputClosed => Err(error),
+        _ if all.differs => Err(CommandError::silent(ExitCode::Differences)),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) async fn apply(args: Apply) -> CommandResult {
+    let files = input::read(&args.files.files)?;
+    files
+        .check()
+        .map_err(|error| CommandError::usage(error.to_string()))?;
+    let request = v1::ApplyPoliciesRequest {
+        actor: args.caller.actor(),
+        origin: origin(),
+        ..args.files.request(&files)
+    };
+    if args.check {
+        return print_checked(&request, args.connection.json);
+    }
+    match args.connection.call(request).await {
+        Ok(response) if args.connection.json => print_json(&response),
+        Ok(response) => changes::print_applied(&response),
+        Err(error) => Err(located(error, &files, 0, &args.connection).await),
+    }
+}
+
+impl FileArgs {
+    fn request(&self, files: &PolicyFiles) -> v1::ApplyPoliciesRequest {
+        v1::ApplyPoliciesRequest {
+            prune: self.prune,
+            adopt: self.adopt,
+            ..files.request()
+        }
+    }
+}
+
+fn print_checked(request: &v1::ApplyPoliciesRequest, as_json: bool) -> CommandResult {
+    let (circuits, profiles) = (request.circuits.len() as u64, request.profiles.len() as u64);
+    let has_defaults = request.defaults.is_some();
+    let line = match as_json {
+        true => serde_json::json!({ "circuits": circuits, "profiles": profiles, "defaults": has_defaults })
+            .to_string(),
+        false => {
+            let defaults = if has_defaults { ", defaults" } else { "" };
+            format!(
+                "valid: {}, {}{defaults}",
+                count(circuits, "circuit"),
+                count(profiles, "profile")
+            )
+        }
+    };
+    Ok(writeln!(std::io::stdout(), "{line}")?)
+}
+
+/// The error of the cluster, with the file and the line of the entry that it is about.
+async fn located(
+    error: CommandError,
+    files: &PolicyFiles,
+    skipped: usize,
+    connection: &Connection,
+) -> CommandError {
+    let message = error.message.as_deref().unwrap_or_default();
+    let Some(mut found) = files.locate(message, skipped, &[]) else {
+        return of_old_node(error);
+    };
+    if found.key.as_deref() == Some("base")
+        && let Ok(stored) = connection.call(v1::ListProfilesRequest::default()).await
+    {
+        let names: Vec<_> = stored.profiles.into_iter().map(|profile| profile.name).collect();
+        found = files.locate(message, skipped, &names).unwrap_or(found);
+    }
+    CommandError {
+        message: Some(found.to_string()),
+        ..error
+    }
+}
+
+/// Explains that a node lacks the method.
+fn of_old_node(error: CommandError) -> CommandError {
+    match &error.message {
+        Some(message) if message.ends_with("(Unimplemented)") => {
+            CommandError::new(ExitCode::General, "the node does not know policy files")
+                .with_hint("they need Brama 0.8 on all nodes, and `brama cluster upgrade`")
+        }
+        _ => error,
+    }
+}

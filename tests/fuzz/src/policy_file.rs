@@ -1,0 +1,42 @@
+//! Reads a policy file, and writes its entries again.
+
+use brama_node::policy_file::{PolicyFiles, write};
+use brama_proto::v1;
+
+use crate::{Target, assert_readable, project_file};
+
+pub(crate) const TARGET: Target = Target {
+    name: "policy_file",
+    seeds,
+    run,
+};
+
+fn run(bytes: &[u8]) {
+    match entries(bytes) {
+        Ok(export) => {
+            let file = write(&v1::ExportPoliciesRequest::default(), &export).expect("entries are valid");
+            assert_eq!(entries(file.as_bytes()), Ok(export), "{file}");
+        }
+        Err(errors) => errors.iter().for_each(|error| assert_readable(error)),
+    }
+}
+
+fn entries(bytes: &[u8]) -> Result<v1::ExportPoliciesResponse, Vec<String>> {
+    let files = PolicyFiles::read([("file", bytes)]);
+    let files = files.map_err(|found| found.errors.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+    let request = files.request();
+    Ok(v1::ExportPoliciesResponse {
+        circuits: request.circuits,
+        profiles: request.profiles,
+        defaults: request.defaults,
+        ..Default::default()
+    })
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let sample = project_file("config/policies.toml");
+    let inline = "owner = 'a'\ncircuit = [{ name = 'b', owner = 'c', classes = ['x=1'] }]\n\
+        profile.p.bind = [{ scope = '', metadata.'k=' = 'v*' }, 'all']\ndefaults.cleanup_interval = '1h 5s'\n";
+    let utf16 = inline.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    vec![sample.into(), inline.into(), utf16]
+}
