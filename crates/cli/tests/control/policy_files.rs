@@ -1,4 +1,4 @@
-//! `export`, `diff` and `apply` with a cluster. The text output is in `golden/files.trycmd`, and
+//! `export`, `diff` and `apply` with a cluster. The text output is in `golden/files`, and
 //! tokens and the pipeline of the docs are in `security/policy_files.rs`.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -328,4 +328,17 @@ fn http_takes_a_file_and_names_the_lines_of_errors() {
         post("apply?prune=true", "owner = 'shop'").1["entries"][0]["action"],
         "remove"
     );
+}
+
+/// It has a cluster of its own, because its profile would be in the lists of other golden files.
+#[test]
+fn the_output_says_which_layer_decides() {
+    let cluster = DevCluster::start(&[]);
+    trycmd::TestCases::new()
+        .env("BRAMA_ENDPOINTS", cluster.endpoints.join(","))
+        .env("BRAMA_TIMEOUT", "20s")
+        .env("SUDO_USER", "alice")
+        .timeout(std::time::Duration::from_secs(60))
+        .case("tests/golden/files/*.trycmd")
+        .run();
 }
