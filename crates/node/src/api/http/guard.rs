@@ -2,7 +2,7 @@
 //!
 //! A page of another site can send requests to nodes that only the user's machine reaches.
 //!
-//! - Changes need `Content-Type: application/json` or the method DELETE. A browser sends such
+//! - Changes need the `Content-Type` of JSON or TOML, or the method DELETE. A browser sends such
 //!   requests of another site only with a permission that a node never gives. As a second line of
 //!   defence, a node also checks the `Origin`.
 //! - An attacker can let a domain name point to 127.0.0.1, and the browser then takes the node for

@@ -22,7 +22,7 @@ use brama_raft::Replica;
 
 use super::request::RequestJson;
 use super::route::{Route, VOCABULARY};
-use super::{idempotency, stream};
+use super::{idempotency, policy_files, stream};
 use crate::access::AccessControl;
 use crate::api::http::guard::Guard;
 use crate::errors;
@@ -75,7 +75,24 @@ impl Calls {
         if let Some(access) = &self.access {
             access.check_method(&method_path(route))?;
         }
+        let call = |message: Vec<u8>| async move {
+            let response = self.call(route, &message, Repairs::default()).await?;
+            single_message(response.into_body()).await
+        };
+        if policy_files::is_sent(route, request.headers()) {
+            let (parts, body) = request.into_parts();
+            self.guard.check_origin(&parts.uri, &parts.headers)?;
+            let (query, body) = (
+                parts.uri.query().unwrap_or_default(),
+                read_body(body, route.input).await?,
+            );
+            return as_json(route.output, policy_files::send(route, query, body, call).await?).await;
+        }
+        let wants_file = policy_files::is_wanted(route, request.headers());
         let (message, repairs) = self.message(route, request).await?;
+        if wants_file {
+            return policy_files::export(&message, call).await;
+        }
         let response = self.call(route, &message, repairs).await?;
         if route.is_file() {
             return Ok(stream::respond_with_file(response.into_body()));
@@ -83,16 +100,7 @@ impl Calls {
         if route.is_stream() {
             return Ok(stream::respond(route, response.into_body()));
         }
-        let message = single_message(response.into_body()).await?;
-        let output = route.output;
-        let json = if message.len() > MAX_INLINE_BYTES {
-            let written = tokio::task::spawn_blocking(move || write(output, &message)).await;
-            written.map_err(|panic| internal(panic.to_string()))??
-        } else {
-            write(output, &message)?
-        };
-        let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
-        Ok((headers, json).into_response())
+        as_json(route.output, single_message(response.into_body()).await?).await
     }
 
     /// The message that path, query, headers and body describe, and what was removed from it.
@@ -102,7 +110,7 @@ impl Calls {
             self.guard.check_origin(&parts.uri, &parts.headers)?;
         }
         if route.body.is_some() {
-            check_content_type(&parts.headers)?;
+            check_content_type(route, &parts.headers)?;
         }
         let body = match route.verb {
             Method::GET => Bytes::new(),
@@ -174,7 +182,7 @@ fn method_path(route: &Route) -> String {
 }
 
 /// A form of another site can send other types without asking for permission.
-fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
+fn check_content_type(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
     let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media_type = given
         .and_then(|value| value.split(';').next())
@@ -182,7 +190,10 @@ fn check_content_type(headers: &HeaderMap) -> Result<(), Problem> {
     if media_type.trim().eq_ignore_ascii_case("application/json") {
         return Ok(());
     }
-    let text = "the body must be JSON: set the header Content-Type to application/json";
+    let text = match policy_files::is_of_policies(route) {
+        true => "set the header Content-Type to application/toml for a policy file, or to application/json",
+        false => "the body must be JSON: set the header Content-Type to application/json",
+    };
     Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text))
 }
 
@@ -232,6 +243,17 @@ async fn single_message(body: Body) -> Result<Bytes, Problem> {
         return Err(internal("the response has no message"));
     }
     Ok(body.split_off(PREFIX_BYTES))
+}
+
+async fn as_json(output: &'static MessageType, message: Bytes) -> Result<Response, Problem> {
+    let json = if message.len() > MAX_INLINE_BYTES {
+        let written = tokio::task::spawn_blocking(move || write(output, &message)).await;
+        written.map_err(|panic| internal(panic.to_string()))??
+    } else {
+        write(output, &message)?
+    };
+    let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
+    Ok((headers, json).into_response())
 }
 
 fn write(message_type: &MessageType, message: &[u8]) -> Result<Vec<u8>, Problem> {
