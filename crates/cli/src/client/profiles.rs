@@ -359,7 +359,9 @@ async fn remove(args: RemoveProfile) -> CommandResult {
 }
 
 fn print_profile(out: &mut impl Write, profile: &v1::Profile, now: SystemTime) -> CommandResult {
-    let with_origin = |value: &str, option| format::with_origin(value, option, &profile.origins);
+    let of_profile = format!(" for the profile {:?}", profile.name);
+    let with_origin =
+        |value: &str, option| format::with_origin(value, option, &profile.origins).replace(&of_profile, "");
     for circuits in bindings(profile) {
         print_field(out, "circuits", &with_origin(&circuits, "bindings"))?;
     }

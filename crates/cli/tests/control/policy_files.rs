@@ -289,7 +289,8 @@ fn http_takes_a_file_and_names_the_lines_of_errors() {
     assert_eq!(post("apply?actor=ci", file).1["changed"], true);
     assert_is_applied(&cluster, file);
 
-    let with_base = format!("{file}[profile.shop]\nbase = 'htp'");
+    // The base that is meant is only in the cluster.
+    let with_base = "owner = 'b'\n[profile.b]\nbase = 'htp'".to_owned();
     for (path, body, line, key, text) in [
         (
             "apply",
@@ -298,7 +299,7 @@ fn http_takes_a_file_and_names_the_lines_of_errors() {
             "expiry",
             "write \"30s\"",
         ),
-        ("diff", &with_base, "5", "base", "did you mean http?"),
+        ("diff", &with_base, "3", "base", "did you mean http?"),
     ] {
         let (status, problem) = post(path, body);
         let metadata = &problem["metadata"];
@@ -309,10 +310,7 @@ fn http_takes_a_file_and_names_the_lines_of_errors() {
         );
         assert!(problem["detail"].as_str().unwrap().contains(text), "{problem}");
     }
-    // The base that is meant is only in the cluster.
-    let refused = run(&cluster, &["apply"], &["owner = 'b'\n[profile.b]\nbase = 'htp'"])
-        .expect(2)
-        .err;
+    let refused = run(&cluster, &["apply"], &[&with_base]).expect(2).err;
     assert!(
         refused.contains(":3: profile b: base ") && refused.contains("did you mean http?"),
         "{refused}"

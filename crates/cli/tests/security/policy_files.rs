@@ -46,6 +46,13 @@ fn a_pipeline_checks_and_applies_the_files_of_one_scope() {
     site.until("brama audit | grep 'file of shop.*max_attempts 5 -> 3.*by merge'");
     assert!(!site.sh(&with("review", "brama export")).out.contains("ledger"));
 
+    site.write("policies/more.toml", "owner = 'shop'\n[defaults]\nexpiry = 30");
+    site.says(
+        &with("review", &pull_request),
+        2,
+        "policies/more.toml:3: defaults: expiry",
+    );
+
     // One entry that the token may not set stops all others.
     site.write(
         "policies/shop.toml",
@@ -63,10 +70,4 @@ fn a_pipeline_checks_and_applies_the_files_of_one_scope() {
         site.says(&with("merge", &merge), 10, error);
     }
     assert!(site.sh("brama export").out.contains("max_attempts = 3"));
-    site.write("policies/more.toml", "owner = 'shop'\n[defaults]\nexpiry = 30");
-    site.says(
-        &with("review", &pull_request),
-        2,
-        "policies/more.toml:3: defaults: expiry",
-    );
 }

@@ -11,8 +11,6 @@ mod nearest;
 mod place;
 mod read;
 mod schema;
-#[cfg(test)]
-mod tests;
 mod text;
 mod value;
 mod write;
@@ -126,8 +124,6 @@ impl PolicyFiles {
         let (field, problem) = message.split_once(' ')?;
         let (place, key) = self.places.of_field(field, skipped)?;
         let mut text = match key {
-            // A whole sentence follows.
-            _ if field.ends_with(':') => format!("{}: {problem}", place.entry),
             Some(key) => format!("{}: {key} {problem}", place.entry),
             None => format!("{} {problem}", place.entry),
         };

@@ -106,7 +106,7 @@ pub(super) struct Places {
 impl Places {
     /// The entry and the key for a field of a request whose circuits begin after `skipped` others.
     pub(super) fn of_field(&self, field: &str, skipped: usize) -> Option<(&Place, Option<&'static str>)> {
-        let mut parts = field.trim_end_matches(':').split(['.', '[', ']']);
+        let mut parts = field.split(['.', '[', ']']);
         let place = match parts.next()? {
             "circuits" => self
                 .circuits

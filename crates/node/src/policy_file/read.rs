@@ -242,9 +242,9 @@ impl Reader<'_> {
             }
         }
         // Each value is valid, but they may not fit each other.
-        if let Err(Refusal::InvalidArgument { field, problem }) = policy.validate() {
+        if let Err(ref refusal @ Refusal::InvalidArgument { ref field, .. }) = policy.validate() {
             let key = key_of(field.trim_start_matches("policy."));
-            self.invalid(entry, key.unwrap_or(&field), &problem);
+            self.invalid(entry, key.unwrap_or(field), &value::out_of_range(refusal.clone()));
         }
         (&policy).into()
     }
@@ -321,6 +321,13 @@ impl Reader<'_> {
         let meant = match key {
             "identifier" | "id" => "name",
             "select" | "selector" => "bind",
+            "policy" | "options" if !entry.place.entry.is_empty() => {
+                return self.invalid(
+                    entry,
+                    key,
+                    "is an unknown key: write its options directly in the entry",
+                );
+            }
             other => other,
         };
         let advice = nearest::advice(meant, valid.iter().copied());

@@ -108,7 +108,7 @@ fn explain(error: &TomlError, line: &str) -> String {
     let message = error.message().trim().replace('\n', ", ");
     let message = shortened(&message, 2 * MAX_QUOTED_BYTES);
     let code = line.split('#').next().unwrap_or_default();
-    let advice = if message.contains("duplicate key") {
+    let advice = if message.contains("duplicate key") || message.contains("too large") {
         message
     } else if code.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']) {
         "TOML needs straight quotes (\"), and this line has typographic ones".to_owned()
@@ -117,6 +117,10 @@ fn explain(error: &TomlError, line: &str) -> String {
     } else {
         match assignment(line) {
             Some((_, "")) => "the value is missing".to_owned(),
+            Some((_, value)) if value.replacen(',', ".", 1).parse::<f64>().is_ok() => {
+                "a number has no comma and no leading zero, and digits on both sides of a decimal point"
+                    .to_owned()
+            }
             Some((key, value)) if !value.contains(['"', '\'', '[', '{', ',']) => {
                 let [key, value] = [key, value].map(|text| shortened(text, MAX_QUOTED_BYTES));
                 format!("this value needs quotes: {key} = \"{value}\"")

@@ -8,8 +8,8 @@ use brama_core::{Name, Refusal};
 use brama_proto::convert::{NO_CLASSES, OFF, has_months, parse_calls, parse_class_rule, parse_rate};
 use toml_edit::Item;
 
-use super::nearest;
 use super::text::excerpt;
+use super::{nearest, write};
 
 /// A duration that only the whole cluster has.
 pub(super) struct GlobalOption {
@@ -37,7 +37,7 @@ impl GlobalOption {
     pub(super) fn read(&self, item: &Item, global: &mut GlobalOptions) -> Result<(), String> {
         let mut alone = GlobalOptions::default();
         *(self.field)(&mut alone) = Some(duration(item, "")?);
-        alone.validate().map_err(problem)?;
+        alone.validate().map_err(out_of_range)?;
         *global = global.overlaid(&alone);
         Ok(())
     }
@@ -84,7 +84,8 @@ pub(super) fn read(option: &OptionSpec, item: &Item, policy: &mut Policy) -> Res
     }
     alone.validate().map_err(|refusal| match option.kind {
         Kind::CountOrOff { .. } => format!("{}, or \"off\"", problem(refusal)),
-        _ => problem(refusal),
+        Kind::Classes => problem(refusal),
+        _ => out_of_range(refusal),
     })?;
     *policy = policy.overlaid(&alone);
     Ok(())
@@ -96,6 +97,19 @@ pub(super) fn problem(refusal: Refusal) -> String {
         Refusal::InvalidArgument { problem, .. } => problem,
         other => format!("is refused: {other}"),
     }
+}
+
+/// A refusal of a number, with durations as files have them: "is 31d, must be 1ms to 30d".
+pub(super) fn out_of_range(refusal: Refusal) -> String {
+    let text = problem(refusal).replace("..=", "to");
+    let shorter = |part: &str| {
+        let (start, ms) = part.strip_suffix(" ms")?.rsplit_once(' ')?;
+        Some(format!("{start} {}", write::duration(ms.parse().ok()?)))
+    };
+    let parts = text.split_inclusive(" ms");
+    parts
+        .map(|part| shorter(part).unwrap_or_else(|| part.to_owned()))
+        .collect()
 }
 
 /// "is 5, must be `allowed`".

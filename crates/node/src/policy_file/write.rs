@@ -167,9 +167,11 @@ pub(super) fn value(kind: Kind, value: Value<'_>) -> String {
 }
 
 /// In the largest unit that divides it: `90s`, `1500ms`, `365d`.
-fn duration(ms: u64) -> String {
+pub(super) fn duration(ms: u64) -> String {
     let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s")];
-    let unit = units.into_iter().find(|(length, _)| ms.is_multiple_of(*length));
+    let unit = units
+        .into_iter()
+        .find(|(length, _)| ms > 0 && ms.is_multiple_of(*length));
     let (length, unit) = unit.unwrap_or((1, "ms"));
     format!("{}{unit}", ms / length)
 }

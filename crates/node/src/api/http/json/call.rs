@@ -86,7 +86,11 @@ impl Calls {
                 parts.uri.query().unwrap_or_default(),
                 read_body(body, route.input).await?,
             );
-            return as_json(route.output, policy_files::send(route, query, body, call).await?).await;
+            return as_json(
+                route.output,
+                policy_files::send(&self.replica, route, query, body, call).await?,
+            )
+            .await;
         }
         let wants_file = policy_files::is_wanted(route, request.headers());
         let (message, repairs) = self.message(route, request).await?;

@@ -8,6 +8,7 @@ use prost::Message;
 use tonic::Status;
 
 use brama_proto::v1;
+use brama_raft::Replica;
 
 use super::route::Route;
 use crate::errors;
@@ -60,6 +61,7 @@ fn names_toml(headers: &HeaderMap, header: HeaderName) -> bool {
 
 /// Sends the file in a body to `Diff` or `Apply`. `call` sends a message, and returns the response.
 pub(super) async fn send<F: Future<Output = Result<Bytes, Problem>>>(
+    replica: &Replica,
     route: &Route,
     query: &str,
     body: Bytes,
@@ -72,12 +74,14 @@ pub(super) async fn send<F: Future<Output = Result<Bytes, Problem>>>(
         "Diff" => policy_file::diff_request(request).encode_to_vec(),
         _ => request.encode_to_vec(),
     };
-    call(message)
-        .await
-        .map_err(|problem| match files.locate(problem.detail(), 0, &[]) {
+    call(message).await.map_err(|problem| {
+        let profiles = replica.read(|machine| machine.profiles());
+        let names: Vec<_> = profiles.iter().map(|profile| profile.name.to_string()).collect();
+        match files.locate(problem.detail(), 0, &names) {
             Some(error) => with_places(problem, &error.into()),
             None => problem,
-        })
+        }
+    })
 }
 
 fn read(body: &[u8]) -> Result<PolicyFiles, Problem> {

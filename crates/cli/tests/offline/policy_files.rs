@@ -1,9 +1,11 @@
-//! Files as people write them, and their errors. The tests of the command line apply files.
+//! Policy files as people write them, and their errors. `control/policy_files.rs` applies files.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use brama_core::policy::spec::OPTIONS;
 use brama_core::policy::{EffectivePolicy, Policy};
-
-use super::*;
+use brama_node::policy_file::{PolicyFiles, schema, write};
+use brama_proto::v1;
 
 const SAMPLE: &str = include_str!("../../../../config/policies.toml");
 
@@ -92,7 +94,7 @@ fn an_error_names_file_line_key_and_what_to_write() {
         ("expiry = '30'", "write \"30s\" or \"30ms\""),
         ("expiry = '5M'", "write m for minutes"),
         ("expiry = '1500us'", "whole milliseconds"),
-        ("expiry = '31d'", "must be 1 ms ..="),
+        ("expiry = '31d'", "is 31d, must be 1ms to 30d"),
         ("expiry = 30s # long", "needs quotes: expiry = \"30s\""),
         ("expiry = \u{201c}30s\u{201d}", "straight quotes"),
         ("expiry: 30s", "key = value"),
@@ -102,6 +104,9 @@ fn an_error_names_file_line_key_and_what_to_write() {
         ("ramp_min = 1", "write \"1%\" or \"100%\""),
         ("ramp_min = '0,5'", "such as \"50%\" or 0.5"),
         ("ramp_min = nan", "such as \"50%\" or 0.5"),
+        ("ramp_min = 0,5", "a decimal point"),
+        ("max_attempts = 99999999999999999999", "too large"),
+        ("policy.expiry = '1s'", "directly in the entry"),
         ("max_attempts = 0", "at least 1, or \"off\""),
         ("max_attempts = 1.000", "without a point"),
         ("max_attempts = -1", "a positive number"),
@@ -119,7 +124,7 @@ fn an_error_names_file_line_key_and_what_to_write() {
         ("scope = 7", "a text in quotes"),
         ("name = 'again'", "duplicate key"),
     ] {
-        let (found, key) = (errors(circuit(line)), line.split([' ', ':']).next().unwrap());
+        let (found, key) = (errors(circuit(line)), line.split([' ', ':', '.']).next().unwrap());
         let is_right = found.starts_with("a.toml:4: ") && found.contains(key) && found.contains(advice);
         assert!(is_right && found.lines().count() == 1, "{line}\n{found}");
     }
