@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use brama_harness::processes::{Cluster, Options};
 use brama_proto::authorization::Authorized;
 use brama_proto::rpc::Rpc;
 use brama_proto::transport::Proxied;
@@ -15,12 +16,39 @@ use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use crate::generated_policies::Generator;
-use crate::support::{CommandOutput, DevCluster, eventually};
+use crate::support::{CommandOutput, brama, eventually, three_nodes};
 
 const DIFFERENCES: i32 = 12;
 
+/// A cluster of one process. It keeps its leader while a debug build works on large files.
+struct OneNode {
+    _process: Cluster,
+    endpoint: String,
+}
+
+impl OneNode {
+    fn start() -> Self {
+        let process = Cluster::start(&Options {
+            nodes: 1,
+            ..three_nodes("")
+        });
+        Self {
+            endpoint: process.endpoints().remove(0),
+            _process: process,
+        }
+    }
+
+    fn run(&self, args: &[&str]) -> CommandOutput {
+        let variables = [
+            ("BRAMA_ENDPOINTS", self.endpoint.as_str()),
+            ("BRAMA_TIMEOUT", "60s"),
+        ];
+        CommandOutput::of(args, &brama().args(args).envs(variables).output().unwrap())
+    }
+}
+
 /// Runs a command with these texts as its files.
-fn run(cluster: &DevCluster, command: &[&str], texts: &[&str]) -> CommandOutput {
+fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> CommandOutput {
     let files: Vec<_> = texts.iter().map(|_| NamedTempFile::new().unwrap()).collect();
     for (file, text) in files.iter().zip(texts) {
         std::fs::write(file, text).unwrap();
@@ -30,9 +58,9 @@ fn run(cluster: &DevCluster, command: &[&str], texts: &[&str]) -> CommandOutput 
 }
 
 /// Sends requests that may be repeated.
-fn call<Q: Rpc>(cluster: &DevCluster, requests: impl IntoIterator<Item = Q>) -> Vec<Q::Response> {
+fn call<Q: Rpc>(cluster: &OneNode, requests: impl IntoIterator<Item = Q>) -> Vec<Q::Response> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoints[0]));
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoint));
     let channel = runtime.block_on(endpoint.unwrap().connect()).unwrap();
     let channel = Authorized::new(Proxied(channel), None);
     let send = |request: &Q| {
@@ -48,7 +76,7 @@ fn call<Q: Rpc>(cluster: &DevCluster, requests: impl IntoIterator<Item = Q>) -> 
         .collect()
 }
 
-fn stored(cluster: &DevCluster, owner: &str) -> v1::ExportPoliciesResponse {
+fn stored(cluster: &OneNode, owner: &str) -> v1::ExportPoliciesResponse {
     let request = v1::ExportPoliciesRequest {
         owner: Some(owner.to_owned()),
         ..Default::default()
@@ -57,8 +85,8 @@ fn stored(cluster: &DevCluster, owner: &str) -> v1::ExportPoliciesResponse {
 }
 
 /// The status and the body of the response to a request that sends and accepts TOML.
-fn http(cluster: &DevCluster, method_and_path: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(&cluster.endpoints[1]).unwrap();
+fn http(cluster: &OneNode, method_and_path: &str, body: &str) -> (u16, String) {
+    let mut stream = TcpStream::connect(&cluster.endpoint).unwrap();
     let head = format!(
         "{method_and_path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAccept: application/toml\r\n\
          Content-Type: application/toml; charset=utf-8\r\nContent-Length: {}\r\n\r\n",
@@ -72,7 +100,7 @@ fn http(cluster: &DevCluster, method_and_path: &str, body: &str) -> (u16, String
 }
 
 #[track_caller]
-fn assert_is_applied(cluster: &DevCluster, file: &str) {
+fn assert_is_applied(cluster: &OneNode, file: &str) {
     assert_eq!(run(cluster, &["diff", "--prune"], &[file]).expect(0).out, "");
     let revision = || {
         cluster.run(&["policy", "--json"]).expect(0).json()["header"]["revision"]
@@ -91,7 +119,7 @@ fn assert_is_applied(cluster: &DevCluster, file: &str) {
 }
 
 /// Registers circuits, and sets options of circuits, profiles and the cluster by hand.
-fn fill(cluster: &DevCluster, generator: &mut Generator) {
+fn fill(cluster: &OneNode, generator: &mut Generator) {
     let names: Vec<_> = (0..40).map(|number| generator.circuit_name(number)).collect();
     call(
         cluster,
@@ -143,7 +171,7 @@ fn fill(cluster: &DevCluster, generator: &mut Generator) {
 
 #[test]
 fn diff_is_empty_after_export_and_after_apply() {
-    let (cluster, other) = (DevCluster::start(&[]), DevCluster::start(&[]));
+    let (cluster, other) = (OneNode::start(), OneNode::start());
     fill(&cluster, &mut Generator::new(1));
     let file = cluster.run(&["export"]).expect(0).out;
     assert_eq!(run(&cluster, &["diff", "--prune"], &[&file]).expect(0).out, "");
@@ -175,7 +203,7 @@ fn diff_is_empty_after_export_and_after_apply() {
 
 #[test]
 fn one_apply_takes_1000_circuits_and_refuses_1001() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start();
     let mut generator = Generator::new(3);
     let circuits = (0..1000).map(|number| v1::CircuitEntry {
         name: Some(generator.circuit_name(number)),
@@ -233,7 +261,7 @@ fn one_apply_takes_1000_circuits_and_refuses_1001() {
 
 #[test]
 fn owners_that_apply_at_the_same_time_lose_nothing() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start();
     // Each round adds, changes and removes entries.
     let file = |owner: &str, round: u32| {
         let circuits = (round..round + 20)
@@ -279,7 +307,7 @@ fn owners_that_apply_at_the_same_time_lose_nothing() {
 
 #[test]
 fn http_takes_a_file_and_names_the_lines_of_errors() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start();
     let post = |path: &str, body: &str| {
         let (status, body) = http(&cluster, &format!("POST /v1/policies/{path}"), body);
         (status, serde_json::from_str::<Value>(&body).unwrap())
@@ -331,12 +359,12 @@ fn http_takes_a_file_and_names_the_lines_of_errors() {
 /// It has a cluster of its own, because its profile would be in the lists of other golden files.
 #[test]
 fn the_output_says_which_layer_decides() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start();
     trycmd::TestCases::new()
-        .env("BRAMA_ENDPOINTS", cluster.endpoints.join(","))
-        .env("BRAMA_TIMEOUT", "20s")
+        .env("BRAMA_ENDPOINTS", &cluster.endpoint)
+        .env("BRAMA_TIMEOUT", "60s")
         .env("SUDO_USER", "alice")
-        .timeout(std::time::Duration::from_secs(60))
+        .timeout(std::time::Duration::from_secs(90))
         .case("tests/golden/files/*.trycmd")
         .run();
 }

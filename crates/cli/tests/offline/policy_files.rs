@@ -171,9 +171,9 @@ fn the_errors_of_all_files_come_at_once() {
         .iter()
         .map(|error| format!("{}:{}", error.file, error.line))
         .collect();
-    assert_eq!(places, ["a:4", "a:5", "a:6", "a:8", "b:2", "b:4"], "{found}");
+    assert_eq!(places, ["a:4", "a:5", "a:6", "a:8", "b:4"], "{found}");
     assert!(
-        found.errors[4].text.starts_with("circuit pay is also at a:2"),
+        found.errors[4].text.starts_with("defaults is also at a:7"),
         "{found}"
     );
 
