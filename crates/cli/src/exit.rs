@@ -43,6 +43,8 @@ pub(crate) enum ExitCode {
     Denied = 10,
     /// `serve`: the node was removed from its cluster, so no restart helps.
     Removed = 11,
+    /// Not an error: the policy files differ from the cluster.
+    Differences = 12,
 }
 
 pub(crate) type CommandResult = Result<(), CommandError>;

@@ -7,6 +7,7 @@ mod certificates;
 mod disasters;
 mod monitor;
 mod operations;
+mod policy_files;
 mod procedures;
 mod proxies;
 mod site;
