@@ -300,7 +300,8 @@ class Cluster:
         self.expect_circuits("brama-4")
 
     def remove_voters(self) -> None:
-        expect_refused(f"{UPGRADE} --set voters=3,nodeIds=null", "removedNodes={11,12}")
+        expect_refused(f"{UPGRADE} --set voters=1,nodeIds=null", "stops the nodes")
+        sh(f"{UPGRADE} --dry-run=server --set voters=3,nodeIds=null")
         sh(*self.page.take("Remove voters"))
         self.expect_members(voters={1, 2, 3})
 

@@ -16,7 +16,7 @@ learners: 0
 # Pods that join the running cluster with a new id, such as `brama-1: 4`. The other voters have the
 # ids 1, 2, 3.., and the other learners 101, 102..
 nodeIds: {}
-# The ids of voters for which `brama cluster remove` has run. `voters` cannot be lowered without them.
+# The ids of voters for which `brama cluster remove` has run. Without them, `voters` cannot be halved.
 removedNodes: []
 
 # A PersistentVolumeClaim for regular backups, which all pods mount at /var/backups/brama. It needs

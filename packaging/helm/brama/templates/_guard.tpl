@@ -44,7 +44,7 @@ are in maintenance there is no majority to lose.
     {{- fail (printf "%s is node %d, and could not start with another id. Keep nodeIds.%s=%d in the values" $pod $id $pod $id) -}}
   {{- end -}}
 {{- end -}}
-{{- if $stopped -}}
+{{- if and $stopped (le (len $kept) (add (len $stopped) (len $replaced))) -}}
   {{- fail (printf "voters=%d stops the nodes %s, which count for the majority until they are removed. Run `brama cluster remove ID` for each, and then also set removedNodes={%s}" (int .root.Values.voters) (join ", " $stopped) (join "," $stopped)) -}}
 {{- end -}}
 {{- if and $replaced (le (len $kept) (len $replaced)) -}}
