@@ -157,7 +157,12 @@ impl Api {
             newest_feature_level: FeatureLevel::NEWEST.number(),
             disk: disk.into(),
             disk_free_bytes,
-            warnings: self.replica.obstacle().into_iter().chain(self.security.warnings()).collect(),
+            warnings: self
+                .replica
+                .obstacle()
+                .into_iter()
+                .chain(self.security.warnings())
+                .collect(),
             unprotected_callers: match (&self.access, access::limited()) {
                 (Some(control), None) => control.unprotected().callers(Instant::now()),
                 _ => Vec::new(),
