@@ -145,7 +145,10 @@ async fn set(args: SetProfile) -> CommandResult {
         }
     };
     policy_notes::warn(&response.warnings);
-    policy_notes::hidden(&response.hidden);
+    // The request has the whole profile, but the user has only named some options.
+    let mut hidden = response.hidden.clone();
+    hidden.retain(|hidden| change.affects(&hidden.option));
+    policy_notes::hidden(&hidden);
     if args.connection.json {
         return print_json(&response);
     }
@@ -199,6 +202,14 @@ impl<'a> ProfileChange<'a> {
             }
         }
         Ok(change)
+    }
+
+    /// Whether the change sets or clears the option, or gives it to other circuits.
+    fn affects(&self, option: &str) -> bool {
+        let set = convert::option_names(&self.policy.options(), &self.policy.added_options());
+        !self.args.bind.is_empty()
+            || self.args.priority.is_some()
+            || set.iter().chain(&self.args.clear).any(|name| name == option)
     }
 
     /// The profile after the change.
