@@ -33,6 +33,7 @@ async fn the_examples_work_and_call_every_method() {
             .replace("localhost:7401", &address.to_string())
             // The tests of the command line check the content of a backup.
             .replace("-o brama.backup", "-o /dev/null -w '{%{size_download}}'")
+            .replace("@policies.toml", "@../../config/policies.toml")
             // The receiver of a webhook.
             .replace("localhost:9000", &address.to_string())
             .replace("10.0.0.4:7411", &peer_address)
@@ -42,7 +43,10 @@ async fn the_examples_work_and_call_every_method() {
             "only this cluster gets requests: {command}"
         );
         let output = run(&command).await;
-        assert!(output.starts_with(['{', 'd', 'i', 'e']), "{example}\n{output}");
+        assert!(
+            output.starts_with(['{', 'd', 'i', 'e', 'o']),
+            "{example}\n{output}"
+        );
     }
     let scrape = Scrape::of(address).await;
     for method in brama_proto::json::POOL
