@@ -214,7 +214,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
     print_circuit(&prefix, circuit, response.header.as_ref())
 }
 
-/// Whether the policy of a circuit follows deployments. Nodes before 0.8 ignore the request for that.
+/// Whether the policy of a circuit follows deployments. Nodes before 0.8 ignore that wish.
 async fn follows(connection: &Connection, name: v1::CircuitName) -> bool {
     let request = v1::GetConfigRequest {
         name: Some(name),
