@@ -99,7 +99,8 @@ impl MessageType {
         }
     }
 
-    /// The largest body of HTTP for this type, in bytes. Policy files have comments and indentation.
+    /// The largest body of HTTP for this type, in bytes. Policy files have comments and
+    /// indentation.
     pub fn max_body_bytes(&self) -> usize {
         if self.has_entries {
             2 * MAX_APPLY_BYTES

@@ -156,7 +156,8 @@ pub(super) fn check_outcomes(records: &[Record], first: &Circuits, replicas: u32
                 // The first cluster may have counted a batch, and died before it acknowledged it.
                 lost += outcomes.unknown;
             }
-            // A client ignores a timeout if the call has waited for the cluster, or the machine stalls.
+            // A client ignores a timeout if the call has waited for the cluster, or the machine
+            // stalls.
             let failed = |totals: Totals| totals.failures + totals.ignored;
             for (kind, made, current, earlier) in [
                 ("failures", calls.failures, failed(current), failed(earlier)),
