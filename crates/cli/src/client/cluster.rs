@@ -442,3 +442,22 @@ pub(super) fn role(role: v1::Role) -> &'static str {
         v1::Role::Learner => "learner",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_of_several_nodes_is_shown_once() {
+        let status = |node_id, warnings: &[&str]| v1::ClusterStatusResponse {
+            header: Some(v1::ResponseHeader {
+                node_id,
+                ..Default::default()
+            }),
+            warnings: warnings.iter().map(|text| (*text).to_owned()).collect(),
+            ..Default::default()
+        };
+        let statuses = [status(1, &["a", "b"]), status(2, &[]), status(3, &["a"])];
+        assert_eq!(warnings(statuses.iter()), ["nodes 1, 3: a", "node 1: b"]);
+    }
+}

@@ -930,8 +930,8 @@ pub struct RegisterRequest {
     #[prost(message, optional, tag = "8")]
     pub deployment: ::core::option::Option<Deployment>,
 }
-/// The process that declares a policy. Its policy replaces the registered one, unless a newer process
-/// or another service has declared that. See docs/protocol.md.
+/// The process that declares a policy. Its policy replaces the registered one, unless a newer
+/// process or another service has declared that. See docs/protocol.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deployment {
     /// The program, e.g. "checkout". Cut to 255 bytes.
@@ -1001,8 +1001,8 @@ pub struct ConfigureRequest {
     /// The options to set.
     #[prost(message, optional, tag = "2")]
     pub policy: ::core::option::Option<Policy>,
-    /// The names of options to clear, e.g. "max_attempts". That removes the value that was set by hand,
-    /// so the next layer decides. If the option was only registered, it removes that value.
+    /// The names of options to clear, e.g. "max_attempts". That removes the value that was set by
+    /// hand, so the next layer decides. If the option was only registered, it removes that value.
     #[prost(string, repeated, tag = "3")]
     pub clear: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only allowed without a name.
@@ -5663,8 +5663,9 @@ pub mod control_client {
                 .insert(GrpcMethod::new("brama.v1.Control", "PreviewBulk"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ from
-        /// the file's count as set by hand, and the file decides about those that the request leaves out.
+        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ
+        /// from the file's count as set by hand, and the file decides about those that the request leaves
+        /// out.
         pub async fn put_profile(
             &mut self,
             request: impl tonic::IntoRequest<super::PutProfileRequest>,
@@ -5801,8 +5802,9 @@ pub mod control_server {
             tonic::Response<super::PreviewBulkResponse>,
             tonic::Status,
         >;
-        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ from
-        /// the file's count as set by hand, and the file decides about those that the request leaves out.
+        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ
+        /// from the file's count as set by hand, and the file decides about those that the request leaves
+        /// out.
         async fn put_profile(
             &self,
             request: tonic::Request<super::PutProfileRequest>,
@@ -6364,7 +6366,8 @@ pub struct ApplyPoliciesResponse {
     /// Whether an entry has `differs`.
     #[prost(bool, tag = "3")]
     pub differs: bool,
-    /// The entries that change or have hidden values: the defaults, profiles by name, circuits by name.
+    /// The entries that change or have hidden values: the defaults, profiles by name, circuits by
+    /// name.
     #[prost(message, repeated, tag = "4")]
     pub entries: ::prost::alloc::vec::Vec<EntryChange>,
     /// The entries of the request that the cluster has already.
@@ -6425,8 +6428,8 @@ pub struct ExportPoliciesRequest {
     /// Only the stored entries of this owner, as they were applied.
     #[prost(string, optional, tag = "1")]
     pub owner: ::core::option::Option<::prost::alloc::string::String>,
-    /// Only circuits of this scope, and neither profiles nor defaults. Empty: circuits without a scope.
-    /// A token for some scopes gets only the circuits of those.
+    /// Only circuits of this scope, and neither profiles nor defaults. Empty: circuits without a
+    /// scope. A token for some scopes gets only the circuits of those.
     #[prost(string, optional, tag = "2")]
     pub scope: ::core::option::Option<::prost::alloc::string::String>,
     /// Whether to include registered values. Absent: only of circuits whose policy follows no

@@ -72,22 +72,3 @@ fn disk(disk: v1::Disk) -> &'static str {
         _ => "-",
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_warning_of_several_nodes_is_shown_once() {
-        let node = |node_id, warnings: &[&str]| v1::Node {
-            node_id,
-            status: Some(v1::ClusterStatusResponse {
-                warnings: warnings.iter().map(|text| (*text).to_owned()).collect(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        };
-        let nodes = [node(1, &["a", "b"]), node(2, &[]), node(3, &["a"])];
-        assert_eq!(warnings(&nodes), ["nodes 1, 3: a", "node 1: b"]);
-    }
-}
