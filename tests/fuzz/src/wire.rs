@@ -192,6 +192,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 caller,
                 if_revision,
                 clear_configured_inactive_threshold,
+                release,
             } = &**configure;
             let mut clear = option_names(clear, clear_added);
             let threshold = brama_core::policy::GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD;
@@ -205,7 +206,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 actor,
                 origin,
                 if_revision: *if_revision,
-                release: false,
+                release: *release,
             };
             (CONFIGURE, message.encode_to_vec())
         }
