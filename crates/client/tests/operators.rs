@@ -200,11 +200,16 @@ async fn another_policy_than_in_the_code_is_logged() {
     assert!(lines("deployed", "policy").is_empty());
     let circuit = old.circuit("deployed");
     circuit.register(Policy::new().max_attempts(50)).await.unwrap();
-    assert_eq!(lines("deployed", "max_attempts is 3, not 50").len(), 1);
+    let logged = |declared| {
+        let text = format!("max_attempts is 3 (registered), and this program declares {declared}");
+        lines("deployed", &text).len()
+    };
+    assert_eq!(logged(50), 1);
     for _ in 0..3 {
         deployed(&new).await.unwrap();
     }
-    assert_eq!(lines("deployed", "max_attempts is 3, not 70").len(), 1);
+    wait_until("the warning", || logged(70) > 0).await;
+    assert_eq!(logged(70), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

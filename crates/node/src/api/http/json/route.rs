@@ -411,7 +411,7 @@ mod tests {
         assert_eq!(parts("GetConfig", "/v1/policy"), expected("", "consistency", ""));
         assert_eq!(
             parts("Configure", "/v1/policy"),
-            expected("", "", "policy clear global actor origin if_revision")
+            expected("", "", "policy clear global actor origin if_revision release")
         );
         let selector = "selector.scope selector.identifier selector.metadata selector.states selector.modes";
         let subscribe = parts("Subscribe", "/v1/events");
