@@ -42,7 +42,10 @@ def _play(rounds: int, seed: int) -> bool:
                     operator.promises.check()
                     print(f"ok      seed {seed}: {done[-1]} ({time.monotonic() - began:.1f} s)", flush=True)
         except Exception as error:
-            print(f"FAILED  seed {seed}: {', '.join(done)}\n{traceback.format_exc()}  logs: {folder}", flush=True)
+            print(
+                f"FAILED  seed {seed}: {', '.join(done)}\n{traceback.format_exc()}  logs: {folder}",
+                flush=True,
+            )
             # scripts/test lists this file at its end.
             with open(os.environ.get("BRAMA_FAILED", os.devnull), "a") as failed:
                 print(f"procedures: seed {seed}, {done[-1]}: {error!r:.300}", file=failed)

@@ -136,7 +136,8 @@ class Operator:
             members = self._status()["members"]
             if any(member["node_id"] == node.id and member["voter"] for member in members):
                 return True
-            self._site.attempt("cluster", "promote", node.id)  # It is refused until the node has caught up.
+            # It is refused until the node has caught up.
+            self._site.attempt("cluster", "promote", node.id)
             return False
 
         until(is_voter, patience=PATIENCE)
@@ -152,4 +153,6 @@ class Operator:
     def _status(self) -> Json:
         """That of a node with a majority."""
         statuses = self._site.insist("cluster", "status")
-        return max(statuses, key=lambda status: (status.get("has_quorum", False), status.get("applied_index", 0)))
+        return max(
+            statuses, key=lambda status: (status.get("has_quorum", False), status.get("applied_index", 0))
+        )

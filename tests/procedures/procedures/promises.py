@@ -48,7 +48,9 @@ class Promises:
         for circuit in self._choices.sample(_CIRCUITS, 2):
             verb = "close" if circuit in states[-1].open_circuits else "open"
             revision = self._site.insist(verb, circuit)[0]["header"]["revision"]
-            states.append(replace(states[-1], revision=revision, open_circuits=states[-1].open_circuits ^ {circuit}))
+            states.append(
+                replace(states[-1], revision=revision, open_circuits=states[-1].open_circuits ^ {circuit})
+            )
         if revocable := sorted(states[-1].tokens - {"first", "service"}):
             token, command = revocable[0], ["revoke"]
         else:
@@ -58,7 +60,7 @@ class Promises:
         states.append(replace(states[-1], revision=revision, tokens=states[-1].tokens ^ {token}))
 
     def began_again(self, verb: str, summary: Json) -> None:
-        """Checks that a restore or a recovery is not hidden. `summary` is the output of its command."""
+        """Checks that a restore or a recovery is not hidden. Its command has printed `summary`."""
         states = self._states[summary["cluster_id"]]
         kept = [state for state in states if state.revision <= summary["revision"]]
         assert verb != "recovered" or kept == states, f"changes after {summary['revision']} are lost"
@@ -81,7 +83,9 @@ class Promises:
             circuits = site.insist("list", "--prefix", "circuit-", on=node)
             found = {circuit["name"]["identifier"] for circuit in circuits if circuit["state"] == "open"}
             assert len(circuits) == len(_CIRCUITS), circuits
-            assert found == expected.open_circuits, f"node {node.id} has the open circuits {found}: {expected}"
+            assert found == expected.open_circuits, (
+                f"node {node.id} has the open circuits {found}: {expected}"
+            )
         tokens = {token["name"] for token in site.insist("token", "list")[0]["tokens"]}
         assert tokens == expected.tokens, f"the cluster has the tokens {tokens}: {expected}"
         members = [[node.id, True] for node in sorted(site.nodes, key=lambda node: node.id)]
@@ -108,4 +112,8 @@ class Promises:
 
     def _incidents(self) -> dict[str, int]:
         rows = (row for row in self._site.insist("incidents") if "incident" in row)
-        return {row["name"]["identifier"]: row["incident"]["id"] for row in rows if not row["incident"].get("ended_at")}
+        return {
+            row["name"]["identifier"]: row["incident"]["id"]
+            for row in rows
+            if not row["incident"].get("ended_at")
+        }

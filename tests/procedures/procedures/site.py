@@ -18,7 +18,11 @@ PATIENCE = 90.0
 # `brama init` puts the port for peers so far above that for clients.
 _PEER_OFFSET = 10
 # With the defaults, debug builds on a busy machine lose their leader.
-_RAFT = '[raft]\nheartbeat_interval = "200ms"\nelection_timeout_min = "1500ms"\nelection_timeout_max = "2500ms"\n'
+_RAFT = """[raft]
+heartbeat_interval = "200ms"
+election_timeout_min = "1500ms"
+election_timeout_max = "2500ms"
+"""
 
 
 @dataclass
@@ -35,7 +39,9 @@ class Node:
 class Site:
     """Three nodes from `brama init`, and free ports for `spares` more. All ends with `owner`."""
 
-    def __init__(self, owner: ExitStack, folder: Path, program: str, spares: int, has_backup_dir: bool) -> None:
+    def __init__(
+        self, owner: ExitStack, folder: Path, program: str, spares: int, has_backup_dir: bool
+    ) -> None:
         self.folder, self.program, self.has_backup_dir = folder, program, has_backup_dir
         self.backups = folder / "backups"
         self.ca = folder / "ca.crt"
@@ -44,7 +50,8 @@ class Site:
         ports = [first, first + 1, first + 2, *(reserve(owner, [0, _PEER_OFFSET]) for _ in range(spares))]
         self.all_endpoints = [f"{HOST}:{port}" for port in ports]
         self._unused = (
-            Node(id, port, folder / f"node{id}.toml", folder / f"data/node{id}") for id, port in enumerate(ports, 1)
+            Node(id, port, folder / f"node{id}.toml", folder / f"data/node{id}")
+            for id, port in enumerate(ports, 1)
         )
         self.nodes = [next(self._unused) for _ in range(3)]
         self.run("init", folder, "--port", first, "--host", ",".join([HOST] * 3))
@@ -131,11 +138,13 @@ class Site:
     def run(self, *words: object, on: Node | None = None) -> str:
         """The output of a command that must succeed."""
         result = self.attempt(*words, on=on)
-        assert result.returncode == 0, f"{result.args[1:]} has exited with {result.returncode}: {result.stderr}"
+        assert result.returncode == 0, (
+            f"{result.args[1:]} has exited with {result.returncode}: {result.stderr}"
+        )
         return result.stdout
 
     def insist(self, *words: object, on: Node | None = None) -> list[Json]:
-        """Repeats a command until it succeeds, e.g. after an election. Returns its lines of JSON."""
+        """Repeats a command until it succeeds, as after an election. Returns its JSON lines."""
 
         def attempt() -> Json:
             result = self.attempt(*words, "--json", on=on)
