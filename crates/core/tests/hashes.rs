@@ -335,8 +335,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::EIGHTH,
             9,
-            10_175_373_185_636_394_737,
-            13_431_312_065_968_300_099,
+            4_596_319_544_887_020_511,
+            10_440_047_876_202_942_765,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

@@ -314,10 +314,11 @@ impl ReferenceModel {
     pub(crate) fn register_again(
         &mut self,
         at: usize,
-        own: &Policy,
+        updated: impl Fn(&Policy) -> Policy,
         metadata: &Metadata,
         if_exists: IfExists,
     ) -> bool {
+        let own = &updated(&self.circuits[at].own);
         let profiles = self.profiles_for(&self.circuits[at].status.name, metadata);
         if if_exists == IfExists::Refuse
             || if_exists == IfExists::Update && !self.fits(&profiles, &self.circuits[at].own, own)
@@ -331,7 +332,7 @@ impl ReferenceModel {
         let circuit = &mut self.circuits[at];
         circuit.active_at = self.now;
         if if_exists == IfExists::Update {
-            circuit.code = own.clone();
+            circuit.code = updated(&circuit.code);
         }
         if if_exists == IfExists::Update && (circuit.own != *own || *circuit.status.metadata != *metadata) {
             let sets_options = circuit.own != *own;

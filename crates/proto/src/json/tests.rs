@@ -192,7 +192,7 @@ fn errors_name_the_field() {
             "RegisterRequest",
             json!({"nme": 1}),
             "nme",
-            "is unknown; available: actor, if_exists, metadata, name, origin, policy, vocabulary",
+            "is unknown; available: actor, deployment, if_exists, metadata, name, origin, policy, vocabulary",
         ),
         (
             "RegisterRequest",

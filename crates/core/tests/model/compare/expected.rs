@@ -124,13 +124,12 @@ impl Pair {
             Err(beyond_max())
         } else if let Some(at) = found {
             let existing = Box::new(self.model.status(&name).unwrap());
-            let mut policy = policy.clone();
-            if !knows_added_options {
-                // The options that the client does not know stay as they are.
-                let own = self.model.circuits[at].own.clone();
-                policy = merged(&own, &policy, &PolicyOption::ALL, &[]);
-            }
-            if self.model.register_again(at, &policy, &metadata, *if_exists) {
+            // The options that the client does not know stay as they are.
+            let updated = |old: &Policy| match knows_added_options {
+                true => policy.clone(),
+                false => merged(old, policy, &PolicyOption::ALL, &[]),
+            };
+            if self.model.register_again(at, updated, &metadata, *if_exists) {
                 Ok(())
             } else if *if_exists == IfExists::Refuse {
                 Err(Refusal::AlreadyRegistered { circuit: existing })
