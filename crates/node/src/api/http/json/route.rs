@@ -423,7 +423,7 @@ mod tests {
             expected(
                 "name",
                 "if_revision actor origin",
-                "base policy bindings priority revision changed_at"
+                "base policy bindings priority revision changed_at owner origins"
             )
         );
     }
