@@ -156,11 +156,9 @@ pub(super) fn check_outcomes(records: &[Record], first: &Circuits, replicas: u32
                 // The first cluster may have counted a batch, and died before it acknowledged it.
                 lost += outcomes.unknown;
             }
-            // A client ignores a timeout if the call has waited for the cluster, or the machine
-            // stalls.
-            let failed = |totals: Totals| totals.failures + totals.ignored;
+            let failures = calls.failures - calls.ignored;
             for (kind, made, current, earlier) in [
-                ("failures", calls.failures, failed(current), failed(earlier)),
+                ("failures", failures, current.failures, earlier.failures),
                 ("successes", calls.successes, current.successes, earlier.successes),
             ] {
                 let counted = current + earlier;
@@ -185,9 +183,10 @@ pub(super) fn check_outcomes(records: &[Record], first: &Circuits, replicas: u32
     findings.figure(
         "calls",
         format!(
-            "{} successes, {} failures, {} rejected; {} outcomes dropped by the clients, {} unknown",
+            "{} successes, {} failures ({} ignored), {} rejected; {} outcomes dropped by the clients, {} unknown",
             all_calls.successes,
             all_calls.failures,
+            all_calls.ignored,
             all_calls.rejected,
             all_outcomes.dropped,
             all_outcomes.unknown
@@ -247,6 +246,7 @@ mod tests {
         let calls = |steps| Calls {
             successes: 40 * steps,
             failures: 10 * steps,
+            ignored: 0,
             rejected: steps,
         };
         let report = |steps| Report {
@@ -375,9 +375,8 @@ mod tests {
     #[test]
     fn a_timeout_may_count_as_ignored() {
         let ignore = |records: &mut [Record]| {
-            let circuit = registered(&mut records[1], Owner::Replica(2)).as_mut();
-            let totals = &mut circuit.unwrap().totals;
-            (totals.failures, totals.ignored) = (totals.failures - 1, 1);
+            let calls = &mut report(&mut records[1], 2).own;
+            (calls.failures, calls.ignored) = (calls.failures + 1, 1);
         };
         assert_eq!(judged(ignore).0, Verdict::Holds);
     }

@@ -10,8 +10,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use brama_client::{
-    CallError, CircuitName, Client, ClientEvent, From as Begin, HealthEvent, Policy, ReportStats,
-    Subscription, WatchItem, WithinError,
+    CallError, CallOutcome, CircuitName, Client, ClientEvent, From as Begin, HealthEvent, Policy,
+    ReportStats, Subscription, WatchItem, WithinError,
 };
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -140,6 +140,8 @@ pub(super) struct Report {
 pub(super) struct Calls {
     pub(super) successes: u64,
     pub(super) failures: u64,
+    /// Of the failures: timeouts after a wait for the cluster or a stall, which do not count.
+    pub(super) ignored: u64,
     pub(super) rejected: u64,
 }
 
@@ -172,6 +174,16 @@ pub(super) struct Recent {
 type CallResult = Result<(), CallError<WithinError<&'static str>>>;
 
 impl Report {
+    fn add_outcome(&mut self, name: &CircuitName, outcome: CallOutcome) {
+        let is_shared = name.identifier.as_str() == Owner::AllReplicas.identifier();
+        let calls = if is_shared {
+            &mut self.shared
+        } else {
+            &mut self.own
+        };
+        calls.ignored += u64::from(outcome == CallOutcome::Ignored);
+    }
+
     fn add(&mut self, owner: Owner, result: CallResult, took: Duration) {
         let mut call = Calls::default();
         match result {
@@ -196,6 +208,7 @@ impl AddAssign for Calls {
     fn add_assign(&mut self, other: Self) {
         self.successes += other.successes;
         self.failures += other.failures;
+        self.ignored += other.ignored;
         self.rejected += other.rejected;
     }
 }
@@ -293,13 +306,15 @@ struct Replica {
 
 impl Replica {
     fn start(endpoints: &[String], number: u32, messages: &mpsc::Sender<Message>) -> anyhow::Result<Self> {
+        let observed = Arc::new(Mutex::new(Report::default()));
+        let hooked = observed.clone();
         let client = Client::builder()
             .endpoints(endpoints)
+            .on_call(move |name, outcome, _| hooked.lock().add_outcome(name, outcome))
             .acquire_timeout(ACQUIRE_TIMEOUT)
             .unreachable_after(UNREACHABLE_AFTER)
             .connect_lazy()?;
         let gate = Arc::new(RwLock::new(()));
-        let observed = Arc::new(Mutex::new(Report::default()));
         measure_stalls(Arc::downgrade(&observed))?;
         let mut tasks = JoinSet::new();
         tasks.spawn(follow_health(client.clone(), observed.clone()));
