@@ -201,7 +201,7 @@ impl Circuit {
     /// same way, with the default policy.
     ///
     /// # Errors
-    /// As [`Circuit::register`]. With [`IfExists::Refuse`](crate::IfExists::Refuse) also
+    /// As [`Circuit::register`]. With [`IfExists::Refuse`] also
     /// [`Error::AlreadyRegistered`], and [`Error::OutcomeUnknown`] if the response is lost.
     /// [`Circuit::follow_deployment`] needs [`IfExists::Keep`]; with another choice the error is
     /// [`Error::InvalidArgument`].
