@@ -22,6 +22,12 @@ pub fn resident_bytes(pids: &[u32]) -> Vec<u64> {
     bytes(pids, |status| status.vmrss)
 }
 
+/// The resident heap and stacks of a process, in bytes; 0 if it has ended. It leaves out the
+/// pages of the executable, which the kernel loads and evicts at any time.
+pub fn anonymous_bytes(pid: u32) -> u64 {
+    bytes(&[pid], |status| status.rssanon)[0]
+}
+
 /// The peak resident memory of each process, in bytes.
 pub fn peak_bytes(pids: &[u32]) -> Vec<u64> {
     bytes(pids, |status| status.vmhwm)

@@ -12,9 +12,9 @@ pub(crate) fn pid(node: &Node) -> Result<u32> {
         .with_context(|| format!("node {} is not running", node.spec.id))
 }
 
-/// The resident memory of a process.
+/// The memory that a process has allocated and used.
 pub(crate) fn memory_mib(pid: u32) -> f64 {
-    process_stats::resident_bytes(&[pid])[0] as f64 / 1024.0 / 1024.0
+    process_stats::anonymous_bytes(pid) as f64 / 1024.0 / 1024.0
 }
 
 /// A counter without labels, or the sum of a histogram.
