@@ -1,0 +1,46 @@
+package brama.client;
+
+import java.time.Duration;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * An admitted call. Any thread can end it, and no method waits for the cluster. Only the first end
+ * counts. Each end returns how the call has counted; a later one returns {@code IGNORED}.
+ */
+public non-sealed interface Call extends Admission, AutoCloseable {
+  /** Returns whether the call tests a half-open circuit. Others wait for its end. */
+  boolean isProbe();
+
+  /** States how long the call took, in the place of the time since its admission. */
+  Call took(Duration duration);
+
+  /** Runs {@code work}. While a probe runs, calls of its circuit in there need no permit. */
+  <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work) throws E;
+
+  /** Ends the call as a success. */
+  Outcome succeed();
+
+  /** Ends the call as a failure, with the reason and the class of {@code error}. */
+  Outcome fail(Throwable error);
+
+  /** Ends the call as this failure. */
+  Outcome fail(Failure failure);
+
+  /** Ends the call as {@link Circuit#call} does after this error, which need not be a failure. */
+  Outcome endWith(Throwable error);
+
+  /** Ends a call that says nothing about the dependency. */
+  Outcome ignore();
+
+  /** Ends a call that its caller has given up: ignored, or a timeout after the drop limit. */
+  Outcome cancel();
+
+  /** Ends the call without counting it, for {@link Circuit#pastCall}. A probe is ignored. */
+  void forget();
+
+  /** Cancels the call unless it has ended. */
+  @Override
+  default void close() {
+    cancel();
+  }
+}

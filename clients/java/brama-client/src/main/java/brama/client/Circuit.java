@@ -1,0 +1,136 @@
+package brama.client;
+
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.function.BiConsumer;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Guards the calls of one dependency. Handles of a client with equal name and scope share a state.
+ *
+ * <p>A closed or open circuit decides from memory. A call waits only for the first state, for the
+ * report of failures that can open the circuit, or for the permit of a probe. No wait is longer
+ * than the client's {@code acquireTimeout}.
+ *
+ * <p>The methods that return a future never block, and a thread of the client can complete it.
+ * Requests to the cluster run in the order of their calls. They fail with {@link ClusterException},
+ * at the latest after the client's timeout. Afterwards {@link #snapshot()} shows their effect.
+ */
+public interface Circuit {
+  /** Code that returns a value, and can throw {@code E}. */
+  @FunctionalInterface
+  interface Work<T extends @Nullable Object, E extends Throwable> {
+    T call() throws E;
+  }
+
+  /** Code that can throw {@code E}. */
+  @FunctionalInterface
+  interface Action<E extends Throwable> {
+    void run() throws E;
+  }
+
+  /** Returns the name and the scope. */
+  CircuitName name();
+
+  /**
+   * Runs {@code work} on this thread if the circuit admits it, and counts its outcome. A {@link
+   * CompletionStage} as the result counts when it completes.
+   *
+   * @throws RejectedException if the call was not made
+   * @throws CallTimeoutException if the work has failed after its timeout has interrupted it
+   */
+  <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E;
+
+  /** Is {@link #call} for work without a result. */
+  default <E extends Throwable> void run(Action<E> action) throws E {
+    call(
+        () -> {
+          action.run();
+          return true;
+        });
+  }
+
+  /**
+   * Is {@link #call} for work that ends later. It never blocks, and all errors are in the future.
+   * After a wait, a thread of the client starts the work. The timeout, or a cancellation of the
+   * future, cancels the work's own future.
+   */
+  <T extends @Nullable Object> CompletableFuture<T> callAsync(
+      Work<? extends CompletionStage<T>, ?> work);
+
+  /** Returns a handle of this circuit whose calls have another {@link CircuitBuilder#timeout}. */
+  Circuit withTimeout(Duration timeout);
+
+  /**
+   * Asks for a call that the program ends itself. It can wait.
+   *
+   * @throws RejectedException if the call must not be made
+   */
+  default Call acquire() {
+    Admission admission = admit();
+    if (admission instanceof Rejection rejection) {
+      throw new RejectedException(rejection);
+    }
+    return (Call) admission;
+  }
+
+  /** Is {@link #acquire()} without the exception. An interrupt ends the wait, and stays set. */
+  Admission admit();
+
+  /**
+   * Is {@link #admit()} for event loops: it never waits. Before the first state, the process
+   * decides alone. A half-open circuit rejects the call and asks for a permit, which the next call
+   * within a second gets. So prefer {@link #admitAsync()} if calls can be rare.
+   */
+  Admission admitNow();
+
+  /**
+   * Is {@link #admit()} without blocking. The future is already complete unless the call must wait.
+   * It never fails. Cancelling it gives the call up.
+   */
+  CompletableFuture<Admission> admitAsync();
+
+  /**
+   * Returns a call that began {@code duration} ago, for libraries that keep no {@link Call}. End it
+   * at once. It has no permit, and counts only in the totals if the state has changed since then.
+   */
+  Call pastCall(Duration duration);
+
+  /** Returns what this process knows now. Never blocks. */
+  Snapshot snapshot();
+
+  /**
+   * Calls {@code listener} with the old and the new snapshot when the state or the mode changes,
+   * also without calls. A short state can be skipped. All such listeners of a client run in order
+   * on one thread, for which no call or report waits. Their exceptions are logged.
+   */
+  Subscription onChange(BiConsumer<Snapshot, Snapshot> listener);
+
+  /**
+   * Registers the circuit, even if somebody has unregistered it, and gets its state. The future
+   * fails if the cluster refuses the policy, but not if no node answers.
+   */
+  CompletableFuture<Snapshot> register();
+
+  /** Reads the status in the cluster, which includes the outcomes of this client so far. */
+  CompletableFuture<Status> status();
+
+  /**
+   * Opens the circuit for the fleet. Needs the role {@code operate}.
+   *
+   * @param expiry how long it stays open; null for the expiry of the policy
+   */
+  CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry);
+
+  /** Closes the circuit for the fleet, and forgets its failures. Needs {@code operate}. */
+  CompletableFuture<Snapshot> reset();
+
+  /**
+   * Sets the mode for the fleet. Needs the role {@code operate}.
+   *
+   * @param duration how long the mode lasts; null for until the next command
+   */
+  CompletableFuture<Snapshot> setMode(
+      Mode mode, @Nullable String reason, @Nullable Duration duration);
+}

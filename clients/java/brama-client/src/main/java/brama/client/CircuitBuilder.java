@@ -1,0 +1,96 @@
+package brama.client;
+
+import static java.util.Objects.requireNonNull;
+
+import java.time.Duration;
+import java.util.Map;
+import java.util.function.Function;
+import java.util.function.Predicate;
+import org.jspecify.annotations.Nullable;
+
+/** The options of a circuit. See {@link BramaClient#circuitBuilder}. */
+public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
+  private final Function<CircuitBuilder, Circuit> factory;
+  CircuitName name;
+  @Nullable Policy policy;
+  @Nullable Boolean followDeployment;
+  Map<String, String> metadata = Map.of();
+  @Nullable Duration timeout;
+  Predicate<Throwable> ignore = error -> false;
+  Predicate<Throwable> accept = error -> false;
+  @Nullable Function<Object, @Nullable Failure> judgeResult;
+
+  CircuitBuilder(String identifier, Function<CircuitBuilder, Circuit> factory) {
+    this.name = new CircuitName("", requireNonNull(identifier));
+    this.factory = factory;
+  }
+
+  @Override
+  CircuitBuilder self() {
+    return this;
+  }
+
+  /** Sets the scope, which separates equal names. */
+  public CircuitBuilder scope(String scope) {
+    name = new CircuitName(requireNonNull(scope), name.identifier());
+    return this;
+  }
+
+  /** Declares the policy. It replaces an earlier declaration in this client. */
+  public CircuitBuilder policy(Policy policy) {
+    this.policy = policy;
+    return this;
+  }
+
+  /** Overrides {@link ClientBuilder#followDeployment} for this circuit. */
+  public CircuitBuilder followDeployment(boolean on) {
+    followDeployment = on;
+    return this;
+  }
+
+  /** Sets the labels with which a missing circuit is registered. */
+  public CircuitBuilder metadata(Map<String, String> metadata) {
+    this.metadata = Map.copyOf(metadata);
+    return this;
+  }
+
+  /**
+   * Sets a deadline for {@code call} and {@code callAsync}, from the admission on. Then the call
+   * counts as a timeout, and its thread is interrupted or its future cancelled. It also shortens
+   * the waits of all admissions. Off by default.
+   */
+  public CircuitBuilder timeout(Duration timeout) {
+    this.timeout = Checks.positive("timeout", timeout);
+    return this;
+  }
+
+  /** Chooses the errors that say nothing about the dependency. */
+  public CircuitBuilder ignore(Predicate<Throwable> ignore) {
+    this.ignore = ignore;
+    return this;
+  }
+
+  /** Chooses the errors that count as successes, such as "not found". */
+  public CircuitBuilder accept(Predicate<Throwable> accept) {
+    this.accept = accept;
+    return this;
+  }
+
+  /**
+   * Returns the failure that a result stands for, or null for a success. By default, only an {@code
+   * HttpResponse} of the JDK with 429 or a status from 500 is a failure. A null result succeeds.
+   */
+  public CircuitBuilder judgeResult(Function<Object, @Nullable Failure> judge) {
+    judgeResult = judge;
+    return this;
+  }
+
+  /**
+   * Returns the circuit, which the client registers and watches from now on. Never blocks.
+   *
+   * @throws IllegalArgumentException if the name is invalid
+   */
+  public Circuit build() {
+    return factory.apply(this);
+  }
+}

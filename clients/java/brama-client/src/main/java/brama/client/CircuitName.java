@@ -1,0 +1,16 @@
+package brama.client;
+
+import java.io.Serializable;
+
+/**
+ * Names a circuit in the cluster. Each part has at most 255 bytes, and no control characters.
+ *
+ * @param scope empty for none
+ * @param identifier not empty
+ */
+public record CircuitName(String scope, String identifier) implements Serializable {
+  @Override
+  public String toString() {
+    return scope.isEmpty() ? identifier : scope + " / " + identifier;
+  }
+}

@@ -1,0 +1,15 @@
+package brama.client;
+
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * An event of the cluster.
+ *
+ * @param type such as {@code circuit_opened}. {@code gap} says that events are no longer kept
+ * @param circuit null if the event is not about a circuit
+ * @param cursor for {@link EventFilter#after}
+ * @param data all fields of events.proto, as maps, lists, texts and numbers
+ */
+public record Event(
+    String type, @Nullable CircuitName circuit, String cursor, Map<String, Object> data) {}

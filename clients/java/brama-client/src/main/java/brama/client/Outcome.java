@@ -1,0 +1,9 @@
+package brama.client;
+
+/** How a call has counted. */
+public enum Outcome {
+  SUCCESS,
+  FAILURE,
+  IGNORED,
+  REJECTED
+}

@@ -1,0 +1,8 @@
+package brama.client;
+
+/** The state of a circuit. */
+public enum State {
+  CLOSED,
+  OPEN,
+  HALF_OPEN
+}
