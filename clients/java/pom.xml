@@ -16,6 +16,8 @@
 
   <modules>
     <module>brama-client</module>
+    <module>brama-resilience4j</module>
+    <module>brama-spring-boot-starter</module>
   </modules>
 
   <properties>
@@ -23,6 +25,10 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <maven.compiler.release>17</maven.compiler.release>
     <junit.version>5.13.4</junit.version>
+    <!-- The adapter and the starter are compiled with these. `integration` tests others. -->
+    <resilience4j.version>2.4.0</resilience4j.version>
+    <spring-boot.version>3.5.16</spring-boot.version>
+    <reactor.version>3.7.19</reactor.version>
   </properties>
 
   <dependencies>
@@ -79,6 +85,19 @@
   </build>
 
   <profiles>
+    <!-- Real applications on a real cluster. An installation does not download their libraries. -->
+    <profile>
+      <id>spring</id>
+      <modules>
+        <module>integration</module>
+      </modules>
+    </profile>
+    <profile>
+      <id>example</id>
+      <modules>
+        <module>../../examples/fleet/spring</module>
+      </modules>
+    </profile>
     <!-- `check` uses this. Without it, the new warnings of a later JDK fail no installation. -->
     <profile>
       <id>lint</id>

@@ -1,0 +1,78 @@
+package brama.resilience4j;
+
+import brama.resilience4j.Gate.Decision;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Consumer;
+import org.reactivestreams.Publisher;
+import reactor.core.CoreSubscriber;
+import reactor.core.publisher.Flux;
+import reactor.core.publisher.Mono;
+import reactor.core.scheduler.Schedulers;
+
+/**
+ * Lets a call of Reactor wait for the cluster without blocking.
+ *
+ * <p>{@code CircuitBreakerOperator} wants its answer at once. On an event loop, it therefore
+ * rejects a call that needs a permit, and admits the first call before it knows the fleet's state.
+ * These methods wrap a publisher that has this operator, and subscribe to it when the answer is
+ * there. After such a wait, the subscription continues on {@link Schedulers#parallel()}.
+ */
+public final class AsyncAdmission {
+  private AsyncAdmission() {}
+
+  /** Wraps {@code guarded}, which has the operator of {@code breaker}. That can be a local one. */
+  public static <T> Mono<T> of(CircuitBreaker breaker, Mono<T> guarded) {
+    return breaker instanceof SharedBreaker shared
+        ? Mono.defer(() -> EventLoops.isCurrent() ? Mono.fromDirect(admit(shared, guarded)) : guarded)
+        : guarded;
+  }
+
+  /** Wraps {@code guarded}, which has the operator of {@code breaker}. That can be a local one. */
+  public static <T> Flux<T> of(CircuitBreaker breaker, Flux<T> guarded) {
+    return breaker instanceof SharedBreaker shared
+        ? Flux.defer(() -> EventLoops.isCurrent() ? admit(shared, guarded) : guarded)
+        : guarded;
+  }
+
+  private static <T> Publisher<T> admit(SharedBreaker breaker, Publisher<T> guarded) {
+    CompletableFuture<Decision> future = breaker.decideAsync();
+    if (future.isDone()) {
+      return new Decided<>(breaker, future.join(), guarded);
+    }
+    var taken = new AtomicBoolean();
+    Consumer<Decision> giveUp =
+        decision -> {
+          if (!taken.getAndSet(true)) {
+            decision.abandon();
+          }
+        };
+    return Mono.fromFuture(future, true)
+        .publishOn(Schedulers.parallel())
+        .filter(decision -> !taken.getAndSet(true))
+        .flatMapMany(decision -> new Decided<>(breaker, decision, guarded))
+        .doFinally(
+            signal -> {
+              var unused = future.thenAccept(giveUp);
+            });
+  }
+
+  /** Subscribes to a publisher whose operator gets a decision that is made already. */
+  private static final class Decided<T> extends Flux<T> {
+    private final SharedBreaker breaker;
+    private final Decision decision;
+    private final Publisher<T> guarded;
+
+    Decided(SharedBreaker breaker, Decision decision, Publisher<T> guarded) {
+      this.breaker = breaker;
+      this.decision = decision;
+      this.guarded = guarded;
+    }
+
+    @Override
+    public void subscribe(CoreSubscriber<? super T> subscriber) {
+      breaker.withDecision(decision, () -> guarded.subscribe(subscriber));
+    }
+  }
+}

@@ -1,0 +1,129 @@
+package brama.resilience4j;
+
+import brama.client.Call;
+import brama.client.Circuit;
+import brama.client.Failure;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig.TransitionCheckResult;
+import io.github.resilience4j.circuitbreaker.ResultRecordedAsFailureException;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnErrorEvent;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnIgnoredErrorEvent;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnSuccessEvent;
+import io.github.resilience4j.core.functions.Either;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ExecutionException;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Classifies the end of a call as its configuration says, and tells the events, the metrics, the
+ * stand-in and the client. Each method takes the client's call, or null if the caller has none.
+ */
+final class Outcomes {
+  private final String name;
+  private final CircuitBreakerConfig config;
+  private final Circuit circuit;
+  private final Tracker tracker;
+  private final Events events;
+  private final Probes probes;
+
+  Outcomes(
+      CircuitBreakerConfig config, Circuit circuit, Tracker tracker, Events events, Probes probes) {
+    this.name = circuit.name().identifier();
+    this.config = config;
+    this.circuit = circuit;
+    this.tracker = tracker;
+    this.events = events;
+    this.probes = probes;
+  }
+
+  void result(@Nullable Call call, Duration took, @Nullable Object result) {
+    if (result == null) {
+      end(call, took, null, null);
+    } else if (config.getRecordResultPredicate().test(result)) {
+      end(call, took, new ResultRecordedAsFailureException(name, result), null);
+    } else {
+      end(call, took, null, pauseAfter(Either.left(result)));
+    }
+  }
+
+  void error(@Nullable Call call, Duration took, Throwable thrown) {
+    boolean wrapped = thrown instanceof CompletionException || thrown instanceof ExecutionException;
+    Throwable error = wrapped && thrown.getCause() != null ? thrown.getCause() : thrown;
+    if (!config.getIgnoreExceptionPredicate().test(error)) {
+      boolean failed = config.getRecordExceptionPredicate().test(error);
+      end(call, took, failed ? error : null, pauseAfter(Either.right(error)));
+      return;
+    }
+    Phase phase = tracker.current();
+    if (phase.standIn() != null) {
+      phase.standIn().releasePermission();
+    }
+    find(call, took).ignore();
+    if (phase.isObserved() && events.hasConsumers()) {
+      events.publish(new CircuitBreakerOnIgnoredErrorEvent(name, took, error));
+    }
+  }
+
+  private void end(
+      @Nullable Call given, Duration took, @Nullable Throwable failure, @Nullable Duration pause) {
+    Call call = find(given, took);
+    Phase phase = tracker.current();
+    if (phase.isObserved() && events.hasConsumers()) {
+      events.publish(
+          failure == null
+              ? new CircuitBreakerOnSuccessEvent(name, took)
+              : new CircuitBreakerOnErrorEvent(name, took, failure));
+    }
+    // The client is before the meter, so that a report that the meter causes has this call.
+    if (pause != null && phase.state() == State.CLOSED) {
+      call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
+    } else if (failure == null) {
+      call.succeed();
+    } else if (failure instanceof ResultRecordedAsFailureException) {
+      // Its message has the result, which is not for the whole fleet.
+      call.fail(Failure.of("recordResult counts the result as a failure"));
+    } else {
+      call.fail(failure);
+    }
+    if (phase.isObserved()) {
+      phase.meter().count(failure != null, took.toNanos());
+    }
+    CircuitBreaker standIn = phase.standIn();
+    if (standIn != null) {
+      Meter.count(standIn, failure != null, took.toNanos());
+      if (pause != null && standIn.getState() == State.CLOSED) {
+        standIn.transitionToOpenStateFor(pause);
+      }
+    }
+  }
+
+  private Call find(@Nullable Call given, Duration took) {
+    if (given != null) {
+      return given;
+    }
+    // The duration of a caller is exact only to the unit of its clock.
+    long start = System.nanoTime() - took.toNanos() + config.getTimestampUnit().toNanos(1);
+    Call probe = probes.take(start);
+    return probe == null ? circuit.pastCall(took) : probe;
+  }
+
+  private @Nullable Duration pauseAfter(Either<Object, Throwable> end) {
+    TransitionCheckResult check = config.getTransitionOnResult().apply(end);
+    if (!check.isTransitionToOpen()) {
+      return null;
+    }
+    Instant until = check.getWaitUntil();
+    Duration wait = check.getWaitDuration();
+    if (wait == null) {
+      wait =
+          until == null
+              ? Duration.ofMillis(config.getWaitIntervalFunctionInOpenState().apply(1))
+              : Duration.between(Configs.clock(config).instant(), until);
+    }
+    return Policies.bounded(wait);
+  }
+}

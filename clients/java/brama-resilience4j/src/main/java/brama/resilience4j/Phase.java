@@ -1,0 +1,24 @@
+package brama.resilience4j;
+
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * What holds for the calls of a breaker at one time.
+ *
+ * @param state the state that the program sees
+ * @param meter counts the calls in this state
+ * @param standIn the breaker of Resilience4j that decides in the place of the cluster, if any
+ */
+record Phase(State state, Meter meter, @Nullable CircuitBreaker standIn) {
+  /** Returns whether only a command ends {@code state}. */
+  static boolean isMode(State state) {
+    return state == State.DISABLED || state == State.FORCED_OPEN || state == State.METRICS_ONLY;
+  }
+
+  /** Returns whether calls have events and count in the metrics. */
+  boolean isObserved() {
+    return state.allowPublish;
+  }
+}

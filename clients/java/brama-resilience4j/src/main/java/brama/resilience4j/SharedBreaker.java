@@ -1,0 +1,323 @@
+package brama.resilience4j;
+
+import static io.github.resilience4j.circuitbreaker.CallNotPermittedException.createCallNotPermittedException;
+
+import brama.client.BramaClient;
+import brama.client.Call;
+import brama.client.Circuit;
+import brama.client.Mode;
+import brama.client.Subscription;
+import brama.resilience4j.Gate.Decision;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnCallNotPermittedEvent;
+import io.github.resilience4j.core.functions.CheckedSupplier;
+import java.time.Clock;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/** Resilience4j's interface on a circuit of the cluster. */
+final class SharedBreaker implements CircuitBreaker {
+  /** A decision that waits for the next request of its thread to its breaker. */
+  private record Prepared(SharedBreaker breaker, Decision decision) {}
+
+  private static final ThreadLocal<Prepared> PREPARED = new ThreadLocal<>();
+
+  private final String name;
+  private final CircuitBreakerConfig config;
+  private final Map<String, String> tags;
+  private final Clock clock;
+  private final Events events = new Events();
+  private final Probes probes = new Probes();
+  private final Tracker tracker;
+  private final Gate gate;
+  private final Outcomes outcomes;
+  private final Commands commands;
+  private final Subscription changes;
+
+  /** {@code standsInOffline}: whether {@code config}, and not the client, decides offline. */
+  SharedBreaker(
+      CircuitBreakerConfig config,
+      Map<String, String> tags,
+      BramaClient client,
+      Circuit circuit,
+      boolean standsInOffline) {
+    this.name = circuit.name().identifier();
+    this.config = config;
+    this.tags = tags;
+    clock = Configs.clock(config);
+    tracker = new Tracker(config, client, circuit, standsInOffline, events, probes);
+    gate = new Gate(circuit, tracker, probes, config.getPermittedNumberOfCallsInHalfOpenState());
+    outcomes = new Outcomes(config, circuit, tracker, events, probes);
+    commands = new Commands(circuit, tracker, events);
+    changes = circuit.onChange((before, now) -> tracker.current());
+  }
+
+  void detach() {
+    changes.close();
+  }
+
+  CompletableFuture<Decision> decideAsync() {
+    return gate.decideAsync();
+  }
+
+  /** Runs {@code work}, whose first request for a permission gets {@code decision}. */
+  void withDecision(Decision decision, Runnable work) {
+    var prepared = new Prepared(this, decision);
+    Prepared outer = PREPARED.get();
+    PREPARED.set(prepared);
+    try {
+      work.run();
+    } finally {
+      if (prepared.equals(PREPARED.get())) {
+        decision.abandon();
+      }
+      PREPARED.set(outer);
+    }
+  }
+
+  @Override
+  public boolean tryAcquirePermission() {
+    Decision decision;
+    Prepared prepared = PREPARED.get();
+    if (prepared != null && prepared.breaker().equals(this)) {
+      PREPARED.remove();
+      decision = prepared.decision();
+    } else {
+      decision = gate.decide();
+    }
+    if (!admits(decision)) {
+      return false;
+    }
+    Call call = decision.call();
+    if (call != null && call.isProbe()) {
+      probes.add(call);
+    } else {
+      decision.abandon(); // Its end brings the duration, from which the client makes a new call.
+    }
+    return true;
+  }
+
+  @Override
+  public void acquirePermission() {
+    if (!tryAcquirePermission()) {
+      throw createCallNotPermittedException(this);
+    }
+  }
+
+  @Override
+  public void releasePermission() {
+    CircuitBreaker standIn = tracker.current().standIn();
+    if (standIn != null) {
+      standIn.releasePermission();
+    }
+    probes.release();
+  }
+
+  @Override
+  public void onSuccess(long duration, TimeUnit unit) {
+    outcomes.result(null, duration(duration, unit), null);
+  }
+
+  @Override
+  public void onResult(long duration, TimeUnit unit, @Nullable Object result) {
+    outcomes.result(null, duration(duration, unit), result);
+  }
+
+  @Override
+  public void onError(long duration, TimeUnit unit, Throwable error) {
+    outcomes.error(null, duration(duration, unit), error);
+  }
+
+  /** The annotation uses this. It keeps the client's call, so a slow call counts before its end. */
+  @Override
+  public <T> T executeCheckedSupplier(CheckedSupplier<T> supplier) throws Throwable {
+    Decision decision = gate.decide();
+    if (!admits(decision)) {
+      throw createCallNotPermittedException(this);
+    }
+    long start = getCurrentTimestamp();
+    try {
+      T result = supplier.get();
+      outcomes.result(decision.call(), since(start), result);
+      return result;
+    } catch (Exception error) {
+      outcomes.error(decision.call(), since(start), error);
+      throw error;
+    } finally {
+      decision.abandon(); // As in Resilience4j, an Error is no outcome.
+    }
+  }
+
+  /** The supplier runs on the caller's thread, unless that is an event loop that would wait. */
+  @Override
+  public <T> CompletionStage<T> executeCompletionStage(Supplier<CompletionStage<T>> supplier) {
+    CompletableFuture<Decision> decided =
+        EventLoops.isCurrent()
+            ? gate.decideAsync()
+            : CompletableFuture.completedFuture(gate.decide());
+    var promise = new CompletableFuture<T>();
+    var unused = decided.thenAccept(decision -> start(decision, supplier, promise));
+    return promise;
+  }
+
+  @Override
+  public <T> Supplier<CompletionStage<T>> decorateCompletionStage(
+      Supplier<CompletionStage<T>> supplier) {
+    return () -> executeCompletionStage(supplier);
+  }
+
+  private <T> void start(
+      Decision decision, Supplier<CompletionStage<T>> supplier, CompletableFuture<T> promise) {
+    if (promise.isCancelled()) {
+      decision.abandon();
+      return;
+    }
+    if (!admits(decision)) {
+      promise.completeExceptionally(createCallNotPermittedException(this));
+      return;
+    }
+    long start = getCurrentTimestamp();
+    CompletionStage<T> work;
+    try {
+      work = supplier.get();
+    } catch (Throwable error) {
+      work = CompletableFuture.failedFuture(error);
+    }
+    var unused =
+        work.whenComplete(
+            (result, error) -> {
+              try {
+                if (error == null) {
+                  outcomes.result(decision.call(), since(start), result);
+                } else if (error instanceof Exception) {
+                  outcomes.error(decision.call(), since(start), error);
+                }
+              } finally {
+                decision.abandon();
+                if (error == null) {
+                  promise.complete(result);
+                } else {
+                  promise.completeExceptionally(error);
+                }
+              }
+            });
+  }
+
+  private boolean admits(Decision decision) {
+    Phase phase = tracker.current();
+    if (!decision.admitted()) {
+      phase.meter().countNotPermitted();
+      if (phase.isObserved() && events.hasConsumers()) {
+        events.publish(new CircuitBreakerOnCallNotPermittedEvent(name));
+      }
+    }
+    return decision.admitted();
+  }
+
+  private Duration since(long start) {
+    return duration(getCurrentTimestamp() - start, getTimestampUnit());
+  }
+
+  private static Duration duration(long amount, TimeUnit unit) {
+    return Duration.ofNanos(Math.max(0, unit.toNanos(amount)));
+  }
+
+  @Override
+  public void reset() {
+    commands.reset();
+  }
+
+  @Override
+  public void transitionToClosedState() {
+    commands.close();
+  }
+
+  @Override
+  public void transitionToOpenState() {
+    commands.open(null);
+  }
+
+  @Override
+  public void transitionToOpenStateFor(Duration wait) {
+    commands.open(wait);
+  }
+
+  @Override
+  public void transitionToOpenStateUntil(Instant end) {
+    commands.open(Duration.between(clock.instant(), end));
+  }
+
+  @Override
+  public void transitionToHalfOpenState() {
+    commands.halfOpen();
+  }
+
+  @Override
+  public void transitionToDisabledState() {
+    commands.setMode(State.DISABLED, Mode.FORCED_CLOSED, CircuitBreaker::transitionToDisabledState);
+  }
+
+  @Override
+  public void transitionToMetricsOnlyState() {
+    commands.setMode(
+        State.METRICS_ONLY, Mode.METRICS_ONLY, CircuitBreaker::transitionToMetricsOnlyState);
+  }
+
+  @Override
+  public void transitionToForcedOpenState() {
+    commands.setMode(
+        State.FORCED_OPEN, Mode.FORCED_OPEN, CircuitBreaker::transitionToForcedOpenState);
+  }
+
+  @Override
+  public String getName() {
+    return name;
+  }
+
+  @Override
+  public State getState() {
+    return tracker.current().state();
+  }
+
+  @Override
+  public CircuitBreakerConfig getCircuitBreakerConfig() {
+    return config;
+  }
+
+  @Override
+  public Metrics getMetrics() {
+    return tracker.current().meter();
+  }
+
+  @Override
+  public Map<String, String> getTags() {
+    return tags;
+  }
+
+  @Override
+  public EventPublisher getEventPublisher() {
+    return events;
+  }
+
+  @Override
+  public long getCurrentTimestamp() {
+    return config.getCurrentTimestampFunction().apply(clock);
+  }
+
+  @Override
+  public TimeUnit getTimestampUnit() {
+    return config.getTimestampUnit();
+  }
+
+  @Override
+  public String toString() {
+    return "CircuitBreaker '" + name + "'";
+  }
+}

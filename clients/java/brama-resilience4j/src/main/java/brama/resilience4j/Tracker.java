@@ -1,0 +1,249 @@
+package brama.resilience4j;
+
+import static java.util.Objects.requireNonNullElse;
+
+import brama.client.BramaClient;
+import brama.client.Circuit;
+import brama.client.Mode;
+import brama.client.Snapshot;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker.StateTransition;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerEvent;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnStateTransitionEvent;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Follows the state of a circuit, and publishes its transitions.
+ *
+ * <p>A breaker of Resilience4j stands in while the cluster cannot decide. The client has an offline
+ * breaker too, but that knows neither windows of calls nor slow calls. With it, a service with few
+ * calls would lose the protection that it had before it shared its breakers.
+ */
+final class Tracker {
+  /** Counts the commands that open the circuit only to make it half-open. */
+  final AtomicInteger halfOpening = new AtomicInteger();
+
+  private final String name;
+  private final CircuitBreakerConfig rules;
+  private final BramaClient client;
+  private final Circuit circuit;
+  private final boolean standsInOffline;
+  private final Events events;
+  private final Probes probes;
+  private final ReentrantLock lock = new ReentrantLock();
+  private volatile Phase phase;
+  private volatile boolean awaitsFirstView = true;
+
+  /** The circuit at the last command that only this process obeys. Guarded by the lock. */
+  private @Nullable Snapshot overridden;
+
+  /** The last state that came from the cluster. Guarded by the lock. */
+  private State fleetState = State.CLOSED;
+
+  Tracker(
+      CircuitBreakerConfig config,
+      BramaClient client,
+      Circuit circuit,
+      boolean standsInOffline,
+      Events events,
+      Probes probes) {
+    this.name = circuit.name().identifier();
+    this.rules = Configs.rulesOf(config);
+    this.client = client;
+    this.circuit = circuit;
+    this.standsInOffline = standsInOffline;
+    this.events = events;
+    this.probes = probes;
+    phase = new Phase(State.CLOSED, newMeter(State.CLOSED), null);
+  }
+
+  /** Returns the phase of this moment, and publishes what has changed. */
+  Phase current() {
+    Phase known = phase;
+    Snapshot snapshot = circuit.snapshot();
+    if (known.standIn() == null && snapshot.shared() && known.state() == stateOf(snapshot)) {
+      return known;
+    }
+    return update(() -> {});
+  }
+
+  /** Returns whether a call should go to the client, which waits a moment for the fleet's state. */
+  boolean awaitsFirstView() {
+    return awaitsFirstView;
+  }
+
+  /** Lets the stand-in decide from now on, if the view has not come. */
+  void firstViewIsDue() {
+    if (awaitsFirstView) {
+      awaitsFirstView = false;
+    }
+  }
+
+  /** Returns whether the cluster is known not to answer. */
+  boolean isAway() {
+    return !awaitsFirstView && !circuit.snapshot().shared() && !client.health().connected();
+  }
+
+  /** Notes that the fleet has obeyed a command. */
+  void obeyed(State target) {
+    update(
+        () -> {
+          overridden = null;
+          renew(target, phase.standIn());
+        });
+  }
+
+  /** Applies a command to this process alone. */
+  void override(State target, Consumer<CircuitBreaker> command) {
+    update(
+        () -> {
+          Snapshot snapshot = circuit.snapshot();
+          CircuitBreaker standIn = phase.standIn() == null ? newStandIn(snapshot) : phase.standIn();
+          command.accept(standIn);
+          overridden = snapshot;
+          firstViewIsDue();
+          renew(target, standIn);
+        });
+  }
+
+  /** A transition to the present state has no event, but empties the metrics. */
+  private void renew(State target, @Nullable CircuitBreaker standIn) {
+    boolean again = phase.state() == target && target != State.OPEN;
+    phase = new Phase(phase.state(), again ? newMeter(target) : phase.meter(), standIn);
+  }
+
+  /** Runs {@code change} so that no other thread sees its steps, and publishes the result. */
+  private Phase update(Runnable change) {
+    if (lock.isHeldByCurrentThread()) {
+      return phase; // The stand-in announces a step of a change.
+    }
+    Phase next;
+    lock.lock();
+    try {
+      change.run();
+      next = advance(circuit.snapshot());
+      phase = next;
+    } finally {
+      lock.unlock();
+    }
+    events.drain();
+    return next;
+  }
+
+  private Phase advance(Snapshot snapshot) {
+    if (snapshot.shared()) {
+      fleetState = stateOf(snapshot);
+      firstViewIsDue();
+    }
+    CircuitBreaker standIn = phase.standIn();
+    if (standIn != null && overridden != null && hasEnded(overridden, standIn, snapshot)) {
+      overridden = null;
+    }
+    if (overridden == null && !isOffline(snapshot)) {
+      standIn = null;
+    } else if (standIn == null) {
+      standIn = newStandIn(snapshot);
+    }
+    State target = standIn == null ? stateOf(snapshot) : standIn.getState();
+    if (target == State.OPEN && halfOpening.get() > 0) {
+      target = phase.state();
+    }
+    State state = phase.state();
+    Meter meter = phase.meter();
+    while (state != target) {
+      State step = stepTowards(target, state);
+      events.enqueue(
+          new CircuitBreakerOnStateTransitionEvent(
+              name, StateTransition.transitionBetween(name, state, step)));
+      if (state == State.HALF_OPEN) {
+        probes.clear();
+      }
+      // An open breaker shows the calls that opened it.
+      meter = step == State.OPEN ? meter : newMeter(step);
+      state = step;
+    }
+    return new Phase(state, meter, standIn);
+  }
+
+  /** A connected client that decides alone is stopped by the cluster, and must make its probes. */
+  private boolean isOffline(Snapshot snapshot) {
+    return standsInOffline
+        && !snapshot.shared()
+        && snapshot.mode() == Mode.NORMAL
+        && (snapshot.generation() == 0 || !client.health().connected());
+  }
+
+  private static boolean hasEnded(Snapshot overridden, CircuitBreaker standIn, Snapshot now) {
+    State own = standIn.getState();
+    return now.shared()
+        && !Phase.isMode(own)
+        && (now.generation() != overridden.generation()
+            || now.mode() != overridden.mode()
+            || (own == State.CLOSED && stateOf(now) == State.CLOSED));
+  }
+
+  private CircuitBreaker newStandIn(Snapshot snapshot) {
+    CircuitBreaker standIn = CircuitBreaker.of(name, rules);
+    // The client opens by itself if a run of failures gets no answer. The rules may not.
+    boolean wasClosed = fleetState == State.CLOSED;
+    switch (wasClosed && !snapshot.shared() ? State.CLOSED : stateOf(snapshot)) {
+      case CLOSED -> {
+        if (wasClosed) {
+          phase.meter().replayTo(standIn);
+        }
+      }
+      case OPEN ->
+          standIn.transitionToOpenStateFor(
+              requireNonNullElse(snapshot.retryAfter(), Policies.LONGEST));
+      case HALF_OPEN -> {
+        standIn.transitionToOpenState();
+        standIn.transitionToHalfOpenState();
+      }
+      case DISABLED -> standIn.transitionToDisabledState();
+      case FORCED_OPEN -> standIn.transitionToForcedOpenState();
+      case METRICS_ONLY -> standIn.transitionToMetricsOnlyState();
+    }
+    standIn.getEventPublisher().onStateTransition(event -> current());
+    return standIn;
+  }
+
+  private Meter newMeter(State state) {
+    return new Meter(name, rules, state, this::exceeded);
+  }
+
+  /** A breaker of this process would open now, so its calls must not wait for the next report. */
+  private void exceeded(CircuitBreakerEvent event) {
+    State state = phase.state();
+    if (state == State.CLOSED || state == State.METRICS_ONLY) {
+      events.publish(event);
+      circuit.reportNow();
+    }
+  }
+
+  /** The client can skip states, and Resilience4j has no event for some of these leaps. */
+  private static State stepTowards(State target, State from) {
+    if (from == State.METRICS_ONLY && !Phase.isMode(target)) {
+      return State.CLOSED;
+    }
+    return from == State.CLOSED && target == State.HALF_OPEN ? State.OPEN : target;
+  }
+
+  private static State stateOf(Snapshot snapshot) {
+    return switch (snapshot.mode()) {
+      case FORCED_OPEN -> State.FORCED_OPEN;
+      case FORCED_CLOSED -> State.DISABLED;
+      case METRICS_ONLY -> State.METRICS_ONLY;
+      case NORMAL ->
+          switch (snapshot.state()) {
+            case CLOSED -> State.CLOSED;
+            case OPEN -> State.OPEN;
+            case HALF_OPEN -> State.HALF_OPEN;
+          };
+    };
+  }
+}

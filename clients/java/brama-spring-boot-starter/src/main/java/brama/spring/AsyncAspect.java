@@ -1,0 +1,20 @@
+package brama.spring;
+
+import brama.resilience4j.AsyncAdmission;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.spring6.circuitbreaker.configure.ReactorCircuitBreakerAspectExt;
+import org.aspectj.lang.ProceedingJoinPoint;
+import reactor.core.publisher.Flux;
+import reactor.core.publisher.Mono;
+
+/** Lets annotated methods that return a Mono or a Flux wait for the cluster without blocking. */
+final class AsyncAspect extends ReactorCircuitBreakerAspectExt {
+  @Override
+  public Object handle(ProceedingJoinPoint point, CircuitBreaker breaker, String method)
+      throws Throwable {
+    Object guarded = super.handle(point, breaker, method);
+    return guarded instanceof Mono<?> mono
+        ? AsyncAdmission.of(breaker, mono)
+        : AsyncAdmission.of(breaker, (Flux<?>) guarded);
+  }
+}

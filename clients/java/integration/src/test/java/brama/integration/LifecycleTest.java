@@ -1,0 +1,154 @@
+package brama.integration;
+
+import static brama.integration.Cluster.await;
+import static brama.integration.Cluster.awaitPart;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import brama.client.BramaClient;
+import brama.client.Status;
+import brama.integration.Link.Condition;
+import brama.spring.BramaClientCustomizer;
+import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerRegistry;
+import io.github.resilience4j.circuitbreaker.internal.CircuitBreakerStateMachine;
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import org.junit.jupiter.api.Test;
+import org.springframework.beans.factory.DisposableBean;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
+import org.springframework.cloud.context.refresh.ContextRefresher;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.core.NestedExceptionUtils;
+import org.springframework.core.env.MapPropertySource;
+
+/** The start and the end of an application. */
+class LifecycleTest {
+  private static final String ENDPOINTS = "brama.endpoints=" + Cluster.ENDPOINT;
+  private static final String WAIT = "resilience4j.circuitbreaker.instances.bank.waitDurationInOpenState";
+
+  @Configuration(proxyBeanMethods = false)
+  @EnableAutoConfiguration
+  static class Plain {}
+
+  @Configuration(proxyBeanMethods = false)
+  @EnableAutoConfiguration
+  static class OwnRegistry {
+    @Bean
+    CircuitBreakerRegistry own() {
+      return CircuitBreakerRegistry.ofDefaults();
+    }
+  }
+
+  /** Its first bean is older than the client, and makes a call while it is destroyed. */
+  @Configuration(proxyBeanMethods = false)
+  @EnableAutoConfiguration
+  static class LastWords {
+    static final AtomicReference<CircuitBreaker> BREAKER = new AtomicReference<>();
+
+    @Bean
+    DisposableBean worker() {
+      return () -> BREAKER.get().executeRunnable(() -> {});
+    }
+
+    @Bean
+    BramaClientCustomizer rareReports() {
+      return builder -> builder.reportInterval(Duration.ofMinutes(1));
+    }
+  }
+
+  @Test
+  void itServesWhileTheClusterIsDownAndLosesNoOutcomeAtItsEnd() throws Exception {
+    try (var logs = new Logs();
+        var link = new Link(Condition.DOWN);
+        var shop =
+            Instance.mvc(
+                "spring.application.name=early",
+                "brama.endpoints=" + link.endpoint(),
+                "brama.acquire-timeout=1s")) {
+      assertEquals(1, logs.count("in the scope 'early'"));
+      for (String result : new String[] {"ok", "ok", "fail", "fail"}) {
+        assertEquals(result.equals("ok") ? "ok" : "failed", shop.get("/blocking/early/" + result));
+      }
+      assertEquals("rejected", shop.get("/blocking/early/ok"));
+      assertEquals("ok", shop.get("/blocking/bank/ok"));
+
+      link.set(Condition.UP);
+      await(true, () -> shop.client().health().connected());
+      Shop.Pages pages = shop.context().getBean(Shop.Pages.class);
+      CompletableFuture<String> last = Http.getAsync(shop.port(), "/held");
+      pages.held.await();
+      shop.context()
+          .addApplicationListener(
+              event -> {
+                if (event instanceof ContextClosedEvent) {
+                  pages.released.countDown();
+                }
+              });
+      shop.context().close();
+      assertEquals("ok", last.get());
+    }
+    Status early = Cluster.status("early", "early");
+    assertEquals("2 2 1", early.successes() + " " + early.failures() + " " + early.rejected());
+    assertEquals(2, Cluster.status("early", "bank").successes());
+  }
+
+  @Test
+  void aDeploymentReplacesThePolicyAndItsClientClosesLast() throws Exception {
+    String name = "spring.application.name=deployed";
+    try (var old = Instance.withoutWeb(LastWords.class, name, ENDPOINTS, WAIT + "=7s")) {
+      LastWords.BREAKER.set(old.breaker("bank"));
+      awaitPart("\"ms\":7000", () -> Cluster.policy("deployed", "bank"));
+    }
+    assertEquals(1, Cluster.status("deployed", "bank").successes());
+
+    try (var next = Instance.withoutWeb(Plain.class, name, ENDPOINTS, WAIT + "=9s")) {
+      awaitPart("\"ms\":9000", () -> Cluster.policy("deployed", "bank"));
+      // Only Resilience4j's module for Boot 4 makes its registry again after a refresh.
+      if (next.context().containsBean("scopedTarget.circuitBreakerRegistry")) {
+        var changed = new MapPropertySource("changed", Map.of(WAIT, "11s"));
+        next.context().getEnvironment().getPropertySources().addFirst(changed);
+        next.context().publishEvent(new EnvironmentChangeEvent(changed.getSource().keySet()));
+        next.context().getBean(ContextRefresher.class).refresh();
+        next.breaker("bank");
+        awaitPart("\"ms\":11000", () -> Cluster.policy("deployed", "bank"));
+      }
+    }
+  }
+
+  @Test
+  void withoutEndpointsAllIsAsWithoutTheStarter() {
+    try (var logs = new Logs();
+        var shop = Instance.withoutWeb(Plain.class, "brama.endpoints=")) {
+      assertEquals(CircuitBreakerStateMachine.class, shop.breaker("bank").getClass());
+      assertEquals(Map.of(), shop.context().getBeansOfType(BramaClient.class));
+      assertEquals(1, logs.count("Brama is off"));
+      assertEquals(1, logs.count(""));
+    }
+  }
+
+  @Test
+  void aRegistryOfTheApplicationStaysLocal() {
+    try (var logs = new Logs();
+        var shop = Instance.withoutWeb(OwnRegistry.class, ENDPOINTS)) {
+      assertEquals(CircuitBreakerStateMachine.class, shop.breaker("bank").getClass());
+      assertEquals(1, logs.count("of the bean 'own' stay local"));
+    }
+  }
+
+  @Test
+  void aMisspeltPropertyStopsTheStart() {
+    Exception error =
+        assertThrows(
+            Exception.class,
+            () -> Instance.withoutWeb(Plain.class, ENDPOINTS, "brama.breaker.bank=local"));
+    String message = NestedExceptionUtils.getMostSpecificCause(error).getMessage();
+    assertTrue(message.contains("brama.breaker.bank"), message);
+  }
+}

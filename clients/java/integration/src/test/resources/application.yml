@@ -1,0 +1,41 @@
+spring:
+  main.banner-mode: "off"
+  cloud.openfeign.circuitbreaker.enabled: true
+  cloud.gateway.server.webflux.enabled: false
+  lifecycle.timeout-per-shutdown-phase: 60s
+server:
+  address: 127.0.0.1
+  port: 0
+management:
+  endpoints.web.exposure.include: "*"
+  endpoint.health.show-details: always
+  health.circuitbreakers.enabled: true
+
+# The tests assert no times, so a slow machine must not make a process decide alone.
+brama:
+  timeout: 60s
+  acquire-timeout: 60s
+  unreachable-after: 60s
+  breakers:
+    alone: local
+    search: adaptive
+    managed: no-policy
+
+resilience4j:
+  timelimiter:
+    configs.default.timeoutDuration: 60s
+    instances.hanging.timeoutDuration: 100ms
+  circuitbreaker:
+    configs:
+      default:
+        registerHealthIndicator: true
+        slidingWindowSize: 4
+        minimumNumberOfCalls: 4
+        permittedNumberOfCallsInHalfOpenState: 1
+        waitDurationInOpenState: 1h
+        ignoreExceptions: java.lang.IllegalArgumentException
+    instances:
+      bank.baseConfig: default
+      fragile:
+        allowHealthIndicatorToFail: true
+        slidingWindowSize: 1
