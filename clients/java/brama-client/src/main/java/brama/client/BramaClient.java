@@ -8,6 +8,11 @@ import java.util.function.Consumer;
  * guarded call. The threads of a client are daemons.
  */
 public interface BramaClient extends AutoCloseable {
+  /** Returns a client with the settings of the variables {@code BRAMA_*}. */
+  static BramaClient create() {
+    return builder().build();
+  }
+
   /** Returns a builder. What it does not set comes from the variables {@code BRAMA_*}. */
   static ClientBuilder builder() {
     return new ClientBuilder();
@@ -37,7 +42,8 @@ public interface BramaClient extends AutoCloseable {
   boolean flush();
 
   /**
-   * Waits until the cluster has all outcomes so far, and the circuits show their effect.
+   * Waits until the cluster has all outcomes so far, and the circuits show their effect. It gives
+   * the listeners of these changes up to 250 ms to run.
    *
    * @return false if the time has passed, the thread is interrupted, or outcomes were dropped
    */

@@ -97,13 +97,20 @@ public interface Circuit {
    */
   Call pastCall(Duration duration);
 
+  /** Counts a call that a breaker of the program has rejected in the place of this circuit. */
+  void countRejected();
+
+  /** Begins a report of the outcomes so far, in the background. Never blocks. */
+  void reportNow();
+
   /** Returns what this process knows now. Never blocks. */
   Snapshot snapshot();
 
   /**
-   * Calls {@code listener} with the old and the new snapshot when the state or the mode changes,
-   * also without calls. A short state can be skipped. All such listeners of a client run in order
-   * on one thread, for which no call or report waits. Their exceptions are logged.
+   * Calls {@code listener} with the old and the new snapshot when the state, the mode or {@code
+   * shared} changes, also without calls. A short state can be skipped. All such listeners of a
+   * client run in order on one thread, for which no call or report waits. Their exceptions are
+   * logged.
    */
   Subscription onChange(BiConsumer<Snapshot, Snapshot> listener);
 
@@ -122,6 +129,9 @@ public interface Circuit {
    * @param expiry how long it stays open; null for the expiry of the policy
    */
   CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry);
+
+  /** Closes the circuit for the fleet. Needs the role {@code operate}. */
+  CompletableFuture<Snapshot> close(@Nullable String reason);
 
   /** Closes the circuit for the fleet, and forgets its failures. Needs {@code operate}. */
   CompletableFuture<Snapshot> reset();

@@ -38,9 +38,9 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
   @Nullable Path tokenFile;
   @Nullable String service;
   @Nullable Duration timeout;
-  @Nullable Duration acquireTimeout;
+  Duration acquireTimeout = Duration.ofSeconds(1);
   @Nullable Boolean typeOnlyReasons;
-  @Nullable Boolean followDeployment;
+  boolean followDeployment;
   Duration reportInterval = Duration.ofSeconds(1);
   Duration unreachableAfter = Duration.ofSeconds(3);
   Unreachable onUnreachable = Unreachable.LOCAL;
@@ -128,7 +128,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
     return this;
   }
 
-  /** Sets the longest wait of a call. The default is 1 s, and 300 ms for the first state. */
+  /** Sets the longest wait of a call. The default is 1 s. */
   public ClientBuilder acquireTimeout(Duration timeout) {
     acquireTimeout = Checks.positive("acquireTimeout", timeout);
     return this;
@@ -174,5 +174,20 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
   public ClientBuilder onConnectivity(Consumer<Boolean> listener) {
     onConnectivity = listener;
     return this;
+  }
+
+  /** Returns whether an option or a variable names endpoints, or makes the client standalone. */
+  public boolean isConfigured() {
+    return Settings.isStandalone(this) || !Settings.endpointsOf(this).isEmpty();
+  }
+
+  /**
+   * Returns a client, which connects in the background.
+   *
+   * @throws IllegalArgumentException if a setting is invalid, a file cannot be used, or the client
+   *     has no endpoints and is not standalone
+   */
+  public BramaClient build() {
+    return new Client(new Settings(this)).start();
   }
 }

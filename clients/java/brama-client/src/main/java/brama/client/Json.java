@@ -26,7 +26,8 @@ record Json(Map<String, Object> map) {
   }
 
   static Json of(CircuitName name) {
-    return of("scope", name.scope().isEmpty() ? null : name.scope(), "identifier", name.identifier());
+    return of(
+        "scope", name.scope().isEmpty() ? null : name.scope(), "identifier", name.identifier());
   }
 
   static String nameOf(Enum<?> value) {
@@ -188,7 +189,8 @@ record Json(Map<String, Object> map) {
         return null;
       } else if (word.equals("true") || word.equals("false")) {
         return word.equals("true");
-      } else if (word.length() < 19 && word.chars().allMatch(c -> c == '-' || Character.isDigit(c))) {
+      } else if (word.length() < 19
+          && word.chars().allMatch(c -> c == '-' || Character.isDigit(c))) {
         return Long.valueOf(word);
       }
       return Double.valueOf(word);

@@ -1,0 +1,165 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+
+import java.lang.System.Logger.Level;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/** Makes the requests of the protocol, and hands their answers to the gates. */
+final class Cluster {
+  static final String VERSION = "0.8.0";
+
+  /** From this {@code spread_ms} on, "Fleets of thousands" in docs/protocol.md applies. */
+  private static final long CROWDED = 100 * MILLI;
+
+  private final Context context;
+  private final ReentrantLock lock = new ReentrantLock();
+  private final AtomicReference<String> instance = new AtomicReference<>("");
+
+  Cluster(Context context) {
+    this.context = context;
+  }
+
+  /** Returns the fields that each request has. */
+  Json envelope(long timeout) {
+    String id = instance.updateAndGet(known -> known.isEmpty() ? ThisProcess.randomId() : known);
+    Json client =
+        Json.of("instance", id, "service", context.settings.service, "host", ThisProcess.HOST);
+    client.put("version", "java/" + VERSION).put("dropped_outcomes", context.dropped.get());
+    return Json.of(
+        "client",
+        client,
+        "cluster_id",
+        context.clusterId,
+        "timeout_ms",
+        Math.max(timeout / MILLI * 19 / 20, 1));
+  }
+
+  /** Makes one attempt with the circuits of {@code gates}, and applies the answer. */
+  Json sync(
+      Connection connection,
+      Collection<Gate> gates,
+      boolean registers,
+      Consumer<Json> fields,
+      long limit) {
+    long timeout = Math.min(limit, context.attemptTimeout());
+    if (connection.failures == 0) {
+      connection.use(context.nodes.preferred);
+    }
+    Json request = envelope(timeout);
+    var following = new HashMap<Gate, Json>();
+    Supplier<@Nullable Json> body =
+        () -> {
+          var circuits = new ArrayList<Json>();
+          for (Gate gate : gates) {
+            Json wanted = gate.get(() -> gate.registration.wanted(true, registers));
+            if (wanted.object("register").is("follow")) {
+              following.put(
+                  gate, wanted.object("register").put("process_age_ms", ThisProcess.ageMillis()));
+            }
+            circuits.add(wanted);
+          }
+          fields.accept(request.put("circuits", circuits));
+          return request;
+        };
+    Json response = connection.request("/v1/client/sync", body, timeout);
+    if (response.has("warning")) {
+      context.log.warn("the cluster warns", response.text("warning", ""));
+    }
+    int results = response.list("results").size();
+    int permits = response.list("permits").size();
+    if (results != request.list("items").size() || permits != request.list("acquire").size()) {
+      throw new ClusterException(
+          connection.node.endpoint() + ": the answer lacks its results", ClusterException.UNKNOWN);
+    } else if (response.is("has_quorum")) {
+      apply(response, false);
+      onNotes(response, following);
+    } else if (results + permits == 0) {
+      throw connection.noQuorum();
+    }
+    connection.failures = 0;
+    return response;
+  }
+
+  /** Takes the views of a message with a quorum. */
+  void apply(Json response, boolean streamed) {
+    long now = context.clock.now();
+    String id = response.object("header").text("cluster_id", "");
+    Json pace = response.object("pace");
+    lock.lock();
+    try {
+      boolean replaced = !context.clusterId.isEmpty() && !context.clusterId.equals(id);
+      context.clusterId = id;
+      if (replaced) {
+        context.log.write(
+            Level.WARNING, "the cluster was replaced by " + id + "; circuits are registered again");
+        context.gates.values().forEach(gate -> gate.change(gate::onNewCluster));
+      }
+      if (context.maxShare != pace.number("max_share", 1)) {
+        context.maxShare = pace.number("max_share", 1);
+        context.gates.values().forEach(Gate::refresh);
+      }
+      if (streamed || !context.settings.stream) {
+        long spread = Clock.millis(pace, "spread_ms", 0);
+        context.pace = Clock.millis(pace, "report_ms", 0);
+        context.patience = spread >= CROWDED ? 2 * spread : 0;
+      }
+      for (Json view : response.objects("views")) {
+        if (view.has("error")) {
+          context.refused(
+              "the cluster refuses " + view.name(), view.object("error").text("message", ""));
+        }
+        Gate gate = context.gates.get(view.name());
+        if (gate != null) {
+          gate.change(() -> gate.onView(view, streamed, now));
+        }
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  private void onNotes(Json response, Map<Gate, Json> following) {
+    if (!response.has("policy_notes")) {
+      following
+          .keySet()
+          .forEach(
+              gate ->
+                  note(
+                      gate,
+                      "feature_level",
+                      "followDeployment has no effect on "
+                          + gate.name
+                          + ", because the node is older than Brama 0.8.0: "
+                          + "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8"));
+      return;
+    }
+    for (Json note : response.objects("policy_notes")) {
+      Gate gate = context.gates.get(note.name());
+      if (gate != null) {
+        note(gate, note.text("kind", ""), note.text("text", ""));
+        // The policy then follows as soon as the cluster is upgraded.
+        following
+            .keySet()
+            .removeIf(sent -> sent == gate && "feature_level".equals(note.text("kind")));
+      }
+    }
+    following.forEach(
+        (gate, sent) -> gate.change(() -> gate.registration.onFollowed(sent.object("policy"))));
+  }
+
+  private void note(Gate gate, String kind, String text) {
+    if (gate.get(() -> gate.registration.takeNote(kind))) {
+      context.lastError = kind.equals("refused") ? text : context.lastError;
+      context.log.write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
+    }
+  }
+}

@@ -1,0 +1,259 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Objects.requireNonNullElse;
+
+import java.net.URLEncoder;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.function.Function;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Makes the program's own requests, in order and on one connection, however many threads ask. A
+ * client without a cluster answers them from its gates.
+ */
+final class Commands {
+  private final Context context;
+  private final Connection connection;
+
+  Commands(Context context) {
+    this.context = context;
+    connection = new Connection(context, context.nodes.home);
+  }
+
+  CompletableFuture<Snapshot> register(Gate gate) {
+    if (context.isAlone()) {
+      return CompletableFuture.completedFuture(snapshot(gate));
+    }
+    return submit(
+        () -> snapshot(gate),
+        deadline -> {
+          Json response;
+          try {
+            response =
+                attempt(
+                    deadline,
+                    true,
+                    false,
+                    left -> {
+                      gate.change(gate.registration::insist);
+                      return context.cluster.sync(
+                          connection, List.of(gate), true, request -> {}, left);
+                    });
+          } catch (ClusterException error) {
+            if (!error.isTemporary() || error.status() == 401) {
+              throw error;
+            }
+            context.requester.register(gate);
+            return snapshot(gate);
+          }
+          for (Json view : response.objects("views")) {
+            if (view.has("error")) {
+              throw refusal(
+                  gate,
+                  view.object("error").text("message", ""),
+                  view.object("error").text("reason", ""));
+            }
+          }
+          for (Json note : response.objects("policy_notes")) {
+            if ("refused".equals(note.text("kind"))) {
+              throw refusal(gate, note.text("text", ""), "INVALID_ARGUMENT");
+            }
+          }
+          return snapshot(gate);
+        });
+  }
+
+  CompletableFuture<Status> status(Gate gate) {
+    if (context.standalone) {
+      return CompletableFuture.completedFuture(
+          gate.get(
+              () -> {
+                Snapshot own = gate.snapshot(Clock.read());
+                Tally sum = gate.recorder.outcomes.sumOfOld();
+                return new Status(
+                    own.state(),
+                    own.failureCount(),
+                    sum.successes,
+                    sum.failures,
+                    sum.rejected,
+                    Map.of());
+              }));
+    }
+    return submit(
+        null,
+        deadline -> {
+          prepare(gate, deadline);
+          Json answer = send(gate, "", null, deadline);
+          Json circuit = answer.has("circuit") ? answer.object("circuit") : answer;
+          Json totals = circuit.object("totals");
+          return new Status(
+              circuit.choice("state", State.CLOSED),
+              circuit.integer("failure_count", 0),
+              totals.integer("successes", 0),
+              totals.integer("failures", 0),
+              totals.integer("rejected", 0),
+              Collections.unmodifiableMap(circuit.map()));
+        });
+  }
+
+  /** Sends {@code open}, {@code close}, {@code reset} or {@code mode}. */
+  CompletableFuture<Snapshot> change(Gate gate, String command, Json body) {
+    if (context.standalone) {
+      gate.change(() -> changeLocally(gate, command, body, Clock.read()));
+      return CompletableFuture.completedFuture(snapshot(gate));
+    }
+    return submit(
+        null,
+        deadline -> {
+          prepare(gate, deadline);
+          send(gate, "/" + command, body, deadline);
+          try {
+            attempt(
+                deadline,
+                true,
+                false,
+                left ->
+                    context.cluster.sync(connection, List.of(gate), false, request -> {}, left));
+          } catch (ClusterException error) {
+            context.explain(error); // The command has worked, and the stream brings its view.
+          }
+          context.threads.awaitListeners(deadline);
+          return snapshot(gate);
+        });
+  }
+
+  private static void changeLocally(Gate gate, String command, Json body, long now) {
+    Mode mode = body.choice("mode", Mode.NORMAL);
+    if (command.equals("mode")) {
+      boolean rejects = mode == Mode.FORCED_OPEN;
+      Object time = body.map().get("duration_ms");
+      Json view =
+          Json.of(
+              "admit",
+              rejects ? "none" : "all",
+              "state",
+              rejects ? "open" : "closed",
+              "retry_after_ms",
+              time);
+      view.put("mode", Json.of("mode", body.text("mode"), "remaining_ms", time))
+          .put("reason", body.text("reason"));
+      gate.setView(mode == Mode.NORMAL ? Json.EMPTY : view, now);
+    } else if (gate.breaker != null && command.equals("open")) {
+      gate.breaker.open(
+          body.text("reason"),
+          now + Clock.millis(body.object("expiry"), "ms", gate.view.offline.open()));
+    } else if (gate.breaker != null) {
+      gate.breaker.close();
+      gate.endHold();
+    }
+  }
+
+  /** Lets the cluster have the circuit, and the outcomes from before the request. */
+  private void prepare(Gate gate, long deadline) {
+    context.reporter.flush(deadline, false);
+    if (gate.view.isMissing()) {
+      attempt(
+          deadline,
+          true,
+          true,
+          left -> context.cluster.sync(connection, List.of(gate), true, request -> {}, left));
+    }
+  }
+
+  private Json send(Gate gate, String command, @Nullable Json body, long deadline) {
+    String scope = gate.name.scope().isEmpty() ? "" : "?scope=" + encode(gate.name.scope());
+    String path = "/v1/circuits/" + encode(gate.name.identifier()) + command + scope;
+    return attempt(
+        deadline,
+        body == null,
+        true,
+        left -> {
+          connection.use(connection.failures == 0 ? context.nodes.preferred : connection.node);
+          Json answer =
+              connection.request(
+                  path, () -> body, body == null ? Math.min(left, context.attemptTimeout()) : left);
+          connection.failures = 0;
+          return answer;
+        });
+  }
+
+  static String encode(String text) {
+    return URLEncoder.encode(text, UTF_8).replace("+", "%20");
+  }
+
+  /** Tries one node after the other. Without patience, it ends when all of them refuse. */
+  private Json attempt(
+      long deadline, boolean repeatable, boolean patient, Function<Long, Json> request) {
+    long began = Clock.read();
+    while (true) {
+      try {
+        return request.apply(Math.max(deadline - Clock.read(), 10 * MILLI));
+      } catch (ClusterException error) {
+        if (!error.isTemporary() || (error.maybeApplied() && !repeatable)) {
+          throw error;
+        }
+        connection.failOver(error, deadline);
+        if (Clock.read() >= deadline
+            || context.closed
+            || (!patient && context.nodes.allFailedSince(began))) {
+          throw error;
+        }
+      }
+    }
+  }
+
+  /** Queues a request. If the time passes without an answer, {@code fallback} has the result. */
+  private <T> CompletableFuture<T> submit(
+      @Nullable Supplier<T> fallback, Function<Long, T> request) {
+    var result = new CompletableFuture<T>();
+    long timeout = context.settings.timeout;
+    long deadline = Clock.read() + timeout;
+    Executor callers = context.threads.callers;
+    Runnable expire =
+        () -> {
+          if (fallback != null) {
+            result.complete(fallback.get());
+          } else {
+            String text = requireNonNullElse(context.lastError, "no answer in time");
+            result.completeExceptionally(new ClusterException(text, ClusterException.UNKNOWN));
+          }
+        };
+    // Nothing can end the lookup of a name, so the timer keeps the limit then.
+    Runnable cancel = context.threads.after(timeout + Clock.TICK, () -> callers.execute(expire));
+    Guard.whenDone(result, (value, error) -> cancel.run());
+    try {
+      context.threads.commands.execute(
+          () -> {
+            try {
+              if (!result.isDone() && Clock.read() < deadline) {
+                T value = request.apply(deadline);
+                callers.execute(() -> result.complete(value));
+              }
+            } catch (RuntimeException error) {
+              callers.execute(() -> result.completeExceptionally(error));
+            }
+          });
+    } catch (RejectedExecutionException full) {
+      result.completeExceptionally(
+          new ClusterException("too many requests wait in this client", "OVERLOADED", 0, full));
+    }
+    return result;
+  }
+
+  private static Snapshot snapshot(Gate gate) {
+    return gate.get(() -> gate.snapshot(Clock.read()));
+  }
+
+  private static ClusterException refusal(Gate gate, String message, String reason) {
+    return new ClusterException(
+        "the cluster refuses " + gate.name + ": " + message, reason, 400, null);
+  }
+}

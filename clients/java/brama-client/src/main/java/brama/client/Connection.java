@@ -1,0 +1,257 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+import static java.util.Objects.requireNonNull;
+
+import brama.client.Nodes.Node;
+import java.io.EOFException;
+import java.io.IOException;
+import java.net.Proxy;
+import java.net.Socket;
+import java.net.UnknownHostException;
+import java.util.HashMap;
+import java.util.Set;
+import java.util.function.BiConsumer;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Talks to the nodes, one request or stream at a time, and chooses the next node. One thread uses
+ * it, and any can close it. All failures are a {@link ClusterException}.
+ */
+final class Connection {
+  private static final long MAX_IDLE = 30 * SECOND;
+
+  Node node;
+
+  /** Attempts that have failed in a row. The owner resets it. */
+  volatile int failures;
+
+  /** How long a stream may be silent. */
+  long silence;
+
+  private final Context context;
+  private final Signal closing = new Signal();
+  private volatile boolean closed;
+  private volatile @Nullable Socket socket;
+  private @Nullable Http http;
+  private Runnable stopWatchdog = () -> {};
+  private long expiresAt = NEVER;
+  private long usedAt;
+  private String token = "";
+
+  Connection(Context context, Node node) {
+    this.context = context;
+    this.node = node;
+    context.connections.add(this);
+  }
+
+  void use(Node next) {
+    if (!next.equals(node)) {
+      disconnect();
+    }
+    node = next;
+  }
+
+  /** Chooses the next node, and pauses after each round, but not beyond {@code deadline}. */
+  void failOver(ClusterException error, long deadline) {
+    Nodes nodes = context.nodes;
+    context.explain(error);
+    // If all clients of a crowded node left it during an election, they would overload the next.
+    boolean stays =
+        context.patience > 0 && error.reason().equals("NO_LEADER") && node.equals(nodes.streaming);
+    use(stays ? node : nodes.after(node));
+    int round = stays ? 1 : nodes.all().size();
+    int count = failures + 1;
+    failures = count;
+    long pause =
+        count % round == 0
+            ? Clock.between(0.5, 1, Math.min(10L << Math.min(count / round, 6), 500) * MILLI)
+            : 0;
+    if (Set.of(401, 403, 404, 501).contains(error.status()) && !reloadToken()) {
+      pause = SECOND;
+    }
+    pauseUntil(Math.min(Clock.read() + pause, deadline));
+  }
+
+  void pauseUntil(long time) {
+    if (!isClosed()) {
+      closing.await(time);
+    }
+  }
+
+  /** Makes one attempt. The body is made when the connection stands, so that it is current. */
+  Json request(String path, Supplier<@Nullable Json> body, long timeout) {
+    try {
+      Http link = exchange(path, body, timeout);
+      Json answer = Json.parse(requireNonNull(link.readUntil(-1)));
+      usedAt = Clock.read();
+      return answer;
+    } catch (IOException | IllegalArgumentException error) {
+      throw broken(error, ClusterException.UNKNOWN);
+    } finally {
+      stopWatchdog.run();
+    }
+  }
+
+  /** Gives the ids and data of server-sent events to {@code reader}. Returns why they ended. */
+  ClusterException stream(
+      String path, Supplier<@Nullable Json> body, BiConsumer<String, Json> reader) {
+    try {
+      Http link = exchange(path, body, context.attemptTimeout());
+      var fields = new HashMap<String, String>();
+      for (String line = link.readUntil('\n');
+          line != null && !isClosed();
+          line = link.readUntil('\n')) {
+        String[] field = line.split(":", 2);
+        if (field.length == 2 && Set.of("id", "event", "data").contains(field[0])) {
+          fields.put(field[0], field[1].strip());
+        } else if (line.isBlank() && fields.containsKey("data")) {
+          if ("problem".equals(fields.get("event"))) {
+            return problem(fields.get("data"), 0);
+          }
+          stopWatchdog.run();
+          reader.accept(fields.getOrDefault("id", ""), Json.parse(fields.get("data")));
+          fields.clear();
+          limit(silence);
+        }
+      }
+      throw new EOFException("the stream has ended");
+    } catch (IOException | IllegalArgumentException error) {
+      return broken(error, ClusterException.UNKNOWN);
+    } catch (ClusterException error) {
+      return error;
+    } finally {
+      disconnect();
+    }
+  }
+
+  ClusterException noQuorum() {
+    return new ClusterException(node.endpoint() + ": the node has no quorum", "NO_LEADER");
+  }
+
+  /** Fails the running request, and all later ones. */
+  void close() {
+    closed = true;
+    context.connections.remove(this);
+    closing.raise();
+    shut(socket);
+  }
+
+  boolean isClosed() {
+    return closed || context.closed;
+  }
+
+  private Http exchange(String path, Supplier<@Nullable Json> body, long timeout)
+      throws IOException {
+    Http used = reusable();
+    Http link = used;
+    int status;
+    try {
+      link = used != null ? used : connect(timeout);
+      limit(used != null ? timeout : expiresAt - Clock.read());
+      status = link.send(path, token, body.get());
+    } catch (IOException | IllegalArgumentException error) {
+      // A node can close an idle connection at any time, which says nothing against it.
+      if (used == null && !isClosed()) {
+        context.nodes.note(node, Clock.read() < expiresAt || error instanceof UnknownHostException);
+      }
+      throw broken(error, link == null ? ClusterException.NOT_CONNECTED : ClusterException.UNKNOWN);
+    }
+    context.nodes.note(node, false);
+    if (status != 200) {
+      usedAt = Clock.read();
+      throw problem(requireNonNull(link.readUntil(-1)), status);
+    }
+    return link;
+  }
+
+  private @Nullable Http reusable() {
+    Socket raw = socket;
+    long idle = Clock.read() - usedAt;
+    if (http == null
+        || raw == null
+        || raw.isClosed()
+        || !http.isReusable()
+        || idle > MAX_IDLE
+        || (idle > 2 * SECOND && !http.isAlive())) {
+      disconnect();
+    }
+    return http;
+  }
+
+  private Http connect(long timeout) throws IOException {
+    reloadToken();
+    // Proxies that the JVM has for the program's requests do not apply.
+    var raw = new Socket(Proxy.NO_PROXY);
+    socket = raw;
+    limit(timeout);
+    if (isClosed()) {
+      throw new IOException("the client is closed");
+    }
+    http =
+        new Http(raw, node.endpoint(), context.nodes.resolve(node), context.settings.credentials);
+    return http;
+  }
+
+  /** Closes the socket after this time, which also ends a write or a handshake. */
+  private void limit(long time) {
+    Socket raw = socket;
+    stopWatchdog.run();
+    expiresAt = Clock.read() + time;
+    stopWatchdog = context.threads.after(time, () -> shut(raw));
+  }
+
+  private void disconnect() {
+    stopWatchdog.run();
+    shut(socket);
+    http = null;
+  }
+
+  private static boolean shut(@Nullable Socket raw) {
+    try (raw) {
+      return raw != null;
+    } catch (IOException error) {
+      return false; // The socket is closed all the same.
+    }
+  }
+
+  /** Returns whether the token has changed. */
+  private boolean reloadToken() {
+    String previous = token;
+    try {
+      String read = context.settings.credentials.token();
+      token = read.isEmpty() ? previous : read;
+    } catch (IllegalArgumentException error) {
+      context.log.warn("the client keeps its token", String.valueOf(error.getMessage()));
+    }
+    return !token.equals(previous);
+  }
+
+  private ClusterException broken(Exception error, String reason) {
+    disconnect();
+    boolean silent = Clock.read() >= expiresAt && !(error instanceof UnknownHostException);
+    String text = node.endpoint() + ": " + (silent ? "no answer in time" : Blame.textOf(error));
+    return new ClusterException(text, reason, 0, silent ? null : error);
+  }
+
+  private ClusterException problem(String text, int status) {
+    Json problem;
+    try {
+      problem = Json.parse(text);
+    } catch (IllegalArgumentException notJson) {
+      // The errors of proxies are no JSON. Their pages of HTML explain nothing.
+      boolean explains = !text.isBlank() && !text.strip().startsWith("<");
+      problem =
+          Json.of("detail", explains ? "HTTP status " + status + ": " + Reasons.clean(text) : null);
+    }
+    String message = node.endpoint() + ": " + problem.text("detail", "HTTP status " + status);
+    return new ClusterException(
+        message,
+        problem.text("reason", ""),
+        status != 0 ? status : (int) problem.integer("status", 0),
+        null);
+  }
+}

@@ -1,0 +1,136 @@
+package brama.client;
+
+import static brama.client.Clock.SECOND;
+
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.locks.LockSupport;
+import javax.net.ssl.SSLException;
+import org.jspecify.annotations.Nullable;
+
+/** What all parts of a client share: its settings, its tasks, and what the nodes have said. */
+final class Context {
+  private static final long ATTEMPT_TIMEOUT = 2 * SECOND;
+
+  final Settings settings;
+  final boolean standalone;
+  final Threads threads = new Threads();
+  final Log log = new Log(threads);
+  final Clock clock = new Clock(this::onResume);
+  final Map<CircuitName, Gate> gates = new ConcurrentHashMap<>();
+  final List<Feed> feeds = new CopyOnWriteArrayList<>();
+  final Set<EventStream> subscriptions = ConcurrentHashMap.newKeySet();
+  final Set<Connection> connections = ConcurrentHashMap.newKeySet();
+  final AtomicLong dropped = new AtomicLong();
+  final Nodes nodes;
+  final Cluster cluster;
+  final Reporter reporter;
+  final Requester requester;
+  final Commands commands;
+
+  volatile boolean closed;
+  volatile @Nullable String lastError;
+
+  /** The current session, and the previous one. */
+  volatile List<String> sessions = List.of();
+
+  // What the nodes have said.
+  volatile String clusterId = "";
+  volatile long pace;
+  volatile double maxShare = 1;
+
+  /** What each timeout gets in addition. 0 unless the node is crowded. */
+  volatile long patience;
+
+  /** After the loss of a crowded node, reports that can wait do so until this time. */
+  volatile long reconnectAt;
+
+  Context(Settings settings) {
+    this.settings = settings;
+    standalone = settings.endpoints.isEmpty();
+    nodes = new Nodes(settings.endpoints, this::onUnreachable);
+    cluster = new Cluster(this);
+    reporter = new Reporter(this);
+    requester = new Requester(this);
+    commands = new Commands(this);
+  }
+
+  boolean isAlone() {
+    return standalone || closed;
+  }
+
+  long attemptTimeout() {
+    return ATTEMPT_TIMEOUT + patience;
+  }
+
+  long reportInterval() {
+    return Math.max(settings.reportInterval, pace);
+  }
+
+  /** Runs a task on a thread of its own until the client is closed. */
+  void repeat(String name, Runnable step) {
+    threads.start(
+        name,
+        () -> {
+          while (!closed) {
+            // Only `close` ends a task, and an interrupt would end each of its waits at once.
+            Thread.interrupted();
+            try {
+              step.run();
+            } catch (RuntimeException | VirtualMachineError error) {
+              log.warn(
+                  "the task " + name + " has failed, and continues in a second",
+                  Blame.textOf(error));
+              LockSupport.parkNanos(SECOND);
+            }
+          }
+        });
+  }
+
+  void drop(long count, String cause) {
+    if (count > 0) {
+      log.warn(
+          "outcomes are dropped",
+          cause + " (" + count + ", " + dropped.addAndGet(count) + " in all)");
+    }
+  }
+
+  void refused(String subject, String detail) {
+    lastError = subject + ": " + detail;
+    log.warn(subject, detail);
+  }
+
+  /** Notes a failed attempt, and logs it with advice if it is no passing trouble. */
+  void explain(ClusterException error) {
+    if (closed) {
+      return;
+    }
+    String text = String.valueOf(error.getMessage());
+    int status = error.status();
+    lastError = text;
+    if (status == 404 || status == 501) {
+      log.warn("this client needs a cluster at feature level 7", text);
+    } else if (status == 401 || status == 403 || error.getCause() instanceof SSLException) {
+      log.warn("check the token and the certificates", text);
+    } else if (!error.isTemporary()) {
+      log.warn("a node refuses the client", text);
+    }
+  }
+
+  private void onResume() {
+    if (!isAlone()) {
+      nodes.forgetAttempts();
+      feeds.forEach(Feed::resume);
+      gates.values().forEach(gate -> gate.change(gate::onResumed));
+    }
+  }
+
+  private void onUnreachable() {
+    gates.values().forEach(Gate::refresh);
+    reporter.wakeFlushes();
+  }
+}

@@ -1,0 +1,149 @@
+package brama.client;
+
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Objects.requireNonNull;
+import static java.util.Objects.requireNonNullElse;
+
+import brama.client.Settings.Endpoint;
+import java.io.ByteArrayInputStream;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.security.GeneralSecurityException;
+import java.security.KeyFactory;
+import java.security.KeyStore;
+import java.security.PrivateKey;
+import java.security.cert.Certificate;
+import java.security.cert.CertificateFactory;
+import java.security.spec.InvalidKeySpecException;
+import java.security.spec.PKCS8EncodedKeySpec;
+import java.util.Base64;
+import java.util.List;
+import java.util.Objects;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+import javax.net.ssl.KeyManager;
+import javax.net.ssl.KeyManagerFactory;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManager;
+import javax.net.ssl.TrustManagerFactory;
+import org.jspecify.annotations.Nullable;
+
+/** Reads the token and the PEM files. All failures are an {@link IllegalArgumentException}. */
+final class Credentials {
+  private static final Pattern KEY =
+      Pattern.compile("-----BEGIN PRIVATE KEY-----([^-]+)-----END PRIVATE KEY-----");
+
+  private final @Nullable Path ca;
+  private final @Nullable Path cert;
+  private final @Nullable Path key;
+  private final @Nullable Path tokenFile;
+  private final @Nullable SSLContext context;
+  private final String token;
+
+  Credentials(ClientBuilder options) {
+    ca = file(options, options.ca, "CA");
+    cert = file(options, options.cert, "CERT");
+    key = file(options, options.key, "KEY");
+    tokenFile =
+        options.token != null ? options.tokenFile : file(options, options.tokenFile, "TOKEN_FILE");
+    token = requireNonNullElse(options.token, Settings.variable(options, "TOKEN", ""));
+    context = options.sslContext;
+  }
+
+  boolean wantsTls() {
+    return ca != null || context != null;
+  }
+
+  void check(List<Endpoint> endpoints) {
+    String advice = " needs an encrypted connection: set BRAMA_CA, or use https://";
+    Checks.require(
+        token().isEmpty() || endpoints.stream().allMatch(Endpoint::keepsSecrets),
+        "a token" + advice);
+    if (endpoints.stream().anyMatch(Endpoint::tls)) {
+      requireNonNull(tls());
+    } else {
+      Checks.require(cert == null, "a certificate" + advice);
+    }
+  }
+
+  String token() {
+    String text = (tokenFile == null ? token : read(tokenFile)).strip();
+    Checks.require(
+        text.matches("[ -~]*"), "the token must be one line, as `brama token create` prints it");
+    return text;
+  }
+
+  /** Never the default context of the JVM, in which other code can have turned checks off. */
+  SSLContext tls() {
+    if (context != null) {
+      return context;
+    }
+    try {
+      SSLContext tls = SSLContext.getInstance("TLS");
+      tls.init(cert == null ? null : identity(cert), ca == null ? null : trust(ca), null);
+      return tls;
+    } catch (GeneralSecurityException | IOException error) {
+      var files = Stream.of(ca, cert, key).filter(Objects::nonNull).toList();
+      throw new IllegalArgumentException(
+          "cannot use the PEM files " + files + ": " + error.getMessage(), error);
+    }
+  }
+
+  private static TrustManager[] trust(Path file) throws GeneralSecurityException, IOException {
+    KeyStore store = emptyStore("PKCS12");
+    for (Certificate certificate : certificates(file)) {
+      store.setCertificateEntry("ca" + store.size(), certificate);
+    }
+    var factory = TrustManagerFactory.getInstance("PKIX");
+    factory.init(store);
+    return factory.getTrustManagers();
+  }
+
+  private KeyManager[] identity(Path file) throws GeneralSecurityException, IOException {
+    Matcher pem = KEY.matcher(read(requireNonNullElse(key, file)));
+    if (!pem.find()) {
+      throw new InvalidKeySpecException(
+          "the key must begin with BEGIN PRIVATE KEY; `openssl pkcs8 -topk8 -nocrypt` converts it");
+    }
+    Certificate[] chain = certificates(file);
+    PrivateKey secret =
+        KeyFactory.getInstance(chain[0].getPublicKey().getAlgorithm())
+            .generatePrivate(new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(pem.group(1))));
+    // The store is only in memory, and PKCS12 would derive a key for each connection.
+    KeyStore store = emptyStore("JKS");
+    store.setKeyEntry("client", secret, new char[0], chain);
+    var factory = KeyManagerFactory.getInstance(KeyManagerFactory.getDefaultAlgorithm());
+    factory.init(store, new char[0]);
+    return factory.getKeyManagers();
+  }
+
+  private static KeyStore emptyStore(String type) throws GeneralSecurityException, IOException {
+    KeyStore store = KeyStore.getInstance(type);
+    store.load(null, null);
+    return store;
+  }
+
+  private static Certificate[] certificates(Path file) throws GeneralSecurityException {
+    var pem =
+        new ByteArrayInputStream(KEY.matcher(read(file)).replaceAll("").strip().getBytes(UTF_8));
+    var found = CertificateFactory.getInstance("X.509").generateCertificates(pem);
+    Checks.require(!found.isEmpty(), file + " has no certificate");
+    return found.toArray(new Certificate[0]);
+  }
+
+  private static String read(Path file) {
+    try {
+      return Files.readString(file, ISO_8859_1);
+    } catch (IOException error) {
+      throw new IllegalArgumentException("cannot read a file of the credentials: " + error, error);
+    }
+  }
+
+  private static @Nullable Path file(ClientBuilder options, @Nullable Path chosen, String name) {
+    String variable = Settings.variable(options, name, "");
+    return chosen != null || variable.isEmpty() ? chosen : Path.of(variable);
+  }
+}

@@ -1,0 +1,67 @@
+package brama.client;
+
+import java.util.concurrent.locks.ReentrantLock;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * The timeout of a blocking call. It counts the failure at once, since the work can ignore the
+ * interrupt. No interrupt reaches the thread after the work has returned.
+ */
+final class Deadline {
+  private final ReentrantLock lock = new ReentrantLock();
+  private final Ticket ticket;
+  private final Runnable cancel;
+  private @Nullable Thread thread = Thread.currentThread();
+  private boolean hasInterrupted;
+  private boolean ended;
+  private @Nullable Outcome counted;
+
+  Deadline(Ticket ticket, Judge judge, long timeout) {
+    this.ticket = ticket;
+    cancel =
+        judge.context.threads.after(
+            timeout, () -> expire(judge.timeout("timed out after ", timeout)));
+  }
+
+  private void expire(Failure failure) {
+    lock.lock();
+    try {
+      counted = ended ? null : ticket.count(Outcome.FAILURE, failure);
+      if (thread != null && !thread.isInterrupted()) {
+        hasInterrupted = true;
+        thread.interrupt();
+      }
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  /** The work has returned to its thread, which calls this. */
+  void leaveThread() {
+    lock.lock();
+    try {
+      if (thread != null && hasInterrupted) {
+        Thread.interrupted();
+      }
+      thread = null;
+    } finally {
+      lock.unlock();
+    }
+  }
+
+  /** The call has ended. Returns whether it has counted as a timeout before. */
+  boolean end() {
+    cancel.run();
+    Outcome outcome;
+    lock.lock();
+    try {
+      leaveThread();
+      ended = true;
+      outcome = counted;
+    } finally {
+      lock.unlock();
+    }
+    ticket.tell(outcome);
+    return outcome != null;
+  }
+}

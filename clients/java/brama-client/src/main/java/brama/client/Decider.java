@@ -1,0 +1,198 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+
+import brama.client.ClientBuilder.Unreachable;
+import brama.client.View.Admit;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import org.jspecify.annotations.Nullable;
+
+/** Admits or rejects calls: "Decide" and "Probes" in docs/protocol.md. Needs the gate's lock. */
+final class Decider {
+  private static final long RETRY_SOON = 100 * MILLI;
+  private static final long LOCAL_PROBE_TIMEOUT = 30 * SECOND;
+
+  /** A permit waits so long for the next call, or calls that cannot wait would never get one. */
+  private static final long KEEP_PERMIT = SECOND;
+
+  /** The request of one caller. */
+  static final class Ask {
+    final Judge judge;
+    final long askedAt;
+
+    /** The time that the call has, or 0 if it must not wait. */
+    long deadline;
+
+    /** Without an answer, the caller asks again after {@link #change} or at this time. */
+    long until;
+
+    @Nullable CompletableFuture<Boolean> change;
+
+    Ask(Judge judge, long askedAt, long deadline) {
+      this.judge = judge;
+      this.askedAt = askedAt;
+      this.deadline = deadline;
+    }
+  }
+
+  private record Permit(Origin origin, String id, long until) {}
+
+  /** Until this time, calls are rejected without a request for a permit. */
+  long askAt;
+
+  private final Gate gate;
+  private @Nullable Permit permit;
+  private @Nullable Ticket lastProbe;
+  private volatile boolean wideProbes;
+
+  Decider(Gate gate) {
+    this.gate = gate;
+  }
+
+  static @Nullable Duration timeUntil(long time, long now) {
+    return time >= NEVER ? null : Duration.ofMillis((Math.max(time - now, 0) + MILLI - 1) / MILLI);
+  }
+
+  /** Returns null if the caller waits. */
+  @Nullable Admission decide(Ask ask, long now) {
+    View view = gate.view;
+    if (Ticket.isInsideProbe(gate)
+        || (wideProbes
+            && lastProbe != null
+            && lastProbe.isRunning()
+            && now < lastProbe.began + LOCAL_PROBE_TIMEOUT)) {
+      return start(ask, Origin.TOTALS, now);
+    }
+    long waitUntil = endOfWait(ask, ask.deadline / 10);
+    Feed feed = gate.feed;
+    long freshAt = feed == null ? 0 : feed.need(now);
+    if (!gate.isOffline(now)) {
+      long until = Math.min(waitUntil, view.isMissing() ? gate.registration.request(now) : freshAt);
+      if (now < until) {
+        return await(ask, until);
+      }
+    }
+    if (gate.breaker != null) {
+      return decideLocally(ask, gate.breaker, now);
+    } else if (gate.hold != null) {
+      return now < waitUntil
+          ? await(ask, Math.min(waitUntil, gate.hold.until))
+          : reject(view.state, gate.hold.reason, now + RETRY_SOON, now);
+    } else if (view.admit == Admit.NONE) {
+      return reject(view.state, view.reason, view.retryAt, now);
+    } else if (view.admit == Admit.ASK) {
+      return decideProbe(ask, now);
+    } else if (ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
+      String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
+      return reject(view.state, reason, now + RETRY_SOON, now);
+    }
+    return start(ask, gate.origin(), now);
+  }
+
+  /**
+   * The circuit has rejected a call inside its own probe, which a pool or a future has moved to
+   * another thread. No probe could ever succeed, so each call now passes while one runs here.
+   */
+  void widenProbes() {
+    wideProbes = true;
+    gate.context.log.warnOnce(
+        "a probe of "
+            + gate.name
+            + " calls the same circuit on another thread, so this process "
+            + "admits all calls while it runs a probe. Guard only the outer call");
+  }
+
+  /** Takes the answer to a request. {@code origin} is null without a permit. */
+  void onAnswer(@Nullable Origin origin, String id, long nextAskAt, long now) {
+    returnOldPermit(NEVER);
+    askAt = nextAskAt;
+    permit = origin == null ? null : new Permit(origin, id, now + KEEP_PERMIT);
+    returnOldPermit(now);
+  }
+
+  long permitUntil() {
+    return permit == null ? NEVER : permit.until;
+  }
+
+  void returnOldPermit(long now) {
+    if (permit != null && (now >= permit.until || !permit.origin.equals(gate.origin()))) {
+      gate.recorder.returnPermit(permit.origin, permit.id);
+      permit = null;
+    }
+  }
+
+  private long endOfWait(Ask ask, long limit) {
+    Context context = gate.context;
+    return ask.askedAt
+        + (context.nodes.unreachable ? 0 : Math.min(limit, context.settings.acquireTimeout));
+  }
+
+  private @Nullable Admission await(Ask ask, long until) {
+    ask.until = until;
+    ask.change = gate.nextChange();
+    return null;
+  }
+
+  private @Nullable Admission decideProbe(Ask ask, long now) {
+    returnOldPermit(now);
+    if (permit != null) {
+      Ticket ticket = start(ask, permit.origin, now);
+      ticket.permit = permit.id;
+      ticket.probe = !permit.id.isEmpty();
+      permit = null;
+      lastProbe = ticket.probe ? ticket : lastProbe;
+      return ticket;
+    }
+    long waitUntil = endOfWait(ask, ask.deadline / 4);
+    // A caller whose wait is over has asked already.
+    if (now >= askAt && (now < waitUntil || ask.change == null)) {
+      gate.context.requester.acquire(gate);
+      if (now < waitUntil) {
+        return await(ask, waitUntil);
+      }
+    }
+    return reject(gate.view.state, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
+  }
+
+  private Admission decideLocally(Ask ask, LocalBreaker breaker, long now) {
+    Context context = gate.context;
+    Unreachable choice =
+        gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;
+    if (choice == Unreachable.REJECT) {
+      return reject(
+          State.OPEN, "the cluster does not decide about this circuit now", now + SECOND, now);
+    } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
+      return start(ask, gate.origin(), now);
+    } else if (breaker.state == State.OPEN || breaker.probe != null) {
+      return reject(
+          breaker.state,
+          breaker.reason,
+          breaker.probe == null ? breaker.retryAt : now + RETRY_SOON,
+          now);
+    }
+    Ticket ticket = start(ask, Origin.TOTALS, now);
+    ticket.probe = true;
+    breaker.probe = ticket;
+    breaker.retryAt = now + LOCAL_PROBE_TIMEOUT;
+    lastProbe = ticket;
+    return ticket;
+  }
+
+  private Ticket start(Ask ask, Origin origin, long now) {
+    var ticket = new Ticket(gate, ask.judge, origin, now, gate.view.slow);
+    ticket.waited = now - ask.askedAt;
+    if (ticket.slow > 0) {
+      gate.running.add(ticket);
+    }
+    return ticket;
+  }
+
+  private Rejection reject(State state, @Nullable String reason, long retryAt, long now) {
+    gate.recorder.countRejection();
+    return new Rejection(gate.name, state, reason, timeUntil(retryAt, now));
+  }
+}

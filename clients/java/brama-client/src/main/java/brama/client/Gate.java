@@ -1,0 +1,312 @@
+package brama.client;
+
+import static brama.client.Clock.NEVER;
+
+import brama.client.View.Admit;
+import brama.client.View.Reporting;
+import java.util.Collections;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BiConsumer;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * One circuit in one process: its view, and whether that or the local breaker decides.
+ *
+ * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
+ * never waits, runs no code of the program, and takes no lock of another gate.
+ */
+final class Gate {
+  /** Calls wait for the report of a run of failures that can open the circuit. */
+  static final class Hold {
+    final long until;
+    final String reason;
+    boolean sent;
+
+    Hold(long until, String reason) {
+      this.until = until;
+      this.reason = reason;
+    }
+  }
+
+  /** The origin of the calls from {@code since} on, and that of earlier ones. */
+  private record Era(Origin origin, long since, Origin before) {}
+
+  final CircuitName name;
+  final Context context;
+  final Lane lane = new Lane(this::refresh);
+  final RunningCalls running = new RunningCalls();
+  final Registration registration = new Registration(this);
+  final Decider decider = new Decider(this);
+  final Recorder recorder = new Recorder(this);
+  final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
+
+  /** Null for a client without a cluster. */
+  volatile @Nullable Feed feed;
+
+  volatile View view = new View(Json.EMPTY, Json.EMPTY, 0);
+  volatile Reporting report = Reporting.of(Json.EMPTY);
+
+  /** Whether {@link #report} is that of a stream. */
+  boolean streamed;
+
+  String tag = "";
+
+  /** Set while it decides. */
+  @Nullable LocalBreaker breaker;
+
+  @Nullable Hold hold;
+
+  /** The cluster has stopped this client alone. */
+  boolean suspended;
+
+  private final ReentrantLock lock = new ReentrantLock();
+  private volatile Era era = new Era(Origin.NO_VIEW, -NEVER, Origin.NO_VIEW);
+
+  /** When time alone changes something. */
+  private volatile long dueAt = NEVER;
+
+  private long revision;
+  private long lastSuspension;
+  private Snapshot announced = new Snapshot(State.CLOSED, Mode.NORMAL, 0, null, null, 0, 1, false);
+  private @Nullable CompletableFuture<Boolean> nextChange;
+
+  Gate(Context context, CircuitName name) {
+    this.context = context;
+    this.name = name;
+  }
+
+  /** Runs {@code action} with the lock, between bringing the gate up to date and publishing it. */
+  <T extends @Nullable Object> T get(long now, Supplier<T> action) {
+    lock.lock();
+    try {
+      chooseBreaker(now);
+      recorder.countLane();
+      return action.get();
+    } finally {
+      try {
+        publish(now);
+      } finally {
+        lock.unlock();
+      }
+    }
+  }
+
+  <T extends @Nullable Object> T get(Supplier<T> action) {
+    return get(Clock.read(), action);
+  }
+
+  /** Runs {@code action} with the lock, and wakes the calls that wait. */
+  void change(Runnable action) {
+    CompletableFuture<Boolean> waiting =
+        this.<@Nullable CompletableFuture<Boolean>>get(
+            () -> {
+              action.run();
+              CompletableFuture<Boolean> last = nextChange;
+              nextChange = null;
+              return last;
+            });
+    if (waiting != null) {
+      waiting.complete(true);
+    }
+  }
+
+  void refresh() {
+    change(() -> {});
+  }
+
+  /** Runs ten times a second, and takes the lock only if there is work. */
+  void tick(long now) {
+    running.forSlow(now, ticket -> change(() -> recorder.onSlow(ticket, now)));
+    if (now >= dueAt || lane.hasSuccesses()) {
+      change(
+          () -> {
+            decider.returnOldPermit(now);
+            recorder.ringAlarm(now);
+          });
+    }
+  }
+
+  Origin origin() {
+    return era.origin;
+  }
+
+  Origin originAt(long time) {
+    Era current = era;
+    return time >= current.since ? current.origin : current.before;
+  }
+
+  // All further methods need the lock.
+
+  CompletableFuture<Boolean> nextChange() {
+    if (nextChange == null) {
+      nextChange = new CompletableFuture<>();
+    }
+    return nextChange;
+  }
+
+  boolean isOffline(long now) {
+    Feed source = feed;
+    return source == null || now >= source.offlineAt;
+  }
+
+  Snapshot snapshot(long now) {
+    LocalBreaker local = breaker;
+    State state = local == null ? view.state : local.state;
+    long retryAt = state != State.OPEN ? NEVER : local == null ? view.retryAt : local.retryAt;
+    return new Snapshot(
+        state,
+        local == null ? view.mode : Mode.NORMAL,
+        Math.max(view.generation, 0),
+        local == null ? view.reason : local.reason,
+        Decider.timeUntil(retryAt, now),
+        recorder.failureCount(),
+        local == null ? view.admittedShare(now) : 1,
+        local == null && !context.isAlone());
+  }
+
+  void onView(Json message, boolean fromStream, long now) {
+    if (message.has("report") && (fromStream || !streamed)) {
+      report = Reporting.of(message.object("report"));
+      streamed = fromStream;
+      recorder.reportNextSuccess |= report.nextSuccess();
+      context.reporter.reportWithin(report.every());
+    }
+    if (message.integer("revision", 0) >= revision) {
+      revision = message.integer("revision", 0);
+      tag = message.text("tag", "");
+      setView(message, now);
+      registration.onView(revision, message.is("unregistered"));
+      Json suspension = message.object("suspension");
+      if (suspension.integer("revision", 0) != lastSuspension
+          && !Collections.disjoint(suspension.list("sessions"), context.sessions)) {
+        lastSuspension = suspension.integer("revision", 0);
+        suspended = true;
+        breaker = new LocalBreaker();
+        breaker.open(
+            suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));
+      }
+    }
+    if (message.has("error")) {
+      registration.onRefused(now);
+    }
+  }
+
+  void setView(Json message, long now) {
+    View next = new View(message, registration.policy(), now);
+    Origin origin = new Origin(next.generation, next.isMissing() ? "" : context.clusterId);
+    boolean isNew = !origin.equals(origin());
+    if (isNew || next.modeUntil != 0) {
+      endHold();
+      breaker = null;
+      suspended = false;
+      // Otherwise all clients of a large fleet would ask for a permit at once.
+      decider.askAt = next.admit == Admit.ASK ? now + Clock.between(0, 1, context.patience) : 0;
+    }
+    if (isNew) {
+      recorder.forgetCalls();
+      era = new Era(origin, now, origin().generation() < 0 ? Origin.NO_VIEW : Origin.TOTALS);
+    }
+    view = next;
+    decider.returnOldPermit(now);
+  }
+
+  void endHold() {
+    hold = null;
+    recorder.runs.clear();
+  }
+
+  void onReported() {
+    if (hold != null && hold.sent) {
+      endHold();
+    }
+  }
+
+  /** The process has stood still, so its failures are old. */
+  void onResumed() {
+    endHold();
+    recorder.forgetCalls();
+    if (breaker != null) {
+      breaker.window.clear();
+    }
+  }
+
+  void onNewCluster() {
+    tag = "";
+    revision = 0;
+    lastSuspension = 0;
+    recorder.outcomes.expire(NEVER);
+    registration.onNewCluster();
+  }
+
+  private void chooseBreaker(long now) {
+    boolean local =
+        (isOffline(now) && now >= view.modeUntil)
+            || view.isMissing()
+            || suspended
+            || (hold != null && (now >= hold.until || context.nodes.unreachable));
+    if (!local) {
+      breaker = null;
+      return;
+    }
+    if (breaker == null) {
+      breaker = new LocalBreaker();
+      if (hold != null) {
+        breaker.open(hold.reason, now + view.offline.open());
+      } else if ((view.admit == Admit.NONE || view.admit == Admit.ASK) && view.modeUntil == 0) {
+        breaker.open(view.reason, view.admit == Admit.NONE ? view.retryAt : now);
+      }
+    }
+    breaker.advance(now);
+  }
+
+  /** Opens or closes the lane, and tells the listeners. */
+  private void publish(long now) {
+
+    chooseBreaker(now);
+    Feed source = feed;
+    LocalBreaker local = breaker;
+    boolean healthy =
+        local != null
+            ? context.standalone && local.state == State.CLOSED
+            : source != null
+                && hold == null
+                && view.admit == Admit.ALL
+                && view.admittedShare(now) >= 1;
+    long until = source == null ? NEVER : source.freshUntil();
+    lane.set(
+        healthy
+            ? new Lane.Open(origin(), view.slow, until, recorder.lockedShare(), snapshot(now))
+            : null);
+    long next = Math.min(decider.permitUntil(), recorder.alarmAt);
+    if (local != null) {
+      next = Math.min(next, local.retryAt);
+    } else if (hold != null) {
+      next = Math.min(next, hold.until);
+    }
+    dueAt = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
+    if (announced.state() != (local == null ? view.state : local.state)
+        || announced.shared() != (local == null && !context.isAlone())
+        || announced.mode() != (local == null ? view.mode : Mode.NORMAL)) {
+      announce(announced, snapshot(now));
+    }
+  }
+
+  private void announce(Snapshot before, Snapshot after) {
+    announced = after;
+    for (var listener : listeners) {
+      context.threads.tell(
+          () -> {
+            if (listeners.contains(listener)) {
+              context.log.run("a listener of " + name, () -> listener.accept(before, after));
+            }
+          });
+    }
+    if (context.standalone && before.state() != after.state()) {
+      context.subscriptions.forEach(subscription -> subscription.offer(name, before, after));
+    }
+  }
+}

@@ -1,0 +1,335 @@
+package brama.client;
+
+import static brama.client.Clock.NEVER;
+import static java.util.Objects.requireNonNull;
+
+import brama.client.Decider.Ask;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.function.BiConsumer;
+import org.jspecify.annotations.Nullable;
+
+/** A handle of a circuit: runs the program's calls through its gate. */
+final class Guard implements Circuit {
+  private final Gate gate;
+  private final Context context;
+  private final Judge judge;
+  private final long timeout;
+
+  Guard(Gate gate, Judge judge, @Nullable Duration timeout) {
+    this.gate = gate;
+    this.context = gate.context;
+    this.judge = judge;
+    this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
+  }
+
+  @Override
+  public CircuitName name() {
+    return gate.name;
+  }
+
+  @Override
+  public Circuit withTimeout(Duration limit) {
+    return new Guard(gate, judge, Checks.positive("timeout", limit));
+  }
+
+  @Override
+  public <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E {
+    requireNonNull(work);
+    var ticket = (Ticket) acquire();
+    Deadline deadline = timeout == NEVER ? null : new Deadline(ticket, judge, timeout);
+    T result;
+    try {
+      result = ticket.inside(work);
+    } catch (Throwable error) {
+      if (deadline != null && deadline.end()) {
+        throw new CallTimeoutException(Duration.ofNanos(timeout), error);
+      }
+      ticket.endWith(error);
+      throw error;
+    }
+    Results kind = Results.of(result);
+    if (kind == Results.STAGE && result != null) {
+      endLater(ticket, (CompletionStage<?>) result, deadline);
+    } else if (deadline == null || !deadline.end()) {
+      if (kind == Results.PENDING) {
+        context.log.warnOnce(
+            "calls of "
+                + gate.name
+                + " are ignored: they return a Future or Publisher, "
+                + "whose end the client cannot see. Return a CompletionStage, or use acquire()");
+        ticket.ignore();
+      } else {
+        judge.endWithResult(ticket, result, kind);
+      }
+    }
+    return result;
+  }
+
+  private void endLater(Ticket ticket, CompletionStage<?> stage, @Nullable Deadline deadline) {
+    if (deadline != null) {
+      deadline.leaveThread();
+    }
+    whenDone(
+        stage,
+        (value, error) -> {
+          if (deadline == null || !deadline.end()) {
+            end(ticket, value, error);
+          }
+        });
+  }
+
+  @Override
+  public <T extends @Nullable Object> CompletableFuture<T> callAsync(
+      Work<? extends CompletionStage<T>, ?> work) {
+    requireNonNull(work);
+    var result = new CompletableFuture<T>();
+    CompletableFuture<Admission> admitted = admitAsync();
+    if (!admitted.isDone()) {
+      whenDone(result, (value, error) -> admitted.cancel(false));
+    }
+    whenDone(
+        admitted,
+        (admission, error) -> {
+          if (admission instanceof Rejection rejection) {
+            result.completeExceptionally(new RejectedException(rejection));
+          } else if (admission instanceof Ticket ticket) {
+            start(ticket, work, result);
+          }
+        });
+    return result;
+  }
+
+  private <T extends @Nullable Object> void start(
+      Ticket ticket, Work<? extends CompletionStage<T>, ?> work, CompletableFuture<T> result) {
+    if (timeout != NEVER) {
+      Runnable expire =
+          () -> {
+            Outcome outcome =
+                ticket.count(Outcome.FAILURE, judge.timeout("timed out after ", timeout));
+            if (outcome != null) {
+              context.threads.callers.execute(
+                  () -> {
+                    ticket.tell(outcome);
+                    result.completeExceptionally(
+                        new CallTimeoutException(Duration.ofNanos(timeout), null));
+                  });
+            }
+          };
+      Runnable cancel = context.threads.after(timeout, expire);
+      whenDone(
+          result,
+          (value, error) -> {
+            if (error != null || !ticket.isRunning()) {
+              cancel.run();
+            }
+          });
+    }
+    CompletionStage<T> stage;
+    try {
+      stage = requireNonNull(ticket.inside(work), "the work has returned no CompletionStage");
+    } catch (Throwable error) {
+      stage = CompletableFuture.failedFuture(error);
+    }
+    CompletionStage<T> running = stage;
+    whenDone(
+        stage,
+        (value, error) -> {
+          end(ticket, value, error);
+          if (error == null) {
+            result.complete(value);
+          } else {
+            result.completeExceptionally(Blame.unwrap(error));
+          }
+        });
+    // The caller can end the result, by `cancel` or `orTimeout`.
+    whenDone(
+        result,
+        (value, error) -> {
+          if (error != null) {
+            ticket.endWith(error);
+            if (running instanceof CompletableFuture<?> future) {
+              future.toCompletableFuture().cancel(true);
+            }
+          }
+        });
+  }
+
+  private void end(Ticket ticket, @Nullable Object value, @Nullable Throwable error) {
+    if (error == null) {
+      judge.endWithResult(ticket, value, Results.of(value));
+    } else {
+      ticket.endWith(error);
+    }
+  }
+
+  @SuppressWarnings("FutureReturnValueIgnored") // The actions throw nothing.
+  static <T extends @Nullable Object> void whenDone(
+      CompletionStage<T> stage, BiConsumer<T, @Nullable Throwable> action) {
+    // Unlike `whenComplete`, this makes no CompletionException with a stack trace.
+    stage.handle(
+        (value, error) -> {
+          action.accept(value, error);
+          return true;
+        });
+  }
+
+  @Override
+  public Admission admit() {
+    return admit(timeout);
+  }
+
+  @Override
+  public Admission admitNow() {
+    return admit(0);
+  }
+
+  private Admission admit(long deadline) {
+    long now = context.clock.now();
+    Ticket ticket = takeLane(now);
+    return ticket != null ? ticket : await(new Ask(judge, now, deadline));
+  }
+
+  private @Nullable Ticket takeLane(long now) {
+    Lane.Open lane = gate.lane.open;
+    if (lane == null || now >= lane.until()) {
+      return null;
+    }
+    var ticket = new Ticket(gate, judge, lane.origin(), now, lane.slow());
+    if (ticket.slow > 0) {
+      gate.running.add(ticket);
+    }
+    return ticket;
+  }
+
+  private Admission await(Ask ask) {
+    for (long now = ask.askedAt; ; now = context.clock.now()) {
+      Admission answer = decide(ask, now);
+      if (answer != null) {
+        return answer;
+      }
+      var woken = new Signal();
+      whenDone(requireNonNull(ask.change), (changed, error) -> woken.raise());
+      ask.deadline = woken.await(ask.until) ? ask.deadline : 0;
+    }
+  }
+
+  @Override
+  public CompletableFuture<Admission> admitAsync() {
+    long now = context.clock.now();
+    Ticket ticket = takeLane(now);
+    if (ticket != null) {
+      return CompletableFuture.completedFuture(ticket);
+    }
+    var result = new CompletableFuture<Admission>();
+    decideAsync(new Ask(judge, now, timeout), now, result);
+    return result;
+  }
+
+  private void decideAsync(Ask ask, long now, CompletableFuture<Admission> result) {
+    if (result.isDone()) {
+      return;
+    }
+    Admission answer = decide(ask, now);
+    if (answer == null) {
+      var woken = new CompletableFuture<Boolean>();
+      Runnable cancel = context.threads.after(ask.until - now, () -> woken.complete(true));
+      whenDone(requireNonNull(ask.change), (changed, error) -> woken.complete(true));
+      whenDone(
+          woken,
+          (value, error) -> {
+            cancel.run();
+            context.threads.callers.execute(() -> decideAsync(ask, context.clock.now(), result));
+          });
+    } else if (!result.complete(answer) && answer instanceof Call call) {
+      call.forget();
+    }
+  }
+
+  private @Nullable Admission decide(Ask ask, long now) {
+    Admission answer = gate.<@Nullable Admission>get(now, () -> gate.decider.decide(ask, now));
+    if (answer instanceof Rejection) {
+      judge.tell(Outcome.REJECTED, 0);
+    }
+    return answer;
+  }
+
+  @Override
+  public Call pastCall(Duration duration) {
+    long began = context.clock.now() - Checks.nanos(duration);
+    return new Ticket(gate, judge, gate.originAt(began), began, gate.view.slow).took(duration);
+  }
+
+  @Override
+  public Snapshot snapshot() {
+    long now = context.clock.now();
+    Lane.Open lane = gate.lane.open;
+    return lane != null && now < lane.until()
+        ? lane.snapshot()
+        : gate.get(now, () -> gate.snapshot(now));
+  }
+
+  @Override
+  public void countRejected() {
+    gate.change(gate.recorder::countRejection);
+    judge.tell(Outcome.REJECTED, 0);
+  }
+
+  @Override
+  public void reportNow() {
+    if (!context.isAlone()) {
+      context.reporter.hurry(gate, false, true);
+    }
+  }
+
+  @Override
+  public Subscription onChange(BiConsumer<Snapshot, Snapshot> listener) {
+    BiConsumer<Snapshot, Snapshot> own = listener::accept;
+    gate.listeners.add(own);
+    return () -> gate.listeners.remove(own);
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> register() {
+    return context.commands.register(gate);
+  }
+
+  @Override
+  public CompletableFuture<Status> status() {
+    return context.commands.status(gate);
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry) {
+    Json time =
+        expiry == null
+            ? null
+            : Json.of("ms", Checks.millis("expiry", Checks.positive("expiry", expiry)));
+    return context.commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> close(@Nullable String reason) {
+    return context.commands.change(gate, "close", Json.of("reason", reason));
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> reset() {
+    return context.commands.change(gate, "reset", Json.of());
+  }
+
+  @Override
+  public CompletableFuture<Snapshot> setMode(
+      Mode mode, @Nullable String reason, @Nullable Duration duration) {
+    Long time =
+        duration == null ? null : Checks.millis("duration", Checks.positive("duration", duration));
+    return context.commands.change(
+        gate, "mode", Json.of("mode", Json.nameOf(mode), "reason", reason, "duration_ms", time));
+  }
+
+  @Override
+  public String toString() {
+    return "Circuit[" + gate.name + "]";
+  }
+}

@@ -1,0 +1,67 @@
+package brama.client;
+
+import java.util.Objects;
+import java.util.concurrent.atomic.LongAdder;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * The way of healthy calls past the lock of a gate. While it is open, a call reads one field to be
+ * admitted, and adds to a striped counter when it succeeds. Each holder of the lock first takes
+ * these successes, so they keep their order with all other outcomes.
+ */
+final class Lane {
+  /**
+   * What a call needs to know.
+   *
+   * @param origin the view that admits calls
+   * @param slow the time after which a call is slow, or 0
+   * @param until when the view needs a renewal
+   * @param share of the successes that need the lock: those that are picked, or all
+   * @param snapshot what the program sees meanwhile
+   */
+  record Open(Origin origin, long slow, long until, double share, Snapshot snapshot) {
+    boolean takes(Origin admitted, double draw) {
+      return draw >= share && origin.equals(admitted);
+    }
+  }
+
+  volatile @Nullable Open open;
+
+  /** That of the last open lane. */
+  Origin origin = Origin.NO_VIEW;
+
+  private final LongAdder successes = new LongAdder();
+  private final Runnable drain;
+  private volatile long taken;
+
+  Lane(Runnable drain) {
+    this.drain = drain;
+  }
+
+  void set(@Nullable Open next) {
+    if (!Objects.equals(open, next)) {
+      origin = next == null ? origin : next.origin;
+      open = next;
+    }
+  }
+
+  @SuppressWarnings("ReferenceEquality") // An equal lane can have been closed in between.
+  void succeed(Open used) {
+    successes.increment();
+    if (open != used) {
+      drain.run();
+    }
+  }
+
+  boolean hasSuccesses() {
+    return successes.sum() != taken;
+  }
+
+  /** Needs the lock of the gate. */
+  long take() {
+    long before = taken;
+    long sum = successes.sum();
+    taken = sum;
+    return sum - before;
+  }
+}

@@ -1,0 +1,64 @@
+package brama.client;
+
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+
+import java.lang.System.Logger.Level;
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+
+/** Writes to the {@link System.Logger} {@code brama}, which can block, in the background. */
+final class Log {
+  private static final long REPEAT_AFTER = 10 * SECOND;
+
+  private final Map<String, Long> quietUntil = new ConcurrentHashMap<>();
+  private final Threads threads;
+
+  Log(Threads threads) {
+    this.threads = threads;
+  }
+
+  static void now(Level level, String text) {
+    System.getLogger("brama").log(level, text);
+  }
+
+  void write(Level level, String text) {
+    threads.tell(() -> now(level, text));
+  }
+
+  /** Writes at most one warning about a subject in ten seconds. */
+  void warn(String subject, String detail) {
+    long now = Clock.read();
+    if (now >= quietUntil.getOrDefault(subject, 0L)) {
+      quietUntil.put(subject, now + REPEAT_AFTER);
+      write(Level.WARNING, subject + ": " + detail);
+    }
+  }
+
+  void warnOnce(String text) {
+    if (quietUntil.putIfAbsent(text, NEVER) == null) {
+      write(Level.WARNING, text);
+    }
+  }
+
+  /** Runs code of the program. Returns null if that throws. */
+  <T> @Nullable T guard(String name, Supplier<@Nullable T> code) {
+    try {
+      return code.get();
+    } catch (Throwable error) {
+      warn(name + " has failed", Reasons.clean(Blame.textOf(error)));
+      return null;
+    }
+  }
+
+  void run(String name, Runnable code) {
+    guard(
+        name,
+        () -> {
+          code.run();
+          return null;
+        });
+  }
+}

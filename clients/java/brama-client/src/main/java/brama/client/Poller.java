@@ -1,0 +1,72 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+
+import java.util.List;
+
+/** Gets views when calls need them: "Without a stream" in docs/protocol.md. */
+final class Poller extends Feed {
+  /** Calls wait for new views if theirs are older. */
+  private static final long MAX_AGE = SECOND;
+
+  /** A call with views of this age asks for new ones, so that frequent calls never wait. */
+  private static final long REFRESH_AGE = 750 * MILLI;
+
+  private final Connection connection;
+  private volatile long askedAt = -NEVER;
+  private volatile boolean wanted = true;
+
+  Poller(Context context) {
+    super(context);
+    connection = new Connection(context, context.nodes.preferred);
+  }
+
+  @Override
+  long need(long now) {
+    if (now - askedAt >= MAX_AGE && offlineAt == NEVER) {
+      awaitViews(now);
+    }
+    // Another thread can have ended the wait that this one has just begun. A request ends it again.
+    if ((now - askedAt >= REFRESH_AGE || offlineAt != NEVER) && !wanted) {
+      wanted = true;
+      work.raise();
+    }
+    return awaitUntil;
+  }
+
+  @Override
+  long freshUntil() {
+    return askedAt + REFRESH_AGE;
+  }
+
+  @Override
+  void resume() {
+    if (wanted && context.clock.tickedAt < offlineAt) {
+      awaitViews(Clock.read());
+    }
+  }
+
+  @Override
+  void step() {
+    if (!wanted && offlineAt == NEVER) {
+      work.await(NEVER);
+      return;
+    }
+    long began = context.clock.now();
+    try {
+      // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
+      context.cluster.sync(connection, List.copyOf(gates), false, request -> {}, NEVER);
+      // The answer is old if the process has stood still since.
+      if (began >= context.clock.resumedAt) {
+        askedAt = Math.max(began, Clock.read() - REFRESH_AGE / 2);
+        onCurrent(connection.node);
+        wanted = false;
+      }
+    } catch (ClusterException error) {
+      onLost(Clock.read());
+      connection.failOver(error, NEVER);
+    }
+  }
+}

@@ -1,0 +1,325 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static java.util.Objects.requireNonNullElse;
+
+import brama.client.ClientBuilder.Unreachable;
+import brama.client.Outcomes.Item;
+import brama.client.Outcomes.Taken;
+import brama.client.Tally.Kind;
+import brama.client.View.Reporting;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/** Counts outcomes and asks for reports: "Report" in docs/protocol.md. Needs the gate's lock. */
+final class Recorder {
+  private static final long LEAST_LOST_TIME = 10 * MILLI;
+  private static final long ALARM_GAP = 100 * MILLI;
+
+  /** Consecutive failures of this process that count for one rule. */
+  static final class Run {
+    long began;
+    long failures;
+    long unpicked;
+  }
+
+  /** Calls that count alike. */
+  private record Calls(Origin origin, String permit, boolean wasSlow, long count) {}
+
+  final Outcomes outcomes = new Outcomes();
+  final Map<String, Run> runs = new HashMap<>();
+  boolean reportNextSuccess;
+
+  /** When the calls of this process, which reach the rate, need their next report. */
+  long alarmAt = NEVER;
+
+  private final Gate gate;
+  private final RateWindow ownRate = new RateWindow();
+  private long quietUntil;
+  private long recoveredAt = -NEVER;
+
+  Recorder(Gate gate) {
+    this.gate = gate;
+  }
+
+  long failureCount() {
+    long most = 0;
+    for (Run run : runs.values()) {
+      most = Math.max(most, run.failures);
+    }
+    return most;
+  }
+
+  /** Returns the share of the successes that can cause a report or end a run. */
+  double lockedShare() {
+    Reporting report = gate.report;
+    RateWindow window = gate.breaker == null ? ownRate : gate.breaker.window;
+    if (reportNextSuccess
+        || !runs.isEmpty()
+        || report.everyCalls() < Long.MAX_VALUE
+        || window.isHigh(gate.view.offline)) {
+      return 1;
+    }
+    return Math.max(Math.min(report.share(), gate.context.maxShare), 0);
+  }
+
+  /** Counts the successes that took the lane. None of them was picked. */
+  void countLane() {
+    long count = gate.lane.take();
+    if (count > 0) {
+      // They are from after the last tick, and so perhaps from before a standstill.
+      long time = Math.max(Math.min(gate.context.clock.tickedAt, Clock.read()), recoveredAt);
+      outcomes.expire(oldBefore(time));
+      countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
+    }
+  }
+
+  void countRejection() {
+    outcomes.old().summary.rejected++;
+    dropIfClosed(1);
+  }
+
+  void returnPermit(Origin origin, String permit) {
+    if (!permit.isEmpty()) {
+      record(new Calls(origin, permit, false, 1), Kind.IGNORED, null, Clock.read());
+    }
+  }
+
+  void onSlow(Ticket ticket, long now) {
+    if (!(ticket.probe && wasInterrupted(ticket)) && ticket.becomeSlow()) {
+      countSlow(ticket, now);
+    }
+  }
+
+  /** Counts the end of a call, and returns as what. It is picked if {@code draw} is low. */
+  Outcome end(
+      Ticket ticket,
+      boolean countedSlow,
+      Outcome outcome,
+      @Nullable Failure failure,
+      double draw,
+      long now) {
+    boolean spoilt = ticket.probe && wasInterrupted(ticket);
+    boolean wasSlow = countedSlow || (!spoilt && ticket.isSlow(now));
+    if (wasSlow && !countedSlow) {
+      countSlow(ticket, now);
+    }
+    outcomes.expire(oldBefore(now));
+    Calls call = callOf(ticket, wasSlow);
+    LocalBreaker breaker = gate.breaker;
+    boolean isLocalProbe = breaker != null && breaker.probe == ticket;
+    if (spoilt
+        || outcome == Outcome.IGNORED
+        || (failure != null && ignores(ticket, failure, now))) {
+      if (breaker != null && isLocalProbe) {
+        breaker.probe = null;
+      }
+      if (!wasSlow) {
+        record(call, Kind.IGNORED, null, now);
+      }
+      return Outcome.IGNORED;
+    }
+    if (!wasSlow || ticket.permit.isEmpty()) {
+      countResult(call, failure, draw, now);
+    }
+    if (breaker != null && isLocalProbe && failure != null) {
+      breaker.open(failure.reason(), now + gate.view.offline.open());
+    } else if (breaker != null && isLocalProbe) {
+      breaker.close();
+      runs.clear();
+      gate.suspended = false;
+      recoveredAt = now;
+    }
+    return outcome;
+  }
+
+  /** Outcomes from before this time must not open the circuit. */
+  long oldBefore(long now) {
+    long interval = Math.min(gate.context.reportInterval(), gate.report.every());
+    long age = Math.max(gate.view.offline.window(), 2 * interval);
+    return Math.max(Math.max(recoveredAt, gate.context.clock.resumedAt), now - age);
+  }
+
+  /** Removes the outcomes for a report. */
+  List<Taken> take(boolean regular, long now) {
+    outcomes.expire(oldBefore(now));
+    if (gate.hold != null) {
+      gate.hold.sent = true;
+    }
+    return outcomes.take(gate.report, gate.view.generation, regular);
+  }
+
+  /** The calls so far no longer count for a rate. */
+  void forgetCalls() {
+    outcomes.period = new Item();
+    ownRate.clear();
+    quietUntil = 0;
+  }
+
+  void ringAlarm(long now) {
+    if (now >= alarmAt) {
+      alarmAt = NEVER;
+      quietUntil = now + ALARM_GAP;
+      hurry(false, true);
+    }
+  }
+
+  private Calls callOf(Ticket ticket, boolean wasSlow) {
+    boolean old = ticket.permit.isEmpty() && wasInterrupted(ticket);
+    return new Calls(old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1);
+  }
+
+  /** A call during which the process stood still says nothing about the dependency. */
+  private boolean wasInterrupted(Ticket ticket) {
+    return !gate.context.standalone && ticket.began < gate.context.clock.resumedAt;
+  }
+
+  private boolean ignores(Ticket ticket, Failure failure, long now) {
+    View.ClassRule rule = gate.view.classes.get(failure.errorClass());
+    if (rule != null && rule.ignored()) {
+      return true;
+    } else if (!Failure.TIMEOUT.equals(failure.errorClass())) {
+      return false;
+    }
+    long lost = ticket.waited + gate.context.clock.stalledSince(ticket.began);
+    return lost >= LEAST_LOST_TIME && lost > (ticket.waited + ticket.duration(now)) / 10;
+  }
+
+  private void countSlow(Ticket ticket, long now) {
+    outcomes.expire(oldBefore(now));
+    record(callOf(ticket, false), Kind.SLOW, null, now);
+    if (gate.report.slowCalls()) {
+      hurry(false, false);
+    }
+  }
+
+  private void countResult(Calls calls, @Nullable Failure failure, double draw, long now) {
+    Reporting report = gate.report;
+    Kind kind = failure == null ? Kind.SUCCESSES : Kind.FAILURES;
+    double share =
+        Math.min(report.share(), gate.context.maxShare)
+            * (failure == null ? 1 : report.failureFactor());
+    boolean picked = !report.picks() || !calls.permit.isEmpty() || draw < share;
+    Item item = record(calls, kind, failure, now);
+    item.picked.add(kind, picked ? calls.count : 0, "");
+    if (failure != null && failure.retryAfter() != null && report.retryAfter()) {
+      item.complete = true;
+      hurry(false, false);
+    }
+    boolean current = calls.origin.equals(gate.origin());
+    if (!calls.permit.isEmpty() || !(current || calls.origin.generation() < 0)) {
+      return;
+    }
+    if (failure == null ? reportNextSuccess : report.failures()) {
+      hurry(false, false);
+    } else if (picked && report.picks()) {
+      hurry(true, false);
+    }
+    if (failure == null) {
+      reportNextSuccess = false;
+      runs.clear();
+    } else {
+      reportNextSuccess |= report.failures() && !report.picks();
+      extendRun(item, failure, picked, now);
+    }
+    View.Rules rules = gate.view.offline;
+    if (rules.rate() == 0) {
+      return;
+    }
+    if (report.rates() && current && ownRate.add(calls.count, failure != null, rules, now)) {
+      alarmAt = quietUntil;
+      ringAlarm(now);
+    }
+    LocalBreaker breaker = gate.breaker;
+    if (breaker != null
+        && breaker.state == State.CLOSED
+        && breaker.window.add(calls.count, failure != null, rules, now)) {
+      breaker.open(failure == null ? "too many calls fail" : failure.reason(), now + rules.open());
+    }
+  }
+
+  private String ruleOf(Failure failure) {
+    String errorClass = requireNonNullElse(failure.errorClass(), "");
+    return gate.view.classes.containsKey(errorClass) ? errorClass : "";
+  }
+
+  private void extendRun(Item item, Failure failure, boolean picked, long now) {
+    View view = gate.view;
+    LocalBreaker breaker = gate.breaker;
+    Settings settings = gate.context.settings;
+    item.rule = ruleOf(failure);
+    Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
+    run.began = run.failures++ == 0 ? now : run.began;
+    run.unpicked += picked ? 0 : 1;
+    View.ClassRule rule = view.classes.get(item.rule);
+    long limit =
+        rule != null
+            ? rule.holdAfter()
+            : breaker != null ? view.offline.failures() : view.holdAfter;
+    if (run.failures < limit) {
+      return;
+    }
+    if (breaker != null && breaker.state == State.CLOSED) {
+      breaker.open(failure.reason(), now + view.offline.open());
+    } else if (breaker == null && gate.hold == null) {
+      item.picked.add(
+          Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unpicked : 0, "");
+      hurry(false, false);
+      if (settings.onUnreachable == Unreachable.ALLOW) {
+        runs.clear();
+      } else {
+        gate.hold = new Gate.Hold(now + settings.acquireTimeout, failure.reason());
+      }
+    }
+  }
+
+  private Item record(Calls calls, Kind kind, @Nullable Failure failure, long now) {
+    Context context = gate.context;
+    Reporting report = gate.report;
+    String cluster = calls.origin.cluster();
+    long generation =
+        cluster.isEmpty() || cluster.equals(context.clusterId) ? calls.origin.generation() : 0;
+    // Otherwise late calls between current ones would use up the items.
+    boolean late =
+        generation == 0
+            || (generation > 0
+                && generation < gate.view.generation
+                && (failure == null || failure.retryAfter() == null));
+    Item item =
+        context.isAlone() || (late && calls.permit.isEmpty())
+            ? outcomes.old()
+            : outcomes.itemFor(
+                generation, calls.permit, failure == null ? null : ruleOf(failure), now);
+    item.add(kind, calls.count, failure, calls.wasSlow);
+    dropIfClosed(calls.wasSlow ? 0 : calls.count);
+    if (!calls.permit.isEmpty()) {
+      hurry(false, false);
+    } else if ((report.rates() || report.everyCalls() < Long.MAX_VALUE)
+        && generation > 0
+        && generation == gate.view.generation) {
+      Item period = outcomes.period;
+      period.add(kind, calls.count, failure, calls.wasSlow);
+      period.began = Math.min(period.began, now);
+      if (period.summary.calls() >= report.everyCalls()) {
+        hurry(false, true);
+      }
+    }
+    return item;
+  }
+
+  private void dropIfClosed(long count) {
+    if (gate.context.closed && !gate.context.standalone) {
+      outcomes.take(gate.report, 0, false);
+      gate.context.drop(count, "the client is closed");
+    }
+  }
+
+  private void hurry(boolean canWait, boolean regular) {
+    if (!gate.context.isAlone()) {
+      gate.context.reporter.hurry(gate, canWait, regular);
+    }
+  }
+}

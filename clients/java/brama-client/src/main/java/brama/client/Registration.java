@@ -1,0 +1,161 @@
+package brama.client;
+
+import static brama.client.Clock.SECOND;
+import static java.util.Objects.requireNonNullElse;
+
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import org.jspecify.annotations.Nullable;
+
+/** When a circuit is registered: "Register" in docs/protocol.md. Needs the gate's lock. */
+final class Registration {
+  private static final long REFUSAL_PAUSE = 10 * SECOND;
+  private static final Set<String> LOCAL_OPTIONS =
+      Set.of("max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes");
+
+  private final Gate gate;
+  private final Set<String> noted = new HashSet<>();
+  private @Nullable Policy policy;
+  private Map<String, String> metadata = Map.of();
+  private boolean follows;
+
+  /** The cluster has answered a registration of this policy with {@code follow}. */
+  private boolean hasFollowed;
+
+  /** The revision of the last view in which the circuit existed. */
+  private long seen;
+
+  /** Until this time, calls wait for the answer. 0 without a request. */
+  private long awaitUntil;
+
+  private long retryAt;
+  private boolean unregistered;
+  private boolean wasMissing;
+
+  Registration(Gate gate) {
+    this.gate = gate;
+  }
+
+  Json policy() {
+    return policy == null ? Json.EMPTY : policy.json();
+  }
+
+  /** Takes the options of a handle, and sends them if they are new. */
+  void declare(CircuitBuilder options, long now) {
+    Context context = gate.context;
+    Policy declared = options.policy;
+    boolean follow =
+        requireNonNullElse(
+            options.followDeployment, declared != null && context.settings.followDeployment);
+    metadata = options.metadata.isEmpty() ? metadata : options.metadata;
+    if ((declared != null && !declared.equals(policy)) || (follow && !follows)) {
+      policy = declared != null ? declared : requireNonNullElse(policy, Policy.empty());
+      follows = follow;
+      hasFollowed = false;
+      retryAt = 0;
+      if (gate.view.isMissing()) {
+        gate.setView(gate.view.json, now);
+      }
+      if (context.standalone) {
+        warnOfIgnoredOptions();
+      } else if (!unregistered) {
+        context.requester.register(gate);
+      }
+    }
+    if (seen == 0 && !context.isAlone()) {
+      request(now);
+    }
+  }
+
+  /** Asks for the registration of a missing circuit. Returns until when calls wait for it. */
+  long request(long now) {
+    if (!unregistered && awaitUntil == 0 && now >= retryAt) {
+      awaitUntil = now + gate.context.settings.acquireTimeout;
+      gate.context.requester.register(gate);
+    }
+    return awaitUntil;
+  }
+
+  /** Returns the entry of {@code circuits}. */
+  Json wanted(boolean withTag, boolean registers) {
+    Json wanted = Json.of("name", Json.of(gate.name), "seen", seen);
+    wanted.put("tag", withTag && !gate.view.isMissing() ? gate.tag : null);
+    if (registers && !unregistered && Clock.read() >= retryAt) {
+      Json register =
+          Json.of("policy", policy == null ? null : policy.json(), "metadata", metadata);
+      wanted.put("register", register.put("follow", follows && !hasFollowed ? true : null));
+    }
+    return wanted;
+  }
+
+  /** The program wants the circuit, even if somebody has unregistered it. */
+  void insist() {
+    seen = 0;
+    retryAt = 0;
+    unregistered = false;
+  }
+
+  void onView(long revision, boolean removed) {
+    boolean missing = gate.view.isMissing();
+    hasFollowed &= !missing;
+    unregistered = missing && (unregistered || removed);
+    if (!missing) {
+      seen = revision;
+    }
+    if (unregistered || !missing) {
+      retryAt = 0;
+      awaitUntil = 0;
+    }
+    // The process that has restored the circuit can be older than this one.
+    if (wasMissing && !missing && follows && !hasFollowed) {
+      gate.context.requester.register(gate);
+    }
+    wasMissing = missing;
+    if (missing && seen == 0) {
+      request(Clock.read());
+    }
+  }
+
+  void onFollowed(Json sent) {
+    hasFollowed |= sent.equals(policy());
+  }
+
+  /** Returns whether the log needs a note of this kind. */
+  boolean takeNote(String kind) {
+    // Later registrations of a policy that follows lack `follow`, so `kept` says nothing.
+    return !(follows && kind.equals("kept")) && noted.add(kind);
+  }
+
+  void onRefused(long now) {
+    retryAt = now + REFUSAL_PAUSE;
+    awaitUntil = 0;
+  }
+
+  void onNewCluster() {
+    insist();
+    hasFollowed = false;
+    if (follows) {
+      gate.context.requester.register(gate);
+    }
+  }
+
+  private void warnOfIgnoredOptions() {
+    Json options = policy();
+    options
+        .map()
+        .forEach(
+            (option, value) -> {
+              boolean ofTime = option.equals("window") && options.object(option).has("ms");
+              if (!LOCAL_OPTIONS.contains(option)
+                  && !ofTime
+                  && !List.of(false, "fixed").contains(value)) {
+                String name =
+                    option.equals("window") ? "a window of calls" : option.replaceFirst("_ms$", "");
+                gate.context.log.warnOnce(
+                    "a standalone client ignores " + name + ", which needs a cluster");
+              }
+            });
+  }
+}

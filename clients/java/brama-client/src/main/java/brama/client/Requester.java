@@ -1,0 +1,134 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/** Asks for what calls wait for: "Probes" and "Register" in docs/protocol.md. */
+final class Requester {
+  private static final int PER_REQUEST = 16;
+  private static final long MIN_PAUSE = 20 * MILLI;
+
+  private final Context context;
+  private final Connection connection;
+  private final Set<Gate> registrations = ConcurrentHashMap.newKeySet();
+  private final Set<Gate> permits = ConcurrentHashMap.newKeySet();
+  private final Signal work = new Signal();
+
+  Requester(Context context) {
+    this.context = context;
+    connection = new Connection(context, context.nodes.home);
+  }
+
+  void register(Gate gate) {
+    registrations.add(gate);
+    work.raise();
+  }
+
+  void acquire(Gate gate) {
+    permits.add(gate);
+    work.raise();
+  }
+
+  void wake() {
+    work.raise();
+  }
+
+  void step() {
+    if (permits.isEmpty() && registrations.isEmpty()) {
+      work.await(NEVER);
+    }
+    if (!permits.isEmpty()) {
+      askForPermits(permits.stream().limit(PER_REQUEST).toList());
+    }
+    if (!registrations.isEmpty()) {
+      askForViews(registrations.stream().limit(PER_REQUEST).toList());
+    }
+  }
+
+  private void askForViews(List<Gate> gates) {
+    // A declaration during the request then causes another one.
+    gates.forEach(registrations::remove);
+    try {
+      context.cluster.sync(connection, gates, true, request -> {}, NEVER);
+    } catch (ClusterException error) {
+      if (error.isTemporary()) {
+        registrations.addAll(gates);
+        connection.failOver(error, NEVER);
+        return;
+      }
+      context.refused("cannot register circuits", String.valueOf(error.getMessage()));
+    }
+    for (Gate gate : gates) {
+      gate.change(
+          () -> {
+            if (gate.view.isMissing() && !registrations.contains(gate)) {
+              gate.registration.onRefused(Clock.read());
+            }
+          });
+    }
+  }
+
+  private void askForPermits(List<Gate> gates) {
+    List<Json> asked =
+        gates.stream()
+            .map(gate -> Json.of("name", Json.of(gate.name), "permit_id", ThisProcess.randomId()))
+            .toList();
+    long deadline = Clock.read() + context.settings.acquireTimeout;
+    List<Json> answers = List.of();
+    boolean unsure = false;
+    while (answers.isEmpty() && !context.closed && Clock.read() < deadline) {
+      try {
+        answers =
+            context
+                .cluster
+                .sync(
+                    connection,
+                    gates,
+                    true,
+                    request -> request.put("acquire", asked),
+                    deadline - Clock.read())
+                .objects("permits");
+      } catch (ClusterException error) {
+        unsure |= error.maybeApplied();
+        connection.failOver(error, deadline);
+      }
+    }
+    if (context.patience > 0) {
+      connection.failures =
+          0; // That this short time has passed says nothing against a crowded node.
+    }
+    for (int i = 0; i < gates.size(); i++) {
+      answer(
+          gates.get(i),
+          asked.get(i).text("permit_id", ""),
+          answers.isEmpty() ? Json.EMPTY : answers.get(i),
+          unsure);
+    }
+  }
+
+  private void answer(Gate gate, String id, Json result, boolean unsure) {
+    long now = context.clock.now();
+    Json answer = result.object("answer");
+    long generation = answer.integer("generation", 0);
+    gate.change(
+        () -> {
+          permits.remove(gate);
+          if (answer.is("admitted")) {
+            gate.decider.onAnswer(
+                new Origin(generation, context.clusterId), answer.text("permit_id", ""), 0, now);
+            return;
+          }
+          if (!result.has("answer")
+              && (unsure
+                  || ClusterException.UNKNOWN.equals(result.object("error").text("reason")))) {
+            gate.recorder.returnPermit(Origin.NO_VIEW, id);
+          }
+          long pause = generation == gate.view.generation ? Clock.millis(result, "pause_ms", 0) : 0;
+          gate.decider.onAnswer(null, "", now + Math.max(pause, MIN_PAUSE), now);
+        });
+  }
+}

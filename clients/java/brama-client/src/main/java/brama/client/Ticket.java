@@ -1,0 +1,186 @@
+package brama.client;
+
+import static java.util.Objects.requireNonNullElse;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
+import org.jspecify.annotations.Nullable;
+
+/** An admitted call. */
+final class Ticket implements Call {
+  private static final int RUNNING = 0;
+  private static final int SLOW = 1;
+  private static final int ENDED = 2;
+  private static final AtomicIntegerFieldUpdater<Ticket> PHASE =
+      AtomicIntegerFieldUpdater.newUpdater(Ticket.class, "phase");
+
+  /** The probes around the code of a thread, and of the threads that it starts. */
+  private static final ThreadLocal<@Nullable List<Ticket>> PROBES = new InheritableThreadLocal<>();
+
+  final Gate gate;
+  final Origin origin;
+  final long began;
+
+  /** The time after which it is slow, or 0. */
+  final long slow;
+
+  // The decider sets these before the caller gets the ticket.
+  String permit = "";
+  boolean probe;
+  long waited;
+
+  /** Its place among the {@link RunningCalls}. */
+  int slot = RunningCalls.NONE;
+
+  private final Judge judge;
+  private long stated = -1;
+  private volatile int phase;
+
+  Ticket(Gate gate, Judge judge, Origin origin, long began, long slow) {
+    this.gate = gate;
+    this.judge = judge;
+    this.origin = origin;
+    this.began = began;
+    this.slow = slow;
+  }
+
+  static boolean isInsideProbe(Gate gate) {
+    List<Ticket> probes = PROBES.get();
+    return probes != null
+        && probes.stream().anyMatch(probe -> probe.gate == gate && probe.isRunning());
+  }
+
+  boolean isRunning() {
+    return phase != ENDED;
+  }
+
+  long duration(long now) {
+    return stated >= 0 ? stated : Math.max(now - began, 0);
+  }
+
+  /** A stall of the process makes no call slow. */
+  boolean isSlow(long now) {
+    return slow > 0
+        && duration(now) >= slow
+        && duration(now) - judge.context.clock.stalledSince(began) >= slow;
+  }
+
+  /** Returns whether the call was running, and not yet slow. */
+  boolean becomeSlow() {
+    return PHASE.compareAndSet(this, RUNNING, SLOW);
+  }
+
+  @Override
+  public boolean isProbe() {
+    return probe;
+  }
+
+  @Override
+  public Call took(Duration duration) {
+    stated = Checks.nanos(duration);
+    return this;
+  }
+
+  @Override
+  public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
+      throws E {
+    if (!probe) {
+      return work.call();
+    }
+    List<Ticket> outer = PROBES.get();
+    var probes = new ArrayList<>(List.of(this));
+    requireNonNullElse(outer, List.<Ticket>of()).stream()
+        .filter(Ticket::isRunning)
+        .forEach(probes::add);
+    PROBES.set(probes);
+    try {
+      return work.call();
+    } finally {
+      PROBES.set(outer);
+    }
+  }
+
+  @Override
+  public Outcome succeed() {
+    return end(Outcome.SUCCESS, null);
+  }
+
+  @Override
+  public Outcome fail(Throwable error) {
+    return end(Outcome.FAILURE, judge.describe(error));
+  }
+
+  @Override
+  public Outcome fail(Failure failure) {
+    return end(Outcome.FAILURE, judge.clean(failure));
+  }
+
+  @Override
+  public Outcome endWith(Throwable error) {
+    return isRunning() ? judge.endWithError(this, error) : Outcome.IGNORED;
+  }
+
+  @Override
+  public Outcome ignore() {
+    return end(Outcome.IGNORED, null);
+  }
+
+  @Override
+  public Outcome cancel() {
+    Failure failure = isRunning() ? judge.dropped(duration(Clock.read())) : null;
+    return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
+  }
+
+  @Override
+  public void forget() {
+    if (probe) {
+      ignore();
+    } else if (PHASE.getAndSet(this, ENDED) != ENDED) {
+      gate.running.remove(this);
+    }
+  }
+
+  Outcome end(Outcome outcome, @Nullable Failure failure) {
+    Outcome counted = count(outcome, failure);
+    tell(counted);
+    return counted == null ? Outcome.IGNORED : counted;
+  }
+
+  /** Runs the hook, unless the outcome is null. */
+  void tell(@Nullable Outcome outcome) {
+    if (outcome != null && judge.context.settings.onCall != null) {
+      judge.tell(outcome, duration(Clock.read()));
+    }
+  }
+
+  /** Ends the call without running code of the program. Returns null if it had ended. */
+  @Nullable Outcome count(Outcome outcome, @Nullable Failure failure) {
+    int was = PHASE.getAndSet(this, ENDED);
+    if (was == ENDED) {
+      return null;
+    }
+    gate.running.remove(this);
+    Clock clock = judge.context.clock;
+    Lane.Open lane = gate.lane.open;
+    double draw =
+        lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
+            ? 1
+            : ThreadLocalRandom.current().nextDouble();
+    if (outcome == Outcome.SUCCESS
+        && was == RUNNING
+        && !probe
+        && lane != null
+        && lane.takes(origin, draw)
+        && began >= clock.resumedAt
+        // The last tick often shows that the call was fast, which saves reading the clock.
+        && (slow == 0 || duration(clock.tickedAt + Clock.LATE) < slow || !isSlow(clock.now()))) {
+      gate.lane.succeed(lane);
+      return outcome;
+    }
+    long now = clock.now();
+    return gate.get(now, () -> gate.recorder.end(this, was == SLOW, outcome, failure, draw, now));
+  }
+}

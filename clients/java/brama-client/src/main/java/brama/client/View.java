@@ -1,0 +1,143 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+
+import java.util.HashMap;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/** What a node says about a circuit, with times of this process in the place of durations. */
+final class View {
+  enum Admit {
+    ALL,
+    NONE,
+    ASK,
+    MISSING
+  }
+
+  /** The rules of the local breaker. */
+  record Rules(long failures, double rate, long minCalls, long window, long open) {}
+
+  /** The rule of a class of failures. */
+  record ClassRule(boolean ignored, long holdAfter) {}
+
+  /** The field {@code report}. {@code share} is negative if all calls count. */
+  record Reporting(
+      boolean failures,
+      boolean nextSuccess,
+      boolean slowCalls,
+      boolean retryAfter,
+      double share,
+      double failureFactor,
+      long burst,
+      long every,
+      long everyCalls,
+      boolean rates,
+      boolean order) {
+    static Reporting of(Json json) {
+      long every = Clock.millis(json, "every_ms", 0);
+      return new Reporting(
+          json.is("failures"),
+          json.is("next_success"),
+          json.is("slow_calls"),
+          json.is("retry_after"),
+          json.number("share", -1),
+          Math.max(json.number("failure_factor", 1), 1),
+          Clock.millis(json, "burst_ms", 0),
+          every > 0 ? every : NEVER,
+          limit(json, "every_calls"),
+          json.is("rates"),
+          json.is("order"));
+    }
+
+    boolean picks() {
+      return share >= 0;
+    }
+  }
+
+  static final Json DEFAULT_RULES = Json.of("failures", 5, "open_ms", 60_000);
+
+  final Admit admit;
+  final State state;
+  final Mode mode;
+  final long generation;
+  final @Nullable String reason;
+  final long retryAt;
+
+  /** 0 without a mode. */
+  final long modeUntil;
+
+  final long slow;
+  final long holdAfter;
+  final Map<String, ClassRule> classes = new HashMap<>();
+  final Rules offline;
+  final Json json;
+  private final long rampFrom;
+  private final long rampTime;
+
+  /** For a missing circuit, {@code policy} goes over the defaults in {@code json}. */
+  View(Json json, Json policy, long now) {
+    this.json = json;
+    admit = json.choice("admit", Admit.MISSING);
+    state = isMissing() ? State.CLOSED : json.choice("state", State.CLOSED);
+    mode = json.object("mode").choice("mode", Mode.NORMAL);
+    generation = isMissing() ? -1 : json.integer("generation", 0);
+    reason = json.text("reason");
+    retryAt = now + Clock.millis(json, "retry_after_ms", NEVER);
+    modeUntil =
+        json.has("mode") ? now + Clock.millis(json.object("mode"), "remaining_ms", NEVER) : 0;
+    slow = Clock.millis(json, "slow_ms", 0);
+    holdAfter = limit(json, "hold_after");
+    rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
+    rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
+    // The views that a standalone client makes for a mode have no rules either.
+    boolean declared = isMissing() || !json.has("offline");
+    offline =
+        rules(
+            json.has("offline") ? json.object("offline") : DEFAULT_RULES,
+            declared ? policy : Json.EMPTY);
+    Json rules = declared ? policy.object("classes").object("rules") : json.object("classes");
+    for (String name : rules.map().keySet()) {
+      Json rule = rules.object(name);
+      classes.put(
+          name,
+          new ClassRule(rule.is("ignored"), limit(rule, declared ? "max_attempts" : "hold_after")));
+    }
+  }
+
+  boolean isMissing() {
+    return admit == Admit.MISSING;
+  }
+
+  /** Returns the share of calls that shedding or a ramp admits. */
+  double admittedShare(long now) {
+    if (json.has("shedding")) {
+      return json.object("shedding").number("share", 0);
+    }
+    return now >= rampFrom + rampTime || rampTime == 0
+        ? 1
+        : Math.max(
+            json.object("ramp").number("min", 0), (double) (now - rampFrom) / (double) rampTime);
+  }
+
+  private static Rules rules(Json base, Json policy) {
+    Json window = policy.object("window");
+    long minCalls = policy.integer("minimum_calls", base.integer("min_calls", 20));
+    return new Rules(
+        policy.integer("max_attempts", limit(base, "failures")),
+        policy.number("failure_rate_threshold", base.number("rate", 0)),
+        Math.min(minCalls, limit(window, "calls")),
+        Math.max(Clock.millis(window, "ms", Clock.millis(base, "window_ms", 10 * SECOND)), MILLI),
+        policy.has("expiry")
+            ? Clock.millis(policy.object("expiry"), "ms", NEVER)
+            : Clock.millis(base, "open_ms", NEVER));
+  }
+
+  /** Reads a count in which 0 means "no limit". */
+  private static long limit(Json json, String field) {
+    long count = json.integer(field, 0);
+    return count > 0 ? count : Long.MAX_VALUE;
+  }
+}

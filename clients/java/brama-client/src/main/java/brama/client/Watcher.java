@@ -1,0 +1,190 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+
+import brama.client.Nodes.Node;
+import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/** Gets views from a stream: "Watch" in docs/protocol.md. */
+final class Watcher extends Feed {
+  private static final long NO_QUORUM_LIMIT = 500 * MILLI;
+
+  /** A new stream names all circuits again. So a stream lasts at least this long for each. */
+  private static final long TIME_PER_CIRCUIT = 2 * MILLI;
+
+  /** Chooses the node of the next stream, and makes the pauses. It sends nothing itself. */
+  private final Connection route;
+
+  private volatile @Nullable Watch current;
+  private volatile @Nullable Watch opening;
+  private volatile long spread;
+
+  /** When the next heartbeat is due. */
+  private volatile long expectedAt;
+
+  private long extendAt;
+  private volatile long returnAt = NEVER;
+
+  Watcher(Context context) {
+    super(context);
+    route = new Connection(context, context.nodes.preferred);
+  }
+
+  @Override
+  long need(long now) {
+    return awaitUntil;
+  }
+
+  @Override
+  long freshUntil() {
+    return awaitUntil == 0 ? offlineAt : 0;
+  }
+
+  @Override
+  void resume() {
+    if (context.clock.tickedAt < offlineAt) {
+      awaitViews(Clock.read());
+    }
+    // What waits in their sockets is old, and the node can have given them up.
+    Stream.of(current, opening).filter(Objects::nonNull).forEach(watch -> watch.connection.close());
+    forgetStream();
+    work.raise();
+  }
+
+  @Override
+  void step() {
+    long now = context.clock.now();
+    Watch watch = current;
+    Node home = context.nodes.home;
+    ClusterException error = watch == null ? open(route.node) : watch.error;
+    if (watch != null && watch.isOld()) {
+      current = null;
+      watch.connection.close();
+    } else if (error != null) {
+      current = null;
+      leave(error, watch == null ? 0 : Clock.between(0.5, 2, spread));
+    } else if (watch != null) {
+      long extend = watch.circuits.size() < gates.size() ? extendAt : NEVER;
+      long back = spread > 0 && !route.node.equals(home) ? returnAt : NEVER;
+      if (now < Math.min(extend, back)) {
+        work.await(Math.min(extend, back));
+        return;
+      }
+      // The current stream stays until the new one works.
+      returnAt = now + Clock.between(5, 30, SECOND);
+      extendAt = now + Clock.between(0.5, 1, SECOND);
+      open(now >= back ? home : route.node);
+    }
+  }
+
+  private void leave(ClusterException error, long delay) {
+    long now = Clock.read();
+    context.explain(error);
+    onLost(Math.min(now, expectedAt));
+    context.nodes.streaming = null;
+    if (context.patience > 0) {
+      context.reconnectAt = now + delay;
+    }
+    route.pauseUntil(now + delay);
+    route.failOver(error, NEVER);
+  }
+
+  /** Waits until a new stream has sent all views and is the current one, or returns its error. */
+  private @Nullable ClusterException open(Node node) {
+    var watch = new Watch(node);
+    opening = watch;
+    context.threads.start("stream", watch::run);
+    while (!watch.complete && watch.error == null && !context.closed) {
+      work.await(NEVER);
+    }
+    long now = context.clock.now();
+    if (watch.isOld() || !watch.complete) {
+      watch.connection.close();
+      // A standstill says nothing against the node.
+      return watch.isOld() ? null : watch.error;
+    }
+    Watch previous = current;
+    current = watch;
+    if (previous != null) {
+      previous.connection.close();
+    }
+    route.use(node);
+    context.nodes.streaming = node;
+    extendAt = now + watch.circuits.size() * TIME_PER_CIRCUIT;
+    returnAt = now + Clock.between(5, 30, SECOND);
+    onCurrent(node);
+    return null;
+  }
+
+  /** One stream, which a thread of its own reads. */
+  private final class Watch {
+    final List<Gate> circuits = List.copyOf(gates);
+    final Connection connection;
+    volatile boolean complete;
+    volatile @Nullable ClusterException error;
+    private final long began = context.clock.now();
+    private long leaveAt = NEVER;
+
+    Watch(Node node) {
+      connection = new Connection(context, node);
+    }
+
+    boolean isOld() {
+      return began < context.clock.resumedAt;
+    }
+
+    void run() {
+      ClusterException end =
+          new ClusterException("the stream has failed", ClusterException.UNKNOWN);
+      try {
+        end = connection.stream("/v1/client/watch", this::request, (id, message) -> read(message));
+      } finally {
+        connection.close();
+        error = end;
+        work.raise();
+      }
+    }
+
+    private Json request() {
+      var wanted =
+          circuits.stream()
+              .map(gate -> gate.get(() -> gate.registration.wanted(gate.streamed, false)));
+      return context.cluster.envelope(context.attemptTimeout()).put("circuits", wanted.toList());
+    }
+
+    private void read(Json message) {
+      long now = context.clock.now();
+      if (isOld()) {
+        throw new ClusterException("the stream is old", ClusterException.UNKNOWN);
+      } else if (!message.is("has_quorum")) {
+        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.patience);
+        // Only a new stream would send these views again.
+        if (now >= leaveAt || !complete || !message.list("views").isEmpty()) {
+          throw connection.noQuorum();
+        }
+        connection.silence = leaveAt - now;
+        return;
+      }
+      long heartbeat = Clock.millis(message.object("pace"), "heartbeat_ms", 0);
+      heartbeat = heartbeat > 0 ? Math.min(heartbeat, 10 * SECOND) : SECOND;
+      leaveAt = NEVER;
+      spread = Clock.millis(message.object("pace"), "spread_ms", 0);
+      expectedAt = now + heartbeat;
+      connection.silence = 2 * heartbeat + spread;
+      context.cluster.apply(message, true);
+      if (complete) {
+        route.failures = 0;
+      }
+      // With a new `spread`, it can be time to return to the first endpoint.
+      if ((!complete && !message.is("more")) || (complete && now >= returnAt && spread > 0)) {
+        complete = true;
+        work.raise();
+      }
+    }
+  }
+}

@@ -1,0 +1,196 @@
+package brama.client;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.TimeUnit;
+
+/** The driver of this client. tests/conformance/README.md specifies its commands. */
+public final class Driver {
+  private final Map<String, Call> calls = new HashMap<>();
+  private final Set<CircuitName> declared = new HashSet<>();
+  private final List<String> events = new CopyOnWriteArrayList<>();
+  private final List<Boolean> connectivity = new CopyOnWriteArrayList<>();
+  private final Map<String, Long> hooks = new ConcurrentHashMap<>();
+  private BramaClient client;
+  private long admitted;
+  private long rejected;
+
+  private Driver() {}
+
+  public static void main(String[] arguments) throws IOException {
+    var driver = new Driver();
+    var in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    var out = new PrintStream(System.out, true, UTF_8);
+    for (String line = in.readLine(); line != null; line = in.readLine()) {
+      Json answer;
+      try {
+        answer = driver.run(Json.parse(line));
+      } catch (IllegalArgumentException | ClusterException | CompletionException error) {
+        answer = Json.of("error", error.getMessage());
+      }
+      out.println(Json.write(answer));
+    }
+  }
+
+  private Json run(Json command) {
+    Json answer = Json.of();
+    switch (command.text("op", "")) {
+      case "features" ->
+          answer.put("features", List.of("http", "standalone", "never_fails", "ages_outcomes"));
+      case "create" -> create(command);
+      case "register" -> register(command);
+      case "calls" -> answer = makeCalls(command);
+      case "begin" -> answer = begin(command);
+      case "end" -> end(command);
+      case "flush" ->
+          answer.put("error", client.flush() ? null : "not all outcomes are acknowledged");
+      case "status" -> {
+        Status status = circuit(command).build().status().join();
+        answer =
+            Json.of("state", Json.nameOf(status.state()), "failure_count", status.failureCount());
+      }
+      case "subscribe" ->
+          client.subscribe(EventFilter.of(command.name()), event -> events.add(event.type()));
+      case "events" -> answer.put("events", events);
+      case "health" -> {
+        Health health = client.health();
+        answer = Json.of("connected", health.connected(), "dropped", health.dropped());
+        answer.map().put("last_error", health.lastError());
+      }
+      case "hooks" -> {
+        for (Outcome outcome : Outcome.values()) {
+          answer.put(Json.nameOf(outcome), hooks.getOrDefault(Json.nameOf(outcome), 0L));
+        }
+        answer.put("connectivity", connectivity);
+      }
+      case "close" -> client.close(time(command, "timeout_ms"));
+      default -> throw new IllegalStateException("there is no such command: " + command);
+    }
+    return answer;
+  }
+
+  private void create(Json command) {
+    ClientBuilder builder = BramaClient.builder().timeout(Duration.ofSeconds(30));
+    builder.onUnreachable(command.choice("on_unreachable", ClientBuilder.Unreachable.LOCAL));
+    builder.onCall(
+        (circuit, outcome, duration) -> hooks.merge(Json.nameOf(outcome), 1L, Long::sum));
+    builder.onConnectivity(connectivity::add);
+    for (String field : command.map().keySet()) {
+      switch (field) {
+        case "standalone" -> builder.standalone(command.is(field));
+        case "report_interval_ms" -> builder.reportInterval(time(command, field));
+        case "acquire_timeout_ms" -> builder.acquireTimeout(time(command, field));
+        case "unreachable_after_ms" -> builder.unreachableAfter(time(command, field));
+        case "drop_limit_ms" -> builder.dropLimit(time(command, field));
+        default -> {}
+      }
+    }
+    client = builder.build();
+  }
+
+  private void register(Json command) {
+    Json options = command.object("policy");
+    Policy policy = Policy.empty();
+    for (String field : options.map().keySet()) {
+      policy =
+          switch (field) {
+            case "max_attempts" -> policy.maxAttempts(options.integer(field, 0));
+            case "expiry_ms" -> policy.expiry(time(options, field));
+            case "failure_rate_threshold" -> policy.failureRateThreshold(options.number(field, 0));
+            case "initial_expiry_ms" -> policy.initialExpiry(time(options, field));
+            case "max_expiry_ms" -> policy.maxExpiry(time(options, field));
+            case "half_open_successes" -> policy.halfOpenSuccesses((int) options.integer(field, 0));
+            default -> throw new IllegalStateException("there is no option " + field);
+          };
+    }
+    boolean follows = command.is("follow_deployment");
+    CircuitBuilder builder = circuit(command).followDeployment(follows);
+    Circuit circuit =
+        (options.map().isEmpty() && !follows ? builder : builder.policy(policy)).build();
+    // As in most programs, the background registers a policy that no cluster refuses.
+    if (!declared.add(command.name()) || options.has("max_expiry_ms")) {
+      circuit.register().join();
+    }
+  }
+
+  private Json makeCalls(Json command) {
+    Circuit plain = circuit(command).build();
+    Circuit circuit =
+        command.has("timeout_ms") ? plain.withTimeout(time(command, "timeout_ms")) : plain;
+    admitted = 0;
+    rejected = 0;
+    command
+        .text("outcomes", "")
+        .chars()
+        .forEach(letter -> call(circuit, command, letter == 'f', command.is("nested")));
+    return Json.of("admitted", admitted, "rejected", rejected);
+  }
+
+  private boolean call(Circuit circuit, Json command, boolean fails, boolean nests) {
+    try {
+      circuit.run(
+          () -> {
+            admitted++;
+            TimeUnit.MILLISECONDS.sleep(command.integer("takes_ms", 0));
+            if ((nests && !call(circuit, command, fails, false)) || fails) {
+              throw new IOException(command.text("error", ""));
+            }
+          });
+      return true;
+    } catch (RejectedException rejection) {
+      rejected++;
+      return false;
+    } catch (Exception failure) {
+      return false;
+    }
+  }
+
+  private Json begin(Json command) {
+    Admission admission = circuit(command).build().admit();
+    Json answer = Json.of("admitted", admission instanceof Call);
+    if (admission instanceof Rejection rejection) {
+      answer.map().put("reason", rejection.reason());
+      answer
+          .map()
+          .put(
+              "retry_after_ms",
+              rejection.retryAfter() == null ? null : rejection.retryAfter().toMillis());
+    } else {
+      calls.put(command.text("call"), (Call) admission);
+    }
+    return answer;
+  }
+
+  private void end(Json command) {
+    Call call = calls.remove(command.text("call"));
+    Duration wait = command.has("retry_after_ms") ? time(command, "retry_after_ms") : null;
+    switch (command.text("outcome", "")) {
+      case "success" -> call.succeed();
+      case "failure" ->
+          call.fail(new Failure(command.text("reason", ""), command.text("class"), wait));
+      case "cancelled" -> call.close();
+      default -> call.ignore();
+    }
+  }
+
+  private CircuitBuilder circuit(Json command) {
+    return client.circuitBuilder(command.name().identifier()).scope(command.name().scope());
+  }
+
+  private static Duration time(Json json, String field) {
+    return Duration.ofMillis(json.integer(field, 0));
+  }
+}
