@@ -33,5 +33,6 @@ have_java() {
 
 # `maven ARGUMENT..`: Maven for all modules, which prints only problems.
 maven() {
-  mvn --batch-mode --quiet --file clients/java/pom.xml "$@"
+  # --quiet would hide the warnings of the compiler.
+  mvn --batch-mode -Dorg.slf4j.simpleLogger.defaultLogLevel=warn --file clients/java/pom.xml "$@"
 }

@@ -19,6 +19,14 @@ from .scenario import Run
 _SCENARIOS = Path(__file__).parent.parent / "scenarios"
 
 
+def _optional_features(name: str) -> set[str]:
+    """The optional features of the protocol that a scenario needs."""
+    optional = json.loads((_SCENARIOS.parent / "optional.json").read_bytes())
+    return {
+        feature for feature, patterns in optional.items() if any(fnmatch(name, each) for each in patterns)
+    }
+
+
 def _play(name: str, scenario: Json, shared: Cluster | None, options: argparse.Namespace) -> bool:
     began, run = time.monotonic(), None
     with ExitStack() as owner:
@@ -53,7 +61,8 @@ def main() -> int:
         parser.error("no scenario matches --only")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with ExitStack() as owner:
-        features = Driver(owner, options.driver, {}).ask("features")["features"]
+        answer = Driver(owner, options.driver, {}).ask("features")
+        features, lacks = answer["features"], answer.get("lacks", ())
         features += ["hosts"] if hosts.is_possible() else []
         needs_shared = any("cluster" not in scenario for scenario in scenarios.values())
         shared = Cluster(owner, settings=[f"http.allowed_hosts={hosts.NAME}"]) if needs_shared else None
@@ -61,7 +70,9 @@ def main() -> int:
         owner.callback(pool.shutdown, cancel_futures=True)
         runs = []
         for name, scenario in scenarios.items():
-            if missing := set(scenario.get("needs", ())).difference(features):
+            missing = set(scenario.get("needs", ())).difference(features)
+            missing |= _optional_features(name).intersection(lacks)
+            if missing:
                 print(f"skipped {name} (needs {', '.join(sorted(missing))})")
             else:
                 runs.append(pool.submit(_play, name, scenario, shared, options))

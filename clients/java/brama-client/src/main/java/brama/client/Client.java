@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Creates the gates of a client's circuits, and starts and stops its tasks. */
 final class Client implements BramaClient {
-  private static final long EXIT_TIMEOUT = 2 * SECOND;
+  
   private static final long STOP_TIMEOUT = 200 * MILLI;
   private static final int MAX_NAME = 255;
 
@@ -218,7 +218,9 @@ final class Client implements BramaClient {
 
   /** Only flushes, since other hooks can still make calls. Loggers can have stopped by now. */
   private void onExit() {
-    if (!flush(Math.min(context.settings.timeout, EXIT_TIMEOUT), false) && !context.closed) {
+    long timeout = context.settings.timeout;
+    boolean offline = context.feeds.stream().allMatch(feed -> Clock.read() >= feed.offlineAt);
+    if (!flush(offline ? Math.min(timeout, SECOND) : timeout, false) && !context.closed) {
       System.err.println(
           "brama: outcomes are dropped: the JVM ends before the cluster has taken them");
     }

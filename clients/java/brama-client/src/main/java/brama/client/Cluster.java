@@ -20,6 +20,10 @@ final class Cluster {
   /** From this {@code spread_ms} on, "Fleets of thousands" in docs/protocol.md applies. */
   private static final long CROWDED = 100 * MILLI;
 
+  private static final String OLD_NODE =
+      ", because the node is older than Brama 0.8.0: a circuit that exists keeps its policy. "
+          + "Upgrade the cluster to feature level 8";
+
   private final Context context;
   private final ReentrantLock lock = new ReentrantLock();
   private final AtomicReference<String> instance = new AtomicReference<>("");
@@ -128,32 +132,19 @@ final class Cluster {
   }
 
   private void onNotes(Json response, Map<Gate, Json> following) {
-    if (!response.has("policy_notes")) {
-      following
-          .keySet()
-          .forEach(
-              gate ->
-                  note(
-                      gate,
-                      "feature_level",
-                      "followDeployment has no effect on "
-                          + gate.name
-                          + ", because the node is older than Brama 0.8.0: "
-                          + "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8"));
-      return;
-    }
     for (Json note : response.objects("policy_notes")) {
       Gate gate = context.gates.get(note.name());
       if (gate != null) {
         note(gate, note.text("kind", ""), note.text("text", ""));
-        // The policy then follows as soon as the cluster is upgraded.
-        following
-            .keySet()
-            .removeIf(sent -> sent == gate && "feature_level".equals(note.text("kind")));
       }
     }
-    following.forEach(
-        (gate, sent) -> gate.change(() -> gate.registration.onFollowed(sent.object("policy"))));
+    for (var sent : following.entrySet()) {
+      Gate gate = sent.getKey();
+      gate.change(() -> gate.registration.onFollowed(sent.getValue().object("policy")));
+      if (!response.has("policy_notes")) {
+        note(gate, "feature_level", "followDeployment has no effect on " + gate.name + OLD_NODE);
+      }
+    }
   }
 
   private void note(Gate gate, String kind, String text) {

@@ -24,24 +24,29 @@ public final class Driver {
   private final List<String> events = new CopyOnWriteArrayList<>();
   private final List<Boolean> connectivity = new CopyOnWriteArrayList<>();
   private final Map<String, Long> hooks = new ConcurrentHashMap<>();
+  private final Map<String, String> variables;
   private BramaClient client;
   private long admitted;
   private long rejected;
 
-  private Driver() {}
+  Driver(Map<String, String> variables) {
+    this.variables = variables;
+  }
 
   public static void main(String[] arguments) throws IOException {
-    var driver = new Driver();
+    var driver = new Driver(System.getenv());
     var in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     var out = new PrintStream(System.out, true, UTF_8);
     for (String line = in.readLine(); line != null; line = in.readLine()) {
-      Json answer;
-      try {
-        answer = driver.run(Json.parse(line));
-      } catch (IllegalArgumentException | ClusterException | CompletionException error) {
-        answer = Json.of("error", error.getMessage());
-      }
-      out.println(Json.write(answer));
+      out.println(driver.answer(line));
+    }
+  }
+
+  String answer(String line) {
+    try {
+      return Json.write(run(Json.parse(line)));
+    } catch (IllegalArgumentException | ClusterException | CompletionException error) {
+      return Json.write(Json.of("error", error.getMessage()));
     }
   }
 
@@ -83,7 +88,8 @@ public final class Driver {
   }
 
   private void create(Json command) {
-    ClientBuilder builder = BramaClient.builder().timeout(Duration.ofSeconds(30));
+    ClientBuilder builder =
+        BramaClient.builder().variables(variables).timeout(Duration.ofSeconds(30));
     builder.onUnreachable(command.choice("on_unreachable", ClientBuilder.Unreachable.LOCAL));
     builder.onCall(
         (circuit, outcome, duration) -> hooks.merge(Json.nameOf(outcome), 1L, Long::sum));

@@ -1,0 +1,73 @@
+package brama.bench;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.TreeMap;
+import java.util.concurrent.TimeUnit;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import org.openjdk.jmh.runner.Runner;
+import org.openjdk.jmh.runner.RunnerException;
+import org.openjdk.jmh.runner.options.OptionsBuilder;
+import org.openjdk.jmh.runner.options.TimeValue;
+import org.openjdk.jmh.runner.options.VerboseMode;
+
+/** Runs {@link Calls} with a real cluster, in short turns, so that other load hits all alike. */
+public final class Comparison {
+  private static final int ROUNDS = 3;
+
+  private Comparison() {}
+
+  public static void main(String[] arguments) throws IOException, RunnerException {
+    Process cluster =
+        new ProcessBuilder(System.getenv("BRAMA_BIN"), "dev", "--free-ports", "--json")
+            .redirectError(ProcessBuilder.Redirect.DISCARD)
+            .start();
+    try (BufferedReader output = cluster.inputReader(UTF_8)) {
+      Matcher endpoint =
+          Pattern.compile("127\\.0\\.0\\.1:\\d+").matcher(String.valueOf(output.readLine()));
+      if (!endpoint.find()) {
+        throw new IOException("brama dev has not started");
+      }
+      for (int threads : List.of(1, 8)) {
+        compare(endpoint.group(), threads);
+      }
+    } finally {
+      cluster.destroy();
+    }
+  }
+
+  private static void compare(String endpoint, int threads) throws RunnerException {
+    var options =
+        new OptionsBuilder()
+            .include(Calls.class.getName())
+            .param("endpoint", endpoint)
+            .threads(threads)
+            .forks(1)
+            .warmupIterations(3)
+            .warmupTime(TimeValue.seconds(1))
+            .measurementIterations(2)
+            .measurementTime(TimeValue.seconds(1))
+            .timeUnit(TimeUnit.MICROSECONDS)
+            .shouldFailOnError(true)
+            .verbosity(VerboseMode.SILENT)
+            .build();
+    var scores = new TreeMap<String, List<String>>();
+    for (int round = 0; round < ROUNDS; round++) {
+      for (var run : new Runner(options).run()) {
+        var result = run.getPrimaryResult();
+        scores
+            .computeIfAbsent(result.getLabel(), label -> new ArrayList<>())
+            .add(String.format("%6.2f", result.getScore()));
+      }
+    }
+    scores.forEach(
+        (label, rounds) ->
+            System.out.printf(
+                "%d threads  %-13s %s  calls/us%n", threads, label, String.join(" ", rounds)));
+  }
+}

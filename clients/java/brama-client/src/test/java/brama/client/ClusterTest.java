@@ -1,0 +1,326 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.io.InputStream;
+import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Semaphore;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.locks.LockSupport;
+import java.util.regex.Pattern;
+import java.util.stream.IntStream;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
+import org.junit.jupiter.api.io.TempDir;
+
+/** What the conformance suite cannot ask of a client, with a real cluster. */
+@Timeout(180)
+@EnabledIfEnvironmentVariable(named = "BRAMA_BIN", matches = ".+")
+final class ClusterTest {
+  private static DevCluster cluster;
+
+  @BeforeAll
+  static void start() throws IOException {
+    cluster = new DevCluster();
+  }
+
+  @AfterAll
+  static void stop() {
+    cluster.close();
+  }
+
+  private static Circuit halfOpen(Circuit circuit) throws InterruptedException {
+    circuit.open(null, Duration.ofMillis(1)).join();
+    Waiting.until(() -> circuit.snapshot().state() == State.HALF_OPEN);
+    return circuit;
+  }
+
+  private static Json get(String path) throws IOException {
+    try (InputStream body = URI.create("http://" + cluster.endpoint + path).toURL().openStream()) {
+      return Json.parse(new String(body.readAllBytes(), UTF_8));
+    }
+  }
+
+  @Test
+  void theExamplesOfTheReadmeRunAndReportAtTheExit(@TempDir Path folder) throws Exception {
+    String readme = Files.readString(Path.of("../README.md"));
+    List<String> examples =
+        Pattern.compile("(?s)```java\n(.*?)```")
+            .matcher(readme)
+            .results()
+            .map(block -> block.group(1))
+            .limit(2)
+            .toList();
+    assertTrue(examples.get(0).lines().count() <= 5);
+    String source =
+        "import brama.client.*; import java.time.*; import java.util.concurrent.*; class Example {"
+            + " public static void main(String[] a) throws Exception {"
+            + String.join("", examples)
+            + "}}";
+    var command =
+        new ProcessBuilder(
+            Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+            "-XX:TieredStopAtLevel=1",
+            "-cp",
+            "target/classes",
+            Files.writeString(folder.resolve("Example.java"), source).toString());
+    command.environment().keySet().removeIf(name -> name.startsWith("BRAMA_"));
+    command
+        .environment()
+        .putAll(Map.of("BRAMA_ENDPOINTS", cluster.endpoint, "BRAMA_TIMEOUT", "60s"));
+    Process program = command.redirectErrorStream(true).start();
+    String output = new String(program.getInputStream().readAllBytes(), UTF_8);
+    assertEquals(0, program.waitFor(), output);
+    assertTrue(output.contains("charged"), output);
+    try (BramaClient client = cluster.client().build()) {
+      assertEquals(1, client.circuit("payments").status().join().successes());
+    }
+  }
+
+  @Test
+  void totalsAreExactWithManyThreadsAndChangesOfState() throws Exception {
+    var seen = new ConcurrentHashMap<Outcome, Long>();
+    ExecutorService threads = Executors.newFixedThreadPool(8);
+    try (BramaClient client =
+        cluster
+            .client()
+            .onCall((name, outcome, time) -> seen.merge(outcome, 1L, Long::sum))
+            .build()) {
+      Policy policy = Policy.empty().maxAttempts(1000).slowCallDuration(Duration.ofHours(1));
+      Circuit circuit = client.circuitBuilder("threads").policy(policy).build();
+      var done = new AtomicBoolean();
+      for (int i = 0; i < 8; i++) {
+        threads.execute(
+            () -> {
+              for (int n = 1; !done.get(); n++) {
+                if (circuit.admit() instanceof Call call) {
+                  var unused = n % 500 == 0 ? call.fail(Failure.of("no")) : call.succeed();
+                }
+                LockSupport.parkNanos(n % 100 == 0 ? 5 * MILLI : 0);
+              }
+            });
+      }
+      for (int i = 0; i < 5; i++) {
+        circuit.open(null, Duration.ofMillis(20)).join();
+        Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
+      }
+      done.set(true);
+      threads.shutdown();
+      assertTrue(threads.awaitTermination(1, TimeUnit.MINUTES));
+      Status status = circuit.status().join();
+      assertEquals(
+          Stream.of(Outcome.SUCCESS, Outcome.FAILURE, Outcome.REJECTED)
+              .map(outcome -> seen.getOrDefault(outcome, 0L))
+              .toList(),
+          List.of(status.successes(), status.failures(), status.rejected()));
+    } finally {
+      threads.shutdownNow();
+    }
+  }
+
+  @Test
+  void callsThatCannotWaitGetTheirProbe() throws Exception {
+    try (BramaClient client = cluster.client().build()) {
+      Circuit circuit = halfOpen(client.circuit("loop"));
+      assertInstanceOf(Rejection.class, circuit.admitNow());
+      Waiting.until(
+          () ->
+              circuit.admitNow() instanceof Call call
+                  && call.isProbe()
+                  && call.succeed() == Outcome.SUCCESS);
+      Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
+      assertEquals(
+          "up", halfOpen(circuit).callAsync(() -> CompletableFuture.completedFuture("up")).get());
+      Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
+    }
+  }
+
+  @Test
+  void aPastCallCountsForTheStateInWhichItBegan() throws Exception {
+    try (BramaClient client = cluster.client().build()) {
+      Policy policy =
+          Policy.empty().maxAttempts(1).slowCallDuration(Duration.ofHours(1)).minimumCalls(100);
+      Circuit circuit = client.circuitBuilder("past").policy(policy).build();
+      circuit.open(null, null).join();
+      circuit.reset().join();
+      circuit.pastCall(Duration.ofMinutes(10)).fail(Failure.of("old"));
+      circuit.acquire().forget();
+      assertEquals(State.CLOSED, circuit.status().join().state());
+      circuit.acquire().took(Duration.ofHours(2)).succeed();
+      assertEquals(1, new Json(circuit.status().join().data()).object("window").integer("slow", 0));
+      circuit.pastCall(Duration.ZERO).fail(Failure.of("new"));
+      assertTrue(client.flush());
+      assertEquals("new", circuit.snapshot().reason());
+    }
+  }
+
+  @Test
+  void aListenerThatHangsAndABusyCommonPoolStopNothing() throws Exception {
+    var release = new Semaphore(0);
+    for (int i = 0; i < ForkJoinPool.getCommonPoolParallelism(); i++) {
+      ForkJoinPool.commonPool().execute(release::acquireUninterruptibly);
+    }
+    try (BramaClient client = cluster.client().build()) {
+      Circuit circuit =
+          client.circuitBuilder("listener").policy(Policy.empty().maxAttempts(1)).build();
+      var states = new CopyOnWriteArrayList<State>();
+      circuit.register().join();
+      circuit.onChange(
+          (before, after) -> {
+            states.add(circuit.status().join().state());
+            release.acquireUninterruptibly();
+          });
+      circuit.acquire().fail(Failure.of("no"));
+      Waiting.until(() -> states.equals(List.of(State.OPEN)));
+      assertEquals(
+          Mode.FORCED_CLOSED, circuit.setMode(Mode.FORCED_CLOSED, null, null).join().mode());
+      circuit.run(() -> {});
+      var reads = Stream.generate(circuit::status).limit(20).toList();
+      reads.forEach(status -> assertEquals(1, status.join().successes()));
+    } finally {
+      release.release(1000);
+    }
+  }
+
+  @Test
+  void anInterruptedThreadClosesWithoutLossAndLeavesNoThread() throws Exception {
+    var context = new InheritableThreadLocal<String>();
+    var inherited = new CompletableFuture<String>();
+    Set<Thread> before = Thread.getAllStackTraces().keySet();
+    context.set("a request");
+    BramaClient client =
+        cluster.client().onConnectivity(online -> inherited.complete(context.get())).build();
+    assertNull(inherited.get());
+    Circuit circuit = client.circuit("closing");
+    circuit.run(() -> {});
+    Thread.currentThread().interrupt();
+    assertTrue(client.close(Duration.ofMinutes(1)));
+    assertTrue(Thread.interrupted());
+    Waiting.until(
+        () ->
+            Thread.getAllStackTraces().keySet().stream()
+                .noneMatch(
+                    thread -> thread.getName().startsWith("brama-") && !before.contains(thread)));
+    circuit.run(() -> {});
+    assertEquals(1, client.health().dropped());
+    try (BramaClient other = cluster.client().build()) {
+      assertEquals(1, other.circuit("closing").status().join().successes());
+    }
+  }
+
+  @Test
+  void noEventLoopWaitsForANodeThatHangs() throws Exception {
+    try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
+      BramaClient client =
+          cluster
+              .client()
+              .endpoints("127.0.0.1:" + silent.getLocalPort())
+              .acquireTimeout(Duration.ofHours(1))
+              .unreachableAfter(Duration.ofHours(1))
+              .build();
+      Circuit circuit = client.circuit("silent");
+      CompletableFuture<Admission> waiting = circuit.admitAsync();
+      assertInstanceOf(Call.class, circuit.admitNow());
+      assertFalse(circuit.snapshot().shared() || waiting.isDone() || circuit.reset().isDone());
+      client.close(Duration.ZERO);
+      assertInstanceOf(Call.class, waiting.get());
+    }
+  }
+
+  @Test
+  void aSubscriptionTakesAThousandCircuits() throws Exception {
+    try (BramaClient client = cluster.client().build()) {
+      var names =
+          IntStream.range(0, 1000)
+              .mapToObj(i -> new CircuitName("many", "c" + i))
+              .toArray(CircuitName[]::new);
+      var opened = new CompletableFuture<CircuitName>();
+      client.subscribe(
+          new EventFilter(Set.of(names), Set.of(), Set.of("circuit_opened"), null),
+          event -> opened.complete(event.circuit()));
+      client.circuit("other").open(null, null).join();
+      client.circuitBuilder("c7").scope("many").build().open(null, null).join();
+      assertEquals(names[7], opened.get());
+      assertThrows(
+          ClusterException.class,
+          () ->
+              client.subscribe(
+                  new EventFilter(Set.of(), Set.of(), Set.of("nonsense"), null), event -> {}));
+    }
+  }
+
+  @Test
+  void aPolicyHasAllOptionsOfTheSchema() throws Exception {
+    Map<Class<?>, Object> values =
+        Map.of(
+            long.class,
+            2L,
+            int.class,
+            2,
+            double.class,
+            1.0,
+            boolean.class,
+            true,
+            Duration.class,
+            Duration.ofSeconds(2),
+            State.class,
+            State.CLOSED,
+            String.class,
+            "503");
+    Policy policy = Policy.empty();
+    for (Method method : Policy.class.getMethods()) {
+      if (method.getReturnType() == Policy.class
+          && !Modifier.isStatic(method.getModifiers())
+          && method.getParameterCount() > 0) {
+        policy =
+            (Policy)
+                method.invoke(
+                    policy, Stream.of(method.getParameterTypes()).map(values::get).toArray());
+      }
+    }
+    Json schema = get("/openapi.json").object("components").object("schemas").object("Policy");
+    assertEquals(
+        new TreeSet<>(schema.object("properties").map().keySet()), policy.json().map().keySet());
+    assertEquals(get("/openapi.json").object("info").text("version"), Cluster.VERSION);
+    try (BramaClient client = cluster.client().build()) {
+      assertTrue(
+          client
+              .circuitBuilder("options")
+              .policy(policy.adaptive(false))
+              .build()
+              .register()
+              .join()
+              .shared());
+    }
+  }
+}

@@ -1,0 +1,95 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+/** Options, variables and bad input. */
+final class SettingsTest {
+  private static ClientBuilder with(String... variables) {
+    var map = new HashMap<>(Map.of("BRAMA_ENDPOINTS", "127.0.0.1:1"));
+    Stream.of(variables)
+        .map(text -> text.split("=", 2))
+        .forEach(parts -> map.put("BRAMA_" + parts[0], parts[1]));
+    return BramaClient.builder().variables(map);
+  }
+
+  @Test
+  void invalidSettingsAreRefusedWithAdvice(@TempDir Path folder) throws IOException {
+    Path text = Files.writeString(folder.resolve("text"), "no PEM\nat all");
+    Map<List<String>, String> advice =
+        Map.of(
+            List.of("ENDPOINTS="), "BRAMA_STANDALONE",
+            List.of("ENDPOINTS=node"), "host:port",
+            List.of("ENDPOINTS=node:70000"), "host:port",
+            List.of("ENDPOINTS=node.invalid:1", "TOKEN=t"), "encrypted",
+            List.of("TIMEOUT=5"), "500ms",
+            List.of("STREAM=maybe"), "true or false",
+            List.of("TOKEN_FILE=" + text), "one line",
+            List.of("TOKEN_FILE=" + folder.resolve("none")), "none",
+            List.of("CA=" + text), text.toString(),
+            List.of("ENDPOINTS=https://localhost", "CERT=" + text), "pkcs8");
+    advice.forEach(
+        (variables, part) -> {
+          var error =
+              assertThrows(
+                  IllegalArgumentException.class,
+                  () -> new Settings(with(variables.toArray(String[]::new))));
+          assertTrue(error.getMessage().contains(part), error.getMessage());
+        });
+  }
+
+  @Test
+  void optionsWinOverVariables() {
+    var settings =
+        new Settings(
+            with("TOKEN_FILE=/none", "TIMEOUT=1m 500ms", "SERVICE=a")
+                .token("t")
+                .service("b")
+                .endpoints("[::1]:2, http://localhost"));
+    assertEquals("t", settings.credentials.token());
+    assertEquals("b", settings.service);
+    assertEquals(60_500 * MILLI, settings.timeout);
+    assertEquals("[[::1]:2, localhost:80]", settings.endpoints.toString());
+  }
+
+  @Test
+  void invalidNamesAndPoliciesAreRefused() {
+    try (BramaClient client = with().standalone(true).build()) {
+      for (String name : List.of("", "a\nb", "\ud800", "ż".repeat(128))) {
+        assertThrows(IllegalArgumentException.class, () -> client.circuit(name));
+      }
+    }
+    assertThrows(IllegalArgumentException.class, () -> Policy.empty().failureRateThreshold(50));
+    assertThrows(IllegalArgumentException.class, () -> Policy.empty().rampMin(Double.NaN));
+  }
+
+  @Test
+  void jsonKeepsTextsAndRefusesDamage() {
+    String text = "\"\\\n\u0000 żółw 🐢";
+    assertEquals(text, Json.parse(Json.write(Json.of("a", text))).text("a"));
+    for (String damaged :
+        List.of(
+            "",
+            "[]",
+            "{",
+            "{\"a\":}",
+            "{\"a\":1 \"b\":2}",
+            "{\"a\":\"\\u12\"}",
+            "{} x",
+            "{\"a\":" + "[".repeat(100_000))) {
+      assertThrows(IllegalArgumentException.class, () -> Json.parse(damaged), damaged);
+    }
+  }
+}

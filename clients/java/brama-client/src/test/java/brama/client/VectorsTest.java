@@ -1,0 +1,95 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.FutureTask;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+
+/** The vectors of tests/conformance, which need no cluster. */
+final class VectorsTest {
+  private static List<Json> read(String file) throws IOException {
+    return Json.parse(
+            "{\"all\":" + Files.readString(Path.of("../../../tests/conformance", file)) + "}")
+        .objects("all");
+  }
+
+  @Test
+  void eachTextGivesItsReason() throws IOException {
+    for (Json vector : read("reasons.json")) {
+      assertEquals(vector.text("reason"), Reasons.clean(vector.text("text", "")));
+    }
+  }
+
+  @Test
+  void longTextsNeedNoDeepStack() throws Exception {
+    var clean =
+        new FutureTask<>(
+            () ->
+                Stream.of("password=\"", "query=[", "http://")
+                    .map(start -> Reasons.clean(start + "a".repeat(2000)))
+                    .toList());
+    new Thread(null, clean, "small", 128 << 10).start();
+    assertEquals(List.of("password=***", "query=***", "http://" + "a".repeat(1017)), clean.get());
+  }
+
+  @TestFactory
+  Stream<DynamicTest> callsGiveTheirItems() throws IOException {
+    return read("reports.json").stream()
+        .map(vector -> DynamicTest.dynamicTest(vector.text("name"), () -> play(vector)));
+  }
+
+  private static void play(Json vector) {
+    // The client is not started, so nothing connects or reports.
+    var context =
+        new Context(
+            new Settings(BramaClient.builder().variables(Map.of()).endpoints("127.0.0.1:1")));
+    var options = new CircuitBuilder("a", builder -> null);
+    var judge = new Judge(context, options);
+    var gate = new Gate(context, options.name);
+    context.clusterId = "c";
+    context.maxShare = vector.number("max_share", 1);
+    gate.onView(vector.object("view").put("admit", "all").put("offline", Json.of()), true, 0);
+    long now = 0;
+    for (Json step : vector.objects("steps")) {
+      for (long i = 0; i < step.integer("times", 1); i++) {
+        now += MILLI;
+        if (step.has("report")) {
+          var items =
+              gate.recorder.take("regular".equals(step.text("report")), now).stream()
+                  .map(Outcomes.Taken::item)
+                  .toList();
+          assertEquals(
+              step.list("items"), Json.parse(Json.write(Json.of("items", items))).list("items"));
+          continue;
+        }
+        var ticket = new Ticket(gate, judge, gate.origin(), now, 0);
+        ticket.permit = step.text("permit_id", "");
+        if ("slow".equals(step.text("call"))) {
+          gate.recorder.onSlow(ticket, now);
+        } else {
+          Outcome outcome = step.choice("call", Outcome.SUCCESS);
+          Duration wait =
+              step.has("retry_after_ms")
+                  ? Duration.ofMillis(step.integer("retry_after_ms", 0))
+                  : null;
+          Failure failure =
+              outcome == Outcome.FAILURE
+                  ? new Failure(step.text("reason", "boom"), step.text("class", ""), wait)
+                  : null;
+          gate.recorder.end(
+              ticket, step.is("was_slow"), outcome, failure, step.number("draw", 0), now);
+        }
+      }
+    }
+  }
+}
