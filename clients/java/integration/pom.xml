@@ -19,13 +19,49 @@
 
   <properties>
     <maven.install.skip>true</maven.install.skip>
+    <!-- Boot 3.5, with the Resilience4j of its Spring Cloud. `boot4` overrides these. -->
+    <tested.boot>${spring-boot.version}</tested.boot>
+    <tested.cloud>2025.0.0</tested.cloud>
+    <tested.resilience4j>2.2.0</tested.resilience4j>
+    <tested.module>resilience4j-spring-boot3</tested.module>
   </properties>
+
+  <dependencyManagement>
+    <dependencies>
+      <dependency>
+        <groupId>io.github.resilience4j</groupId>
+        <artifactId>resilience4j-bom</artifactId>
+        <version>${tested.resilience4j}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+      <dependency>
+        <groupId>org.springframework.boot</groupId>
+        <artifactId>spring-boot-dependencies</artifactId>
+        <version>${tested.boot}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+      <dependency>
+        <groupId>org.springframework.cloud</groupId>
+        <artifactId>spring-cloud-dependencies</artifactId>
+        <version>${tested.cloud}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+    </dependencies>
+  </dependencyManagement>
 
   <dependencies>
     <dependency>
       <groupId>brama</groupId>
       <artifactId>brama-spring-boot-starter</artifactId>
       <version>${project.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>io.github.resilience4j</groupId>
+      <artifactId>${tested.module}</artifactId>
+      <version>${tested.resilience4j}</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -5,8 +5,7 @@ server.address: 127.0.0.1
 server.port: ${PORT}
 
 brama:
-  # The services in other languages share this circuit, so it has no scope and no owner.
+  # The services in other languages share this circuit, so it has no scope.
   scope: ""
-  follow-deployment: false
   breakers.payments: no-policy
   unreachable-after: 30s

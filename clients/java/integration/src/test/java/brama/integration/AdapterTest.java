@@ -7,6 +7,7 @@ import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.FORCED_
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.HALF_OPEN;
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.METRICS_ONLY;
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.OPEN;
+import static java.util.concurrent.TimeUnit.MINUTES;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -135,7 +136,7 @@ class AdapterTest {
     link.set(Condition.HANGS);
     onEventLoop(() -> AsyncAdmission.of(breaker, call).subscribe()).dispose();
     link.set(Condition.UP);
-    assertTrue(client.flush());
+    await(true, () -> Cluster.status(SCOPE, name).data().toString().contains("ignored=1"));
     await(true, other::tryAcquirePermission);
     assertEquals(0, breaker.getMetrics().getNumberOfBufferedCalls());
   }
@@ -217,13 +218,13 @@ class AdapterTest {
     client.close();
     client = Cluster.client(link.endpoint()).unreachableAfter(Duration.ofSeconds(1)).build();
     start(config -> config.slowCallDurationThreshold(Duration.ofMinutes(1)));
-    breaker.onSuccess(Long.MAX_VALUE / 2, NANOSECONDS);
-    breaker.onSuccess(Long.MAX_VALUE / 2, NANOSECONDS);
+    breaker.onSuccess(2, MINUTES);
+    breaker.onSuccess(2, MINUTES);
     link.set(Condition.DOWN);
-    await(false, () -> client.health().connected());
-    breaker.onSuccess(Long.MAX_VALUE / 2, NANOSECONDS);
+    await(false, () -> client.circuitBuilder(name).scope(SCOPE).build().snapshot().shared());
+    breaker.onSuccess(2, MINUTES);
     assertTrue(breaker.tryAcquirePermission());
-    breaker.onSuccess(Long.MAX_VALUE / 2, NANOSECONDS);
+    breaker.onSuccess(2, MINUTES);
     assertEquals(OPEN, breaker.getState());
     assertFalse(breaker.tryAcquirePermission());
   }

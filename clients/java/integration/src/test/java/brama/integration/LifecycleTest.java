@@ -21,7 +21,7 @@ import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
-import org.springframework.cloud.context.refresh.ContextRefresher;
+import org.springframework.cloud.context.scope.refresh.RefreshScope;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.event.ContextClosedEvent;
@@ -101,25 +101,29 @@ class LifecycleTest {
 
   @Test
   void aDeploymentReplacesThePolicyAndItsClientClosesLast() throws Exception {
+    String yesterday =
+        """
+        {"client": {"instance": "1", "service": "deployed"},
+         "circuits": [{"name": {"scope": "deployed", "identifier": "bank"}, "register":
+           {"policy": {"expiry": {"ms": 7000}}, "follow": true, "process_age_ms": 86400000}}]}
+        """;
+    Http.post(Cluster.PORT, "/v1/client/sync", yesterday);
+    awaitPart("\"ms\":7000", () -> Cluster.policy("deployed", "bank"));
     String name = "spring.application.name=deployed";
-    try (var old = Instance.withoutWeb(LastWords.class, name, ENDPOINTS, WAIT + "=7s")) {
-      LastWords.BREAKER.set(old.breaker("bank"));
-      awaitPart("\"ms\":7000", () -> Cluster.policy("deployed", "bank"));
-    }
-    assertEquals(1, Cluster.status("deployed", "bank").successes());
-
-    try (var next = Instance.withoutWeb(Plain.class, name, ENDPOINTS, WAIT + "=9s")) {
+    try (var shop = Instance.withoutWeb(LastWords.class, name, ENDPOINTS, WAIT + "=9s")) {
       awaitPart("\"ms\":9000", () -> Cluster.policy("deployed", "bank"));
       // Only Resilience4j's module for Boot 4 makes its registry again after a refresh.
-      if (next.context().containsBean("scopedTarget.circuitBreakerRegistry")) {
+      if (shop.context().containsBean("scopedTarget.circuitBreakerRegistry")) {
         var changed = new MapPropertySource("changed", Map.of(WAIT, "11s"));
-        next.context().getEnvironment().getPropertySources().addFirst(changed);
-        next.context().publishEvent(new EnvironmentChangeEvent(changed.getSource().keySet()));
-        next.context().getBean(ContextRefresher.class).refresh();
-        next.breaker("bank");
+        shop.context().getEnvironment().getPropertySources().addFirst(changed);
+        shop.context().publishEvent(new EnvironmentChangeEvent(changed.getSource().keySet()));
+        shop.context().getBean(RefreshScope.class).refreshAll();
+        shop.breaker("bank");
         awaitPart("\"ms\":11000", () -> Cluster.policy("deployed", "bank"));
       }
+      LastWords.BREAKER.set(shop.breaker("bank"));
     }
+    assertEquals(1, Cluster.status("deployed", "bank").successes());
   }
 
   @Test
