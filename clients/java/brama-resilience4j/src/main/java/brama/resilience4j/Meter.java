@@ -16,6 +16,8 @@ import java.util.function.Consumer;
  */
 final class Meter implements CircuitBreaker.Metrics {
   private static final int MOST_REPLAYED = 10_000;
+
+  @SuppressWarnings("StaticAssignmentOfThrowable") // It is never thrown or shown.
   private static final Exception FAILURE = new Exception("a failed call");
 
   private final CircuitBreaker window;
