@@ -285,9 +285,8 @@ final class Guard implements Circuit {
 
   @Override
   public Subscription onChange(BiConsumer<Snapshot, Snapshot> listener) {
-    BiConsumer<Snapshot, Snapshot> own = listener::accept;
-    gate.listeners.add(own);
-    return () -> gate.listeners.remove(own);
+    gate.listeners.add(requireNonNull(listener));
+    return () -> gate.listeners.remove(listener);
   }
 
   @Override

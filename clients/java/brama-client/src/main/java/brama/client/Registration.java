@@ -85,7 +85,7 @@ final class Registration {
     if (registers && !unregistered && Clock.read() >= retryAt) {
       Json register =
           Json.of("policy", policy == null ? null : policy.json(), "metadata", metadata);
-      wanted.put("register", register.put("follow", follows && !hasFollowed ? true : null));
+      wanted.put("register", register.put("follow", (follows && !hasFollowed) ? true : null));
     }
     return wanted;
   }

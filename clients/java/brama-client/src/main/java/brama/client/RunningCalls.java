@@ -59,8 +59,10 @@ final class RunningCalls {
         action.accept(ticket);
       }
     }
-    for (Ticket ticket : others) {
-      if (ticket.isSlow(now) && others.remove(ticket)) {
+    for (var calls = others.iterator(); calls.hasNext(); ) {
+      Ticket ticket = calls.next();
+      if (ticket.isSlow(now)) {
+        calls.remove();
         action.accept(ticket);
       }
     }
