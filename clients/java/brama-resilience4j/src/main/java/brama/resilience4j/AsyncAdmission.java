@@ -25,7 +25,8 @@ public final class AsyncAdmission {
   /** Wraps {@code guarded}, which has the operator of {@code breaker}. That can be a local one. */
   public static <T> Mono<T> of(CircuitBreaker breaker, Mono<T> guarded) {
     return breaker instanceof SharedBreaker shared
-        ? Mono.defer(() -> EventLoops.isCurrent() ? Mono.fromDirect(admit(shared, guarded)) : guarded)
+        ? Mono.defer(
+            () -> EventLoops.isCurrent() ? Mono.fromDirect(admit(shared, guarded)) : guarded)
         : guarded;
   }
 

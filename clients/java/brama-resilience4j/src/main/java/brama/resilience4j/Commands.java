@@ -109,7 +109,12 @@ final class Commands {
                 Throwable cause = error instanceof CompletionException ? error.getCause() : error;
                 LOG.log(
                     Level.WARNING,
-                    "CircuitBreaker '" + name + "' is " + target + " only in this process: " + cause);
+                    "CircuitBreaker '"
+                        + name
+                        + "' is "
+                        + target
+                        + " only in this process: "
+                        + cause);
               }
               return target;
             });

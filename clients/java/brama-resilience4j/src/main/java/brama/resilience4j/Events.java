@@ -81,7 +81,8 @@ final class Events extends EventProcessor<CircuitBreakerEvent> implements EventP
   }
 
   @Override
-  public EventPublisher onStateTransition(EventConsumer<CircuitBreakerOnStateTransitionEvent> consumer) {
+  public EventPublisher onStateTransition(
+      EventConsumer<CircuitBreakerOnStateTransitionEvent> consumer) {
     return on(CircuitBreakerOnStateTransitionEvent.class, consumer);
   }
 
@@ -96,17 +97,20 @@ final class Events extends EventProcessor<CircuitBreakerEvent> implements EventP
   }
 
   @Override
-  public EventPublisher onCallNotPermitted(EventConsumer<CircuitBreakerOnCallNotPermittedEvent> consumer) {
+  public EventPublisher onCallNotPermitted(
+      EventConsumer<CircuitBreakerOnCallNotPermittedEvent> consumer) {
     return on(CircuitBreakerOnCallNotPermittedEvent.class, consumer);
   }
 
   @Override
-  public EventPublisher onFailureRateExceeded(EventConsumer<CircuitBreakerOnFailureRateExceededEvent> consumer) {
+  public EventPublisher onFailureRateExceeded(
+      EventConsumer<CircuitBreakerOnFailureRateExceededEvent> consumer) {
     return on(CircuitBreakerOnFailureRateExceededEvent.class, consumer);
   }
 
   @Override
-  public EventPublisher onSlowCallRateExceeded(EventConsumer<CircuitBreakerOnSlowCallRateExceededEvent> consumer) {
+  public EventPublisher onSlowCallRateExceeded(
+      EventConsumer<CircuitBreakerOnSlowCallRateExceededEvent> consumer) {
     return on(CircuitBreakerOnSlowCallRateExceededEvent.class, consumer);
   }
 

@@ -12,9 +12,9 @@ import java.util.stream.LongStream;
 /**
  * How long a circuit stays open, in the terms of a policy.
  *
- * <p>A configuration has the wait only as a function of the attempt, so this class samples that.
- * It recognizes the functions that Resilience4j offers: fixed, random, exponential, and both. It
- * takes the roundest numbers that fit the samples, so that all processes declare the same policy.
+ * <p>A configuration has the wait only as a function of the attempt, so this class samples that. It
+ * recognizes the functions that Resilience4j offers: fixed, random, exponential, and both. It takes
+ * the roundest numbers that fit the samples, so that all processes declare the same policy.
  *
  * @param first the first period, without jitter
  * @param factor how much longer each further period is

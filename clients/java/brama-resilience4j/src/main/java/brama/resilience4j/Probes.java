@@ -5,6 +5,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
 import java.util.Deque;
+import java.util.List;
 import java.util.concurrent.ConcurrentLinkedDeque;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
@@ -71,7 +72,7 @@ final class Probes {
   }
 
   private void expire() {
-    for (Probe probe : running) {
+    for (Probe probe : List.copyOf(running)) {
       if (System.nanoTime() - probe.admitted() > LIFETIME && running.remove(probe)) {
         giveUp(probe);
       }

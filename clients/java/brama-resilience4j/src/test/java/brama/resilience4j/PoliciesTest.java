@@ -67,7 +67,11 @@ class PoliciesTest {
     assertPeriods(IntervalFunction.of(1234), ofMillis(1234), 1, ofMillis(1234), 0);
     assertPeriods(IntervalFunction.ofExponentialBackoff(5000), ofSeconds(5), 1.5, longest, 0);
     assertPeriods(
-        IntervalFunction.ofExponentialBackoff(333, 1.1, 60_000), ofMillis(333), 1.1, ofSeconds(60), 0);
+        IntervalFunction.ofExponentialBackoff(333, 1.1, 60_000),
+        ofMillis(333),
+        1.1,
+        ofSeconds(60),
+        0);
     assertPeriods(
         IntervalFunction.ofExponentialBackoff(1000, 10, 4000), ofSeconds(1), 4, ofSeconds(4), 0);
     assertPeriods(IntervalFunction.ofRandomized(10_000, 0.2), ofSeconds(8), 1, ofSeconds(12), 0.5);
@@ -92,7 +96,7 @@ class PoliciesTest {
     assertWarning("clock", custom().clock(Clock.fixed(Instant.EPOCH, ZoneOffset.UTC)));
     assertWarning("randomizedWaitFactor", waits(IntervalFunction.ofRandomized(3000)));
     assertWarning("neither fixed nor", waits(attempt -> 1000L * attempt));
-    assertWarning("neither fixed nor", waits(attempt -> 1000L << attempt));
+    assertWarning("neither fixed nor", waits(attempt -> 1000L + attempt % 2 * 8000));
     assertWarning("throws", waits(attempt -> List.of(1000L, 5000L).get(attempt - 1)));
   }
 

@@ -92,7 +92,10 @@ public class BramaClientAutoConfiguration {
     public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
       Binder binder = Binder.get(context.getEnvironment());
       return !binder.bind("brama.standalone", Boolean.class).orElse(false)
-          && binder.bind("brama.endpoints", Bindable.listOf(String.class)).orElse(List.of()).stream()
+          && binder
+              .bind("brama.endpoints", Bindable.listOf(String.class))
+              .orElse(List.of())
+              .stream()
               .anyMatch(StringUtils::hasText);
     }
   }

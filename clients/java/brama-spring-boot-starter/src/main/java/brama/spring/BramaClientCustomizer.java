@@ -1,7 +1,7 @@
 package brama.spring;
 
-import brama.client.ClientBuilder;
 import brama.client.BramaClient;
+import brama.client.ClientBuilder;
 
 /** A bean that sets what no property of the {@link BramaClient} can, such as an SSLContext. */
 @FunctionalInterface

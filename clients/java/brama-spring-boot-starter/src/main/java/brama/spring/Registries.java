@@ -50,7 +50,9 @@ final class Registries {
     this.consumer = consumer;
   }
 
-  /** Copies a registry of Resilience4j, so each of its versions reads the properties its own way. */
+  /**
+   * Copies a registry of Resilience4j, so each of its versions reads the properties its own way.
+   */
   BramaCircuitBreakerRegistry create() {
     var resilience4j = new CircuitBreakerConfiguration(breakers);
     CircuitBreakerRegistry model =

@@ -80,7 +80,8 @@ class AdapterTest {
     assertEquals("paid 30", receipt);
     assertTrue(client.flush());
     assertEquals(1, Cluster.status("checkout", "bank").successes());
-    String source = Files.readString(Path.of("../src/test/java/brama/integration/AdapterTest.java"));
+    String source =
+        Files.readString(Path.of("../src/test/java/brama/integration/AdapterTest.java"));
     String readme = Files.readString(Path.of("../../brama-resilience4j/README.md"));
     String example = readme.split("```java\n")[1].split("```")[0];
     example.lines().skip(1).forEach(line -> assertTrue(source.contains(line), line));

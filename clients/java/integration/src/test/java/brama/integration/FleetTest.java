@@ -52,7 +52,8 @@ class FleetTest {
     stock.start();
     String url = "http://127.0.0.1:" + stock.getAddress().getPort();
     link = new Link(Condition.UP);
-    mvc = Instance.mvc(Stream.concat(readme(), Stream.of("stock.url=" + url)).toArray(String[]::new));
+    mvc =
+        Instance.mvc(Stream.concat(readme(), Stream.of("stock.url=" + url)).toArray(String[]::new));
     String gateway = "spring.cloud.gateway.server.webflux.";
     webFlux =
         Instance.webFlux(
@@ -121,7 +122,8 @@ class FleetTest {
       awaitPart("CLOSED_TO_OPEN", () -> instance.get("/actuator/circuitbreakerevents/bank"));
       awaitPart("name=\"bank\",state=\"open\"} 1", () -> instance.get("/actuator/prometheus"));
     }
-    String failed = "circuitbreaker_calls_seconds_count{group=\"none\",kind=\"failed\",name=\"bank\"} ";
+    String failed =
+        "circuitbreaker_calls_seconds_count{group=\"none\",kind=\"failed\",name=\"bank\"} ";
     awaitPart(failed + 4, () -> mvc.get("/actuator/prometheus"));
     awaitPart(failed + 0, () -> webFlux.get("/actuator/prometheus"));
 

@@ -15,7 +15,8 @@ import org.springframework.util.ClassUtils;
 /** A running {@link Shop}. Its properties are those of application.yml and of its start. */
 record Instance(ConfigurableApplicationContext context) implements AutoCloseable {
   static Instance mvc(String... properties) {
-    return run(new SpringApplicationBuilder(Shop.class).web(WebApplicationType.SERVLET), properties);
+    return run(
+        new SpringApplicationBuilder(Shop.class).web(WebApplicationType.SERVLET), properties);
   }
 
   /** Starts on Netty with Gateway. Boot would choose Tomcat, which is on the class path too. */
@@ -36,7 +37,8 @@ record Instance(ConfigurableApplicationContext context) implements AutoCloseable
   }
 
   static Instance withoutWeb(Class<?> configuration, String... properties) {
-    return run(new SpringApplicationBuilder(configuration).web(WebApplicationType.NONE), properties);
+    return run(
+        new SpringApplicationBuilder(configuration).web(WebApplicationType.NONE), properties);
   }
 
   private static Instance run(SpringApplicationBuilder application, String... properties) {

@@ -31,7 +31,8 @@ import org.springframework.core.env.MapPropertySource;
 /** The start and the end of an application. */
 class LifecycleTest {
   private static final String ENDPOINTS = "brama.endpoints=" + Cluster.ENDPOINT;
-  private static final String WAIT = "resilience4j.circuitbreaker.instances.bank.waitDurationInOpenState";
+  private static final String WAIT =
+      "resilience4j.circuitbreaker.instances.bank.waitDurationInOpenState";
 
   @Configuration(proxyBeanMethods = false)
   @EnableAutoConfiguration
