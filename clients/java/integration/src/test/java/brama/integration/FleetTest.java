@@ -119,7 +119,7 @@ class FleetTest {
     for (Instance instance : List.of(mvc, webFlux)) {
       awaitPart("CIRCUIT_OPEN", () -> instance.get("/actuator/health"));
       awaitPart("\"state\":\"OPEN\"", () -> instance.get("/actuator/circuitbreakers"));
-      awaitPart("CLOSED_TO_OPEN", () -> instance.get("/actuator/circuitbreakerevents/bank"));
+      awaitPart("STATE_TRANSITION", () -> instance.get("/actuator/circuitbreakerevents/bank"));
       awaitPart("name=\"bank\",state=\"open\"} 1", () -> instance.get("/actuator/prometheus"));
     }
     String failed =

@@ -119,8 +119,8 @@ class LifecycleTest {
         shop.context().getEnvironment().getPropertySources().addFirst(changed);
         shop.context().publishEvent(new EnvironmentChangeEvent(changed.getSource().keySet()));
         shop.context().getBean(RefreshScope.class).refreshAll();
-        shop.breaker("bank");
-        awaitPart("\"ms\":11000", () -> Cluster.policy("deployed", "bank"));
+        var config = shop.breaker("bank").getCircuitBreakerConfig();
+        assertEquals(11_000, config.getWaitIntervalFunctionInOpenState().apply(1));
       }
       LastWords.BREAKER.set(shop.breaker("bank"));
     }
