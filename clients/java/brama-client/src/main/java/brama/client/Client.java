@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Creates the gates of a client's circuits, and starts and stops its tasks. */
 final class Client implements BramaClient {
-  
+
   private static final long STOP_TIMEOUT = 200 * MILLI;
   private static final int MAX_NAME = 255;
 
