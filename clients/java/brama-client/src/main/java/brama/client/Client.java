@@ -188,8 +188,7 @@ final class Client implements BramaClient {
         long count = context.standalone ? 0 : context.reporter.giveUp();
         if (count > 0) {
           context.dropped.addAndGet(count);
-          Log.now(
-              Level.WARNING,
+          context.log.warnAtClose(
               count + " outcomes are dropped: the cluster has not taken them before the close");
         }
         complete = before == context.dropped.get();

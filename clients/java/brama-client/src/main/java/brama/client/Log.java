@@ -20,12 +20,24 @@ final class Log {
     this.threads = threads;
   }
 
-  static void now(Level level, String text) {
+  private static void now(Level level, String text) {
     System.getLogger("brama").log(level, text);
   }
 
   void write(Level level, String text) {
     threads.tell(() -> now(level, text));
+  }
+
+  /** Waits up to a second for the logger, since the process can end next. */
+  void warnAtClose(String text) {
+    var written = new Signal();
+    threads.start(
+        "log",
+        () -> {
+          now(Level.WARNING, text);
+          written.raise();
+        });
+    written.await(Clock.read() + SECOND);
   }
 
   /** Writes at most one warning about a subject in ten seconds. */
