@@ -54,7 +54,8 @@ class Driver:
         for letter in command["outcomes"]:
             if call := self.client.begin(self.client.circuit(command["name"])):
                 admitted += 1
-                self.client.end(call, *(("failures", command["error"]) if letter == "f" else ("successes",)))
+                kind, reason = ("failures", command["error"]) if letter == "f" else ("successes", "")
+                self.client.end(call, kind, reason)
         return {"admitted": admitted, "rejected": len(command["outcomes"]) - admitted}
 
     def do_begin(self, command: Json) -> Json:

@@ -112,12 +112,13 @@ class Client:
 
     def request(self, path: str, body: Json | None, timeout: float = 2) -> tuple[int, Json]:
         """Makes one attempt. The status is 0 without a connection, and 504 without an answer."""
-        endpoint, status, answer = self._endpoints[0], 0, {}
+        endpoint, status = self._endpoints[0], 0
+        answer: Json = {}
         connection = HTTPConnection(endpoint, timeout=timeout)
         try:
             connection.connect()
             status = 504
-            text = body and json.dumps(body)
+            text = json.dumps(body) if body else None
             connection.request("POST" if body else "GET", path, text, {"Content-Type": "application/json"})
             response = connection.getresponse()
             text, status = response.read().decode(), response.status
