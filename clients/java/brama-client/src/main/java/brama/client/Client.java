@@ -5,7 +5,6 @@ import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
