@@ -5,7 +5,6 @@ import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
@@ -16,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Creates the gates of a client's circuits, and starts and stops its tasks. */
 final class Client implements BramaClient {
-  
+
   private static final long STOP_TIMEOUT = 200 * MILLI;
   private static final int MAX_NAME = 255;
 
@@ -188,8 +187,7 @@ final class Client implements BramaClient {
         long count = context.standalone ? 0 : context.reporter.giveUp();
         if (count > 0) {
           context.dropped.addAndGet(count);
-          Log.now(
-              Level.WARNING,
+          context.log.warnAtClose(
               count + " outcomes are dropped: the cluster has not taken them before the close");
         }
         complete = before == context.dropped.get();
