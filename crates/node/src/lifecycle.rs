@@ -41,7 +41,7 @@ use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName};
-use crate::backup::Schedule;
+use crate::backup::{self, Schedule};
 use crate::config::{Config, DefaultsConfig, OriginConfig};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
@@ -126,6 +126,7 @@ pub struct Node {
     /// Closes all client connections, even with calls in flight.
     cut_connections: CancellationToken,
     history: NodeHistory,
+    webhooks: Arc<webhooks::Sender>,
     /// Health checks, and the tasks of [`Node::spawn_monitor`].
     monitors: TaskTracker,
     server: TaskTracker,
@@ -197,7 +198,10 @@ impl Node {
         let listener = accept::listen(client_listen).map_err(listen_error)?;
         let client_address = listener.local_addr().map_err(listen_error)?;
         let stats = Arc::new(RequestStats::new(&DESCRIPTORS)?);
-        let options = replica_options(&config, Arc::new(SystemClock::new()), &security);
+        let options = Options {
+            found_backups: backup::found_without_data(&config).await,
+            ..replica_options(&config, Arc::new(SystemClock::new()), &security)
+        };
         let replica = AbortOnDropHandle::new(consensus.spawn(Replica::start(options))).await;
         let replica = replica.map_err(|panic| brama_raft::StartError::Consensus(panic.to_string()))??;
 
@@ -208,6 +212,7 @@ impl Node {
         let node = Self {
             replica: replica.clone(),
             history: history.clone(),
+            webhooks: webhooks::Sender::new(replica.clone(), &config),
             client_address,
             security: security.clone(),
             ready,
@@ -262,6 +267,7 @@ impl Node {
             notifier.clone(),
             fleet,
             history.clone(),
+            node.webhooks.clone(),
             &config,
             subscribers,
             stats,
@@ -269,6 +275,7 @@ impl Node {
             node.end_streams.clone(),
             security.clone(),
             access.clone(),
+            backups.clone(),
         );
         let backups = backups.run(replica.clone(), api.backups());
         let sample = api.monitor().run();
@@ -302,11 +309,7 @@ impl Node {
         let monitor = monitor_health(checks, health, set_ready, set_quorum, node.stop_monitors.clone());
         node.monitors
             .spawn(replica.supervise("health", node.stop_monitors.clone(), monitor));
-        let deliver = webhooks::run(
-            replica.clone(),
-            config.cluster.name.as_str().into(),
-            node.stop_timers.clone(),
-        );
+        let deliver = node.webhooks.clone().run(node.stop_timers.clone());
         node.tasks
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
@@ -371,8 +374,9 @@ impl Node {
 
     /// Reads the certificates in `[security]` again, and uses them for new connections. If they
     /// cannot be used, the node logs the problem and goes on with those that it has. It also reads
-    /// them by itself every 10 seconds.
+    /// them by itself every 10 seconds. The same holds for the CAs that webhooks trust.
     pub async fn reload_certificates(&self) {
+        self.webhooks.reload_certificates();
         self.security.reload().await;
     }
 
@@ -540,6 +544,17 @@ async fn access_control(
     Ok(Some(access))
 }
 
+/// The first command of an empty cluster. Its id and feature level are chosen when it is created.
+pub(crate) fn first_command(config: &Config) -> Bootstrap {
+    Bootstrap {
+        defaults: config.defaults.policy.clone(),
+        global_defaults: config.defaults.global,
+        limits: config.limits.cluster,
+        first_token: config.security.as_ref().and_then(|security| security.first_token),
+        ..Bootstrap::default()
+    }
+}
+
 fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Security) -> Options {
     let origin = match &config.cluster.origin {
         OriginConfig::Members(members) => Origin::Bootstrap {
@@ -547,14 +562,7 @@ fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Securi
                 .iter()
                 .map(|member| (member.id, member.peer.clone()))
                 .collect(),
-            first: Box::new(Bootstrap {
-                defaults: config.defaults.policy.clone(),
-                global_defaults: config.defaults.global,
-                limits: config.limits.cluster,
-                first_token: config.security.as_ref().and_then(|security| security.first_token),
-                // The cluster's id and feature level are chosen when it is created.
-                ..Bootstrap::default()
-            }),
+            first: Box::new(first_command(config)),
         },
         OriginConfig::Join(seeds) => Origin::Join { seeds: seeds.clone() },
     };
@@ -566,6 +574,7 @@ fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Securi
         peer_address: config.node.peer_address.clone(),
         client_address: config.node.client_address.clone(),
         origin,
+        found_backups: None,
         timing: Timing {
             election_min: config.raft.election_timeout_min,
             election_max: config.raft.election_timeout_max,

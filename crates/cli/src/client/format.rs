@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use brama_core::{ClusterTime, ramp};
+pub(crate) use brama_proto::convert::{mode_text as mode, state_text as state};
 use brama_proto::{convert, v1};
 
 pub(crate) use self::policy::*;
@@ -32,20 +33,6 @@ pub(crate) fn circuit_name(name: Option<&v1::CircuitName>) -> String {
         }) => unicode::escape_name(identifier).into_owned(),
         None => "(all circuits)".to_owned(),
     }
-}
-
-pub(crate) fn state(state: v1::State) -> &'static str {
-    match state {
-        v1::State::Unspecified => "-",
-        v1::State::Closed => "closed",
-        v1::State::Open => "open",
-        v1::State::HalfOpen => "half-open",
-    }
-}
-
-/// The name of a mode, as the command line takes it.
-pub(crate) fn mode(mode: v1::Mode) -> String {
-    mode.as_str_name().trim_start_matches("MODE_").to_lowercase()
 }
 
 /// The state that clients obey, with its details: "open, half-open in 6.8s, opened 3.2s ago". With
@@ -230,6 +217,13 @@ pub(crate) fn count(n: u64, noun: &str) -> String {
     } else {
         format!("{n} {noun}s")
     }
+}
+
+/// The share of all calls that have failed or were rejected. `None` without calls.
+pub(crate) fn unsuccessful_share(traffic: &v1::CircuitTraffic) -> Option<f64> {
+    let all = traffic.calls_per_second + traffic.rejected_per_second;
+    let failed = traffic.calls_per_second * traffic.failed_share;
+    (all > 0.0).then(|| (failed + traffic.rejected_per_second) / all)
 }
 
 #[cfg(test)]

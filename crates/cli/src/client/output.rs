@@ -26,14 +26,33 @@ const LABEL_WIDTH: usize = 21;
 
 /// Prints each option, and where its value comes from, unless it is built in.
 pub(super) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
-    let options = format::policy(policy);
+    print_policy_with_origins(out, policy, &[])
+}
+
+/// As [`print_policy`], with the layer of each value and what it hides. Nodes before 0.8 send no
+/// `origins`.
+pub(super) fn print_policy_with_origins(
+    out: &mut impl Write,
+    policy: &v1::EffectivePolicy,
+    origins: &[v1::OptionOrigin],
+) -> CommandResult {
+    let options = format::policy_with(policy, origins);
     let longest = options.iter().map(|(option, _)| option.len()).max();
     let width = longest.unwrap_or_default().max(LABEL_WIDTH);
     if let Some(profile) = &policy.profile {
         print_line(out, width, "profile", &unicode::escape_name(profile), "")?;
     }
     for (option, value) in options {
-        print_line(out, width, option, &value, &format::origin(policy, option))?;
+        match origins {
+            [] => print_line(out, width, option, &value, &format::origin(policy, option))?,
+            _ => print_line(
+                out,
+                width,
+                option,
+                &format::with_origin(&value, option, origins),
+                "",
+            )?,
+        }
     }
     if policy.revision > 0 {
         print_line(out, width, "policy_revision", &policy.revision.to_string(), "")?;
@@ -78,11 +97,15 @@ impl CircuitTable {
     pub(super) fn with_traffic(response: v1::ListTrafficResponse) -> Self {
         let has_all_traffic = !response.incomplete && response.total == response.circuits.len() as u64;
         let entries = response.circuits.into_iter().map(|traffic| {
-            let (rate, percent) = (traffic.calls_per_second, traffic.failed_share * 100.0);
-            let text = match traffic.failures {
-                0 => format!("{rate:.1}"),
-                _ if percent < 1.0 => format!("{rate:.1}, <1% failed"),
-                _ => format!("{rate:.1}, {percent:.0}% failed"),
+            let rate = traffic.calls_per_second;
+            let what = match traffic.rejected_per_second {
+                0.0 => "failed",
+                _ => "failed or rejected",
+            };
+            let text = match format::unsuccessful_share(&traffic).unwrap_or(0.0) * 100.0 {
+                0.0 => format!("{rate:.1}"),
+                ..1.0 => format!("{rate:.1}, <1% {what}"),
+                percent => format!("{rate:.1}, {percent:.0}% {what}"),
             };
             (traffic.name.unwrap_or_default(), text)
         });

@@ -1,9 +1,12 @@
 //! Incidents, traffic, clients, metrics by circuit and webhooks, with real processes.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod problems;
 mod receiver;
 #[path = "../support/mod.rs"]
 mod support;
+mod webhook_deliveries;
+mod webhook_proxy;
 mod webhooks;
 
 use brama_harness::processes::Cluster;

@@ -4,8 +4,10 @@
 mod backups;
 mod bounded;
 mod certificates;
+mod disasters;
 mod monitor;
 mod operations;
+mod policy_files;
 mod procedures;
 mod proxies;
 mod site;

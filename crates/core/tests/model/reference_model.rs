@@ -73,6 +73,8 @@ pub(crate) struct Circuit {
     /// on the time.
     pub(crate) status: CircuitStatus,
     pub(crate) own: Policy,
+    /// The registered policy. From level 8 on, `Configure` only hides its values.
+    code: Policy,
     opening_reason: Option<Arc<str>>,
     /// The command that opened the circuit specified no expiry.
     opened_by_policy: bool,
@@ -278,6 +280,7 @@ impl ReferenceModel {
         self.circuits.push(Circuit {
             id: self.next_id - 1,
             status,
+            code: own.clone(),
             own,
             opening_reason: None,
             opened_by_policy: false,
@@ -311,10 +314,11 @@ impl ReferenceModel {
     pub(crate) fn register_again(
         &mut self,
         at: usize,
-        own: &Policy,
+        updated: impl Fn(&Policy) -> Policy,
         metadata: &Metadata,
         if_exists: IfExists,
     ) -> bool {
+        let own = &updated(&self.circuits[at].own);
         let profiles = self.profiles_for(&self.circuits[at].status.name, metadata);
         if if_exists == IfExists::Refuse
             || if_exists == IfExists::Update && !self.fits(&profiles, &self.circuits[at].own, own)
@@ -327,6 +331,9 @@ impl ReferenceModel {
         };
         let circuit = &mut self.circuits[at];
         circuit.active_at = self.now;
+        if if_exists == IfExists::Update {
+            circuit.code = updated(&circuit.code);
+        }
         if if_exists == IfExists::Update && (circuit.own != *own || *circuit.status.metadata != *metadata) {
             let sets_options = circuit.own != *own;
             circuit.own = own.clone();

@@ -3,6 +3,7 @@
 mod cluster_change;
 pub(crate) mod grpc;
 pub(crate) mod http;
+mod problems;
 mod similar_names;
 mod warnings;
 
@@ -39,6 +40,7 @@ use crate::history::NodeHistory;
 use crate::monitor::Monitor;
 use crate::security::Security;
 use crate::server::request_stats::RequestStats;
+use crate::webhooks;
 
 /// How long the response to a change waits until this node has applied the change.
 const MAX_CATCH_UP: Duration = Duration::from_millis(200);
@@ -48,6 +50,7 @@ const MAX_CATCH_UP: Duration = Duration::from_millis(200);
 pub struct Api {
     replica: Replica,
     backups: backup::Source,
+    schedule: Arc<backup::Schedule>,
     cluster_name: Arc<str>,
     /// The cluster's id as text. Set once this node belongs to a cluster; it never changes.
     cluster_id: Arc<OnceLock<String>>,
@@ -59,6 +62,7 @@ pub struct Api {
     fleet: Arc<Fleet>,
     history: NodeHistory,
     monitor: Monitor,
+    webhooks: Arc<webhooks::Sender>,
     event_messages: EventMessageCache,
     warnings: Warnings,
     /// Also counts the errors inside report streams, which the client port does not see.
@@ -83,6 +87,7 @@ impl Api {
         notifier: EventNotifier,
         fleet: Arc<Fleet>,
         history: NodeHistory,
+        webhooks: Arc<webhooks::Sender>,
         config: &Config,
         subscribers: SubscriberLimit,
         stats: Arc<RequestStats>,
@@ -90,6 +95,7 @@ impl Api {
         end_streams: CancellationToken,
         security: Security,
         access: Option<Arc<AccessControl>>,
+        schedule: Arc<backup::Schedule>,
     ) -> Self {
         let joined = match &config.cluster.origin {
             OriginConfig::Members(_) => OnceLock::from(()),
@@ -104,6 +110,7 @@ impl Api {
             notifier,
             fleet,
             history,
+            webhooks,
             cluster_name: config.cluster.name.as_str().into(),
             cluster_id: Arc::default(),
             subscribers,
@@ -115,6 +122,7 @@ impl Api {
             end_streams,
             security,
             access,
+            schedule,
         }
     }
 

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use brama_raft::Replica;
@@ -20,7 +21,7 @@ use super::{BackupError, Draft, Source, draft};
 use crate::background;
 use crate::config::BackupConfig;
 
-const EXTENSION: &str = ".backup";
+pub(super) const EXTENSION: &str = ".backup";
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,6 +35,8 @@ pub(crate) struct Schedule {
     /// Seconds since 1970.
     last_success: AtomicU64,
     failures: AtomicU64,
+    /// The error of the last attempt, if it has failed.
+    problem: Mutex<Option<String>>,
 }
 
 impl Schedule {
@@ -42,6 +45,7 @@ impl Schedule {
             config: config.clone(),
             last_success: AtomicU64::new(0),
             failures: AtomicU64::new(0),
+            problem: Mutex::default(),
         };
         if config.dir.is_some() {
             schedule.succeeded_at(SystemTime::now());
@@ -64,6 +68,11 @@ impl Schedule {
 
     pub(crate) fn failures(&self) -> u64 {
         self.failures.load(Relaxed)
+    }
+
+    /// Why the last attempt has failed. `None` after a success.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
     }
 
     fn succeeded_at(&self, time: SystemTime) {
@@ -93,7 +102,9 @@ impl Schedule {
         }
         loop {
             let began = Instant::now();
-            let pause = match self.write(&replica, &source, folder.clone()).await {
+            let written = self.write(&replica, &source, folder.clone()).await;
+            *self.problem.lock() = written.as_ref().err().map(ToString::to_string);
+            let pause = match written {
                 Ok(path) => {
                     self.succeeded_at(SystemTime::now());
                     tracing::info!(path = %path.display(), took = ?began.elapsed(), "wrote a backup");
@@ -111,9 +122,12 @@ impl Schedule {
 
     async fn write(&self, replica: &Replica, source: &Source, folder: Folder) -> Result<PathBuf, Failure> {
         // Without a majority the state may be old, and a new file would hide that.
-        replica.linearize(Instant::now() + LEADER_TIMEOUT).await?;
+        let asked_at = Instant::now();
+        replica.linearize(asked_at + LEADER_TIMEOUT).await?;
         let message = |status: tonic::Status| status.message().to_owned();
-        let mut chunks = source.begin(self.config.history).map_err(message)?;
+        let mut chunks = source
+            .begin(self.config.history, Some(asked_at))
+            .map_err(message)?;
         let prepared = folder.clone();
         let (path, mut draft) = background::run(move || prepared.begin()).await??;
         while let Some(chunk) = chunks.next().await {

@@ -4,6 +4,7 @@
 //! message.
 
 mod access;
+mod conditions;
 mod control;
 mod deployment;
 mod entries;
@@ -21,6 +22,7 @@ mod to_proto;
 mod webhook;
 
 pub use access::*;
+pub use conditions::*;
 pub use control::*;
 pub use deployment::*;
 pub use entries::*;

@@ -435,6 +435,7 @@ pub struct PolicyNote {
     /// * "other_service": the policy follows the deployments of another service
     /// * "newer_process": a newer process of the service has declared other values
     /// * "feature_level": the cluster needs feature level 8 to follow deployments
+    /// * "refused": the policy follows the deployment, but is invalid
     /// * "hidden": the values are stored, but a file or an operator has set others
     #[prost(string, tag = "2")]
     pub kind: ::prost::alloc::string::String,
@@ -929,8 +930,8 @@ pub struct RegisterRequest {
     #[prost(message, optional, tag = "8")]
     pub deployment: ::core::option::Option<Deployment>,
 }
-/// The process that declares a policy. Its policy replaces the registered one, unless a newer process
-/// or another service has declared that. See docs/protocol.md.
+/// The process that declares a policy. Its policy replaces the registered one, unless a newer
+/// process or another service has declared that. See docs/protocol.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deployment {
     /// The program, e.g. "checkout". Cut to 255 bytes.
@@ -1000,8 +1001,8 @@ pub struct ConfigureRequest {
     /// The options to set.
     #[prost(message, optional, tag = "2")]
     pub policy: ::core::option::Option<Policy>,
-    /// The names of options to clear, e.g. "max_attempts". That removes the value that was set by hand,
-    /// so the next layer decides. If the option was only registered, it removes that value.
+    /// The names of options to clear, e.g. "max_attempts". That removes the value that was set by
+    /// hand, so the next layer decides. If the option was only registered, it removes that value.
     #[prost(string, repeated, tag = "3")]
     pub clear: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only allowed without a name.
@@ -4057,6 +4058,23 @@ pub struct ClusterStatusResponse {
     /// limited scopes.
     #[prost(message, repeated, tag = "31")]
     pub unprotected_callers: ::prost::alloc::vec::Vec<UnprotectedCaller>,
+    /// Webhooks that notify nobody, and failing backups of this node. Each node with a majority lists
+    /// the same webhooks. Empty for callers with limited scopes.
+    #[prost(message, repeated, tag = "32")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+}
+/// Something that an operator relies on in an outage, and that does not work now.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    /// "webhook_failing", "webhook_paused" or "backup_failing". Later versions can have more.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The name of the webhook. Empty for a backup.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// For people.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
 }
 /// Clients at one address that call without encryption, or without a token.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5645,8 +5663,9 @@ pub mod control_client {
                 .insert(GrpcMethod::new("brama.v1.Control", "PreviewBulk"));
             self.inner.unary(req, path, codec).await
         }
-        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ from
-        /// the file's count as set by hand, and the file decides about those that the request leaves out.
+        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ
+        /// from the file's count as set by hand, and the file decides about those that the request leaves
+        /// out.
         pub async fn put_profile(
             &mut self,
             request: impl tonic::IntoRequest<super::PutProfileRequest>,
@@ -5783,8 +5802,9 @@ pub mod control_server {
             tonic::Response<super::PreviewBulkResponse>,
             tonic::Status,
         >;
-        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ from
-        /// the file's count as set by hand, and the file decides about those that the request leaves out.
+        /// Creates a profile, or replaces it as a whole. If a file has the profile, values that differ
+        /// from the file's count as set by hand, and the file decides about those that the request leaves
+        /// out.
         async fn put_profile(
             &self,
             request: tonic::Request<super::PutProfileRequest>,
@@ -6346,7 +6366,8 @@ pub struct ApplyPoliciesResponse {
     /// Whether an entry has `differs`.
     #[prost(bool, tag = "3")]
     pub differs: bool,
-    /// The entries that change or have hidden values: the defaults, profiles by name, circuits by name.
+    /// The entries that change or have hidden values: the defaults, profiles by name, circuits by
+    /// name.
     #[prost(message, repeated, tag = "4")]
     pub entries: ::prost::alloc::vec::Vec<EntryChange>,
     /// The entries of the request that the cluster has already.
@@ -6407,8 +6428,8 @@ pub struct ExportPoliciesRequest {
     /// Only the stored entries of this owner, as they were applied.
     #[prost(string, optional, tag = "1")]
     pub owner: ::core::option::Option<::prost::alloc::string::String>,
-    /// Only circuits of this scope, and neither profiles nor defaults. Empty: circuits without a scope.
-    /// A token for some scopes gets only the circuits of those.
+    /// Only circuits of this scope, and neither profiles nor defaults. Empty: circuits without a
+    /// scope. A token for some scopes gets only the circuits of those.
     #[prost(string, optional, tag = "2")]
     pub scope: ::core::option::Option<::prost::alloc::string::String>,
     /// Whether to include registered values. Absent: only of circuits whose policy follows no
@@ -8655,7 +8676,7 @@ pub struct ListClientsRequest {
 pub struct ListClientsResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// Those with recent failures first, then by service and host.
+    /// First by their share of failed and rejected calls, then by service and host.
     #[prost(message, repeated, tag = "2")]
     pub clients: ::prost::alloc::vec::Vec<Client>,
     /// The number of clients that match, also those beyond the limit.
@@ -8705,7 +8726,8 @@ pub struct ListDependenciesRequest {
 pub struct ListDependenciesResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// Those that are not closed first, then by their failures. At most 1,000.
+    /// Those that are not closed first, then by their share of failed and rejected calls. At most
+    /// 1,000.
     #[prost(message, repeated, tag = "2")]
     pub dependencies: ::prost::alloc::vec::Vec<Dependency>,
     /// Their number, also those beyond the limit.
@@ -8900,8 +8922,8 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("brama.v1.Monitor", "ListIncidents"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the circuits with calls in the last 5 minutes: first by their failed share, then by
-        /// their calls.
+        /// Returns the circuits with calls in the last 5 minutes: first by their share of failed and
+        /// rejected calls, then by their calls.
         pub async fn list_traffic(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTrafficRequest>,
@@ -9076,8 +9098,8 @@ pub mod monitor_server {
             tonic::Response<super::ListIncidentsResponse>,
             tonic::Status,
         >;
-        /// Returns the circuits with calls in the last 5 minutes: first by their failed share, then by
-        /// their calls.
+        /// Returns the circuits with calls in the last 5 minutes: first by their share of failed and
+        /// rejected calls, then by their calls.
         async fn list_traffic(
             &self,
             request: tonic::Request<super::ListTrafficRequest>,
@@ -9558,7 +9580,7 @@ pub mod monitor_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-/// A webhook, without its URL and its secret.
+/// A webhook, without its URL, its secret and its routing key.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Webhook {
     #[prost(string, tag = "1")]
@@ -9584,6 +9606,9 @@ pub struct Webhook {
     pub failing_since: ::core::option::Option<::prost_types::Timestamp>,
     #[prost(string, optional, tag = "10")]
     pub problem: ::core::option::Option<::prost::alloc::string::String>,
+    /// See AddWebhookRequest.
+    #[prost(uint64, optional, tag = "11")]
+    pub min_duration_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AddWebhookRequest {
@@ -9603,6 +9628,13 @@ pub struct AddWebhookRequest {
     pub actor: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, optional, tag = "6")]
     pub origin: ::core::option::Option<::prost::alloc::string::String>,
+    /// The integration key of a service, for WEBHOOK_FORMAT_PAGERDUTY only. No response has it.
+    #[prost(string, optional, tag = "7")]
+    pub routing_key: ::core::option::Option<::prost::alloc::string::String>,
+    /// Report an incident when it has lasted this long, and nothing of shorter ones. At most 24 hours.
+    /// Needs feature level 8.
+    #[prost(uint64, optional, tag = "8")]
+    pub min_duration_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddWebhookResponse {
@@ -9657,7 +9689,7 @@ pub struct PauseWebhookRequest {
 pub struct ResumeWebhookRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Drop the backlog. The receiver gets a gap instead.
+    /// Drop the backlog. The receiver gets a gap, and what it needs to know which incidents last.
     #[prost(bool, tag = "2")]
     pub drop_backlog: bool,
     /// See RegisterRequest.
@@ -9697,6 +9729,8 @@ pub enum WebhookFormat {
     Json = 1,
     /// A message for an incoming webhook of Slack.
     Slack = 2,
+    /// Events for the Events API v2 of PagerDuty. Needs feature level 8.
+    Pagerduty = 3,
 }
 impl WebhookFormat {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -9708,6 +9742,7 @@ impl WebhookFormat {
             Self::Unspecified => "WEBHOOK_FORMAT_UNSPECIFIED",
             Self::Json => "WEBHOOK_FORMAT_JSON",
             Self::Slack => "WEBHOOK_FORMAT_SLACK",
+            Self::Pagerduty => "WEBHOOK_FORMAT_PAGERDUTY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -9716,6 +9751,7 @@ impl WebhookFormat {
             "WEBHOOK_FORMAT_UNSPECIFIED" => Some(Self::Unspecified),
             "WEBHOOK_FORMAT_JSON" => Some(Self::Json),
             "WEBHOOK_FORMAT_SLACK" => Some(Self::Slack),
+            "WEBHOOK_FORMAT_PAGERDUTY" => Some(Self::Pagerduty),
             _ => None,
         }
     }

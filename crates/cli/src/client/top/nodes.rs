@@ -1,7 +1,5 @@
 //! The lines of `brama top` about the cluster and its nodes.
 
-use std::collections::BTreeMap;
-
 use brama_proto::v1;
 use comfy_table::{ContentArrangement, Table};
 
@@ -12,24 +10,6 @@ use crate::unicode;
 pub(super) fn leader(nodes: &[v1::Node]) -> Option<&v1::ClusterStatusResponse> {
     let mut statuses = nodes.iter().filter_map(|node| node.status.as_ref());
     statuses.find(|status| status.role() == v1::Role::Leader && status.has_quorum)
-}
-
-/// Each warning once, with the nodes that it is about.
-pub(super) fn warnings(nodes: &[v1::Node]) -> Vec<String> {
-    let mut warnings: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for node in nodes {
-        for warning in node.status.iter().flat_map(|status| &status.warnings) {
-            warnings
-                .entry(warning)
-                .or_default()
-                .push(node.node_id.to_string());
-        }
-    }
-    let line = |(warning, ids): (&str, Vec<String>)| {
-        let nodes = if ids.len() == 1 { "node" } else { "nodes" };
-        format!("{nodes} {}: {}", ids.join(", "), unicode::escape_text(warning))
-    };
-    warnings.into_iter().map(line).collect()
 }
 
 pub(super) fn summary(nodes: &[v1::Node]) -> String {
@@ -90,24 +70,5 @@ fn disk(disk: v1::Disk) -> &'static str {
         v1::Disk::Slow => "no response",
         v1::Disk::Full => "full",
         _ => "-",
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_warning_of_several_nodes_is_shown_once() {
-        let node = |node_id, warnings: &[&str]| v1::Node {
-            node_id,
-            status: Some(v1::ClusterStatusResponse {
-                warnings: warnings.iter().map(|text| (*text).to_owned()).collect(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        };
-        let nodes = [node(1, &["a", "b"]), node(2, &[]), node(3, &["a"])];
-        assert_eq!(warnings(&nodes), ["nodes 1, 3: a", "node 1: b"]);
     }
 }

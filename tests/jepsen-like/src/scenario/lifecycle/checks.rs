@@ -156,8 +156,9 @@ pub(super) fn check_outcomes(records: &[Record], first: &Circuits, replicas: u32
                 // The first cluster may have counted a batch, and died before it acknowledged it.
                 lost += outcomes.unknown;
             }
+            let failures = calls.failures - calls.ignored;
             for (kind, made, current, earlier) in [
-                ("failures", calls.failures, current.failures, earlier.failures),
+                ("failures", failures, current.failures, earlier.failures),
                 ("successes", calls.successes, current.successes, earlier.successes),
             ] {
                 let counted = current + earlier;
@@ -182,9 +183,10 @@ pub(super) fn check_outcomes(records: &[Record], first: &Circuits, replicas: u32
     findings.figure(
         "calls",
         format!(
-            "{} successes, {} failures, {} rejected; {} outcomes dropped by the clients, {} unknown",
+            "{} successes, {} failures ({} ignored), {} rejected; {} outcomes dropped by the clients, {} unknown",
             all_calls.successes,
             all_calls.failures,
+            all_calls.ignored,
             all_calls.rejected,
             all_outcomes.dropped,
             all_outcomes.unknown
@@ -244,6 +246,7 @@ mod tests {
         let calls = |steps| Calls {
             successes: 40 * steps,
             failures: 10 * steps,
+            ignored: 0,
             rejected: steps,
         };
         let report = |steps| Report {
@@ -367,6 +370,15 @@ mod tests {
             ..Outcomes::default()
         };
         is_broken(|records| lose(records, 2, not_found), "not_found: 1");
+    }
+
+    #[test]
+    fn a_timeout_may_count_as_ignored() {
+        let ignore = |records: &mut [Record]| {
+            let calls = &mut report(&mut records[1], 2).own;
+            (calls.failures, calls.ignored) = (calls.failures + 1, 1);
+        };
+        assert_eq!(judged(ignore).0, Verdict::Holds);
     }
 
     #[test]

@@ -411,7 +411,7 @@ mod tests {
         assert_eq!(parts("GetConfig", "/v1/policy"), expected("", "consistency", ""));
         assert_eq!(
             parts("Configure", "/v1/policy"),
-            expected("", "", "policy clear global actor origin if_revision")
+            expected("", "", "policy clear global actor origin if_revision release")
         );
         let selector = "selector.scope selector.identifier selector.metadata selector.states selector.modes";
         let subscribe = parts("Subscribe", "/v1/events");
@@ -423,7 +423,7 @@ mod tests {
             expected(
                 "name",
                 "if_revision actor origin",
-                "base policy bindings priority revision changed_at"
+                "base policy bindings priority revision changed_at owner origins"
             )
         );
     }
