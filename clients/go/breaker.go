@@ -5,7 +5,7 @@ import "time"
 // A local probe that does not end within this time is given up.
 const localProbeTimeout = 30 * time.Second
 
-// A breaker decides for a gate without the cluster: "Offline" in docs/protocol.md.
+// A breaker decides for a gate without the cluster: "Offline" in docs/reference/protocol.md.
 type breaker struct {
 	state  State
 	reason string

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Policies that follow a deployment, and the notes about policies: "Register" in docs/protocol.md.
+// Policies that follow a deployment, and the notes about policies: "Register" in
+// docs/reference/protocol.md.
 
 // setProcessAge prepares one attempt of a Sync. It returns the circuits that follow the deployment.
 func setProcessAge(entries []wantedCircuit) (following []name) {

@@ -10,9 +10,9 @@ import (
 // A rejected call that has no better hint can be tried again after this time.
 const retrySoon = 100 * time.Millisecond
 
-// A gate decides about the calls of one circuit in one process: "Decide" in docs/protocol.md.
-// admit.go has the waits of the calls, gate_count.go their ends, and gate_sync.go what concerns
-// the cluster.
+// A gate decides about the calls of one circuit in one process: "Decide" in
+// docs/reference/protocol.md. admit.go has the waits of the calls, gate_count.go their ends, and
+// gate_sync.go what concerns the cluster.
 //
 // The first methods of each file take the lock. The others need it held.
 type gate struct {

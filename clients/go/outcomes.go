@@ -122,7 +122,7 @@ type outcome struct {
 	wasSlow bool
 }
 
-// An item has outcomes that wait for their report: "Items" in docs/protocol.md.
+// An item has outcomes that wait for their report: "Items" in docs/reference/protocol.md.
 type item struct {
 	generation int64
 	began      instant

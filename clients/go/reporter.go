@@ -27,7 +27,7 @@ const (
 	regular                     // The report ends a period of the rates.
 )
 
-// The reporter sends outcomes exactly once: "Report" in docs/protocol.md.
+// The reporter sends outcomes exactly once: "Report" in docs/reference/protocol.md.
 type reporter struct {
 	client *Client
 	wake   signal
@@ -235,7 +235,8 @@ func (r *reporter) take(gates []*gate, due map[*gate]urgency) (b batch, every ti
 	return b, every
 }
 
-// deliver repeats the batch until it is answered or given up: "Sessions" in docs/protocol.md.
+// deliver repeats the batch until it is answered or given up: "Sessions" in
+// docs/reference/protocol.md.
 func (r *reporter) deliver(ctx context.Context, b *batch) {
 	c, giveUpAt, stamp := r.client, never, r.session
 	b.request.Session = &stamp

@@ -16,8 +16,8 @@ const (
 	noQuorumLimit   = 500 * time.Millisecond
 )
 
-// A watcher keeps the views of some circuits current: "Watch" in docs/protocol.md. watch.go opens
-// its streams, and poll.go works without them.
+// A watcher keeps the views of some circuits current: "Watch" in docs/reference/protocol.md.
+// watch.go opens its streams, and poll.go works without them.
 type watcher struct {
 	client *Client
 	added  signal

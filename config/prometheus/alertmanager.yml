@@ -1,5 +1,6 @@
-# Sends the alerts of alerts.yml on: critical ones to PagerDuty, the others to Slack. docs/metrics.md
-# has the steps. Needs Alertmanager 0.25 or later, and two files in its working directory:
+# Sends the alerts of alerts.yml on: critical ones to PagerDuty, the others to Slack.
+# docs/reference/metrics.md has the steps. Needs Alertmanager 0.25 or later, and two files in its
+# working directory:
 #   pagerduty.key   the integration key of a service with the Events API v2
 #   slack.url       the URL of an incoming webhook
 global:

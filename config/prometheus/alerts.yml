@@ -1,5 +1,6 @@
 # Alerts for Prometheus. The jobs are `brama` and `brama-circuits`, as in prometheus.yml.
-# docs/metrics.md explains the metrics, docs/operations.md what to do. `critical` is for a pager.
+# docs/reference/metrics.md explains the metrics, docs/operate/operations.md what to do. `critical`
+# is for a pager.
 groups:
   # Your dependencies. The labels `scope` and `circuit` name the circuit. Each node has all circuits;
   # one without a majority can be out of date, so it does not count.
@@ -118,13 +119,14 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "Open circuits do not become half-open" }
-      # A disk is almost full, full, or not responding. See docs/failures.md.
+      # A disk is almost full, full, or not responding. See docs/operate/failures.md.
       - alert: BramaDisk
         expr: brama_disk_state{state!="ok"} == 1
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}" }
-      # Two nodes have different states, because of faulty hardware or a bug. See docs/failures.md.
+      # Two nodes have different states, because of faulty hardware or a bug. See
+      # docs/operate/failures.md.
       - alert: BramaNodesDiffer
         expr: increase(brama_agreement_differences_total[1h]) > 0
         labels: { severity: critical }

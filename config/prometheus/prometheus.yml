@@ -9,7 +9,8 @@ global:
 
 rule_files: [alerts.yml]
 
-# To reach a pager, run Alertmanager as in docs/metrics.md, and remove the `#` of the next line.
+# To reach a pager, run Alertmanager as in docs/reference/metrics.md, and remove the `#` of the next
+# line.
 #alerting: { alertmanagers: [{ static_configs: [{ targets: ["127.0.0.1:9093"] }] }] }
 
 scrape_configs:

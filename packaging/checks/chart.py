@@ -1,4 +1,4 @@
-"""Checks the Helm chart with the commands of docs/kubernetes.md. See `run`."""
+"""Checks the Helm chart with the commands of docs/operate/kubernetes.md. See `run`."""
 
 import contextlib
 import itertools
@@ -130,7 +130,7 @@ class Cluster:
 
     def __init__(self, kubelet: Kubelet) -> None:
         self.kubelet = kubelet
-        self.page = Page("kubernetes.md")
+        self.page = Page("operate/kubernetes.md")
         self.client: list[str] = []
         self.written: set[str] = set()
         self.names = (f"circuit{number}" for number in itertools.count())
@@ -306,7 +306,7 @@ class Cluster:
         self.expect_members(voters={1, 2, 3})
 
     def install_with_assigned_user(self) -> None:
-        [flag] = re.findall(r"--set podSecurityContext\S+", (PROJECT / "docs/kubernetes.md").read_text())
+        [flag] = re.findall(r"--set podSecurityContext\S+", (PROJECT / "docs/operate/kubernetes.md").read_text())
         values = "tls.secretName=brama-tls,config.backup.dir=/var/lib/brama/backups"
         variable = "extraEnv[0].name=BRAMA_BACKUP__KEEP,extraEnv[0].value=17"
         notes = sh(f"helm install any {CHART} {flag} --set {values} --set-string '{variable}'")

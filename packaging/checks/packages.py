@@ -1,4 +1,4 @@
-"""Checks the packages with the commands of docs/install.md. See `run`."""
+"""Checks the packages with the commands of docs/start/install.md. See `run`."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ from support import WORK, Page, attempt, expect, run, step
 
 
 def main(packages: Path, tools: Path) -> None:
-    network, page = Network(), Page("install.md")
+    network, page = Network(), Page("start/install.md")
     with step("checksums"):
         shutil.copytree(packages, ".", dirs_exist_ok=True)
         run("sha256sum", "--check", "SHA256SUMS")

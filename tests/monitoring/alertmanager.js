@@ -25,7 +25,7 @@ export class Alertmanager {
   #process;
 
   /**
-   * Starts it as docs/metrics.md says. Alerts wait for a second to be grouped.
+   * Starts it as docs/reference/metrics.md says. Alerts wait for a second to be grouped.
    * @param {string} folder Its working directory.
    */
   async start(folder) {

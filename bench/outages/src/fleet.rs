@@ -1,5 +1,5 @@
 //! Brama in simulated time: the real state machine and the real views, between models of the
-//! [clients](client) and of the [nodes](node). The models follow docs/protocol.md.
+//! [clients](client) and of the [nodes](node). The models follow docs/reference/protocol.md.
 //!
 //! The policy gets the expiry of the scenario.
 

@@ -1,4 +1,4 @@
-"""The measures of "Fleets of thousands" in docs/protocol.md, with a node that has many streams."""
+"""The measures of "Fleets of thousands" in docs/reference/protocol.md."""
 
 from contextlib import ExitStack, closing
 from time import monotonic

@@ -1,4 +1,4 @@
-"""The vectors for reports, and the optional features of docs/protocol.md."""
+"""The vectors for reports, and the optional features of docs/reference/protocol.md."""
 
 import json
 import re
@@ -61,7 +61,7 @@ def test_calls_give_their_items(vector: Json) -> None:
 
 def test_the_protocol_and_the_suite_have_the_same_optional_features() -> None:
     optional = json.loads((SUITE / "optional.json").read_bytes())
-    section = (ROOT / "docs/protocol.md").read_text().split("\n## Optional features\n")[1].split("\n## ")[0]
+    section = (ROOT / "docs/reference/protocol.md").read_text().split("\n## Optional features\n")[1].split("\n## ")[0]
     assert re.findall(r"^\| `(\w+)` ", section, re.MULTILINE) == list(optional)
     scenarios = [
         f"{file.stem}/{name}"

@@ -11,7 +11,7 @@ import { awaited, now as clock } from "./time.js";
 import * as wire from "./wire.js";
 
 export const VERSION = "0.8.0";
-/** From this `spread_ms` on, "Fleets of thousands" in docs/protocol.md applies. */
+/** From this `spread_ms` on, "Fleets of thousands" in docs/reference/protocol.md applies. */
 const CROWDED_SPREAD = 100;
 
 /** A node before 0.8.0 ignores `follow`, and says nothing. */

@@ -1,4 +1,4 @@
-/** Makes a text fit for the whole fleet to read: "Reasons" in docs/protocol.md. */
+/** Makes a text fit for the whole fleet to read: "Reasons" in docs/reference/protocol.md. */
 
 import { TextEncoder } from "node:util";
 

@@ -1,4 +1,4 @@
-/** Gets views from a stream: "Watch" in docs/protocol.md. */
+/** Gets views from a stream: "Watch" in docs/reference/protocol.md. */
 
 import { Connection } from "./connection.js";
 import { asClusterError, ClusterError } from "./errors.js";

@@ -15,7 +15,7 @@ pub(crate) struct CommandError {
     pub(crate) hint: Option<String>,
 }
 
-/// The exit codes; docs/cli.md lists them.
+/// The exit codes; docs/reference/cli.md lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum ExitCode {

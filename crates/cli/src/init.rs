@@ -160,7 +160,7 @@ fn configuration(
         })
         .collect();
     format!(
-        "# Node {id} of the cluster {cluster}. docs/configuration.md explains every key.\n\n\
+        "# Node {id} of the cluster {cluster}. docs/reference/configuration.md explains every key.\n\n\
          [node]\n\
          id = {id}\n\
          data_dir = {data}\n\

@@ -1,4 +1,4 @@
-# docs/kubernetes.md says how to install and operate the chart.
+# docs/operate/kubernetes.md says how to install and operate the chart.
 
 image:
   # scripts/package builds the image. Push it to a registry that your cluster can reach.
@@ -39,8 +39,8 @@ tls:
   # A Secret with ca.crt, and with nodeID.crt and nodeID.key for each node. Empty: NAME-tls.
   secretName: ""
 
-# Settings of all nodes, by section and key of docs/configuration.md. A change restarts the pods.
-# `defaults` and the first four `limits` apply only when the cluster is created.
+# Settings of all nodes, by section and key of docs/reference/configuration.md. A change restarts
+# the pods. `defaults` and the first four `limits` apply only when the cluster is created.
 #   config:
 #     history: {max_bytes: 4294967296}
 #     backup: {every: 30m, keep: 48}

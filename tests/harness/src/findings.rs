@@ -40,8 +40,8 @@ pub enum Verdict {
 }
 
 impl Findings {
-    /// Adds a broken guarantee (`"G3"`, see docs/correctness.md), or a limit of a scenario that was
-    /// exceeded.
+    /// Adds a broken guarantee (`"G3"`, see docs/concepts/correctness.md), or a limit of a scenario
+    /// that was exceeded.
     pub fn broken(&mut self, guarantee: &'static str, what: impl Into<String>) {
         self.broken.entry(guarantee).or_default().push(what.into());
     }

@@ -62,10 +62,11 @@ enum Internal {
     /// Fail with the reason if this machine cannot run a scenario
     #[command(hide = true)]
     CanRun { scenario: String },
-    /// Print the commit that `upgrade` starts from, according to the table in docs/upgrade.md
+    /// Print the commit that `upgrade` starts from, according to the table in
+    /// docs/operate/upgrade.md
     #[command(hide = true)]
     PreviousRelease {
-        /// Path of docs/upgrade.md
+        /// Path of docs/operate/upgrade.md
         page: PathBuf,
     },
     /// Run a program with its temporary files (TMPDIR) on a lossy disk; needs root and /dev/fuse

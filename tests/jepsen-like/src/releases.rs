@@ -1,4 +1,4 @@
-//! Finds the commit to upgrade from, in the table of feature levels in docs/upgrade.md. The
+//! Finds the commit to upgrade from, in the table of feature levels in docs/operate/upgrade.md. The
 //! table contains the first commit of each version.
 
 use anyhow::{Context, bail};

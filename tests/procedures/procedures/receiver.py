@@ -1,4 +1,4 @@
-"""A receiver of a webhook, which keeps the open incidents as docs/webhooks.md says."""
+"""A receiver of a webhook, which keeps the open incidents as docs/operate/webhooks.md says."""
 
 import json
 import threading

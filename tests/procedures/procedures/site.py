@@ -60,7 +60,7 @@ class Site:
             self._configure(node, node.config.read_text())
 
     def new_node(self) -> Node:
-        """Writes certificate and configuration, as in docs/replace-node.md."""
+        """Writes certificate and configuration, as in docs/operate/replace-node.md."""
         node, folder = next(self._unused), self.folder
         self.run("cert", "node", node.id, "--cluster", "brama", "--host", HOST)
         join = json.dumps([f"{HOST}:{other.port + _PEER_OFFSET}" for other in self.nodes])

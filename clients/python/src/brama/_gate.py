@@ -1,4 +1,4 @@
-"""Decides about the calls of one circuit in one process: "Decide" in docs/protocol.md.
+"""Decides about the calls of one circuit in one process: "Decide" in docs/reference/protocol.md.
 
 `decide`, `end` and `succeed` take the lock of the client. All else needs it held.
 """

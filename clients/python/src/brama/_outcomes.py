@@ -1,4 +1,4 @@
-"""The outcomes of one circuit that wait for their report: "Items" in docs/protocol.md."""
+"""The outcomes of one circuit that wait for their report: "Items" in docs/reference/protocol.md."""
 
 from collections import Counter
 from math import inf

@@ -1,4 +1,4 @@
-"""When a circuit asks for its view and its registration: "Register" in docs/protocol.md.
+"""When a circuit asks for its view and its registration: "Register" in docs/reference/protocol.md.
 
 All methods need the lock of the client.
 """

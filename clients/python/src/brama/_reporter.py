@@ -1,4 +1,4 @@
-"""Reports outcomes exactly once: "Report" in docs/protocol.md."""
+"""Reports outcomes exactly once: "Report" in docs/reference/protocol.md."""
 
 import os
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-/** The breaker that decides while the cluster cannot: "Offline" in docs/protocol.md. */
+/** The breaker that decides while the cluster cannot: "Offline" in docs/reference/protocol.md. */
 
 import type { State } from "../errors.js";
 import { RateWindow } from "./rate-window.js";

@@ -1,4 +1,6 @@
-/** The outcomes of one circuit that wait for their report: "Items" in docs/protocol.md. */
+/**
+ * The outcomes of one circuit that wait for their report: "Items" in docs/reference/protocol.md.
+ */
 
 import type { Failure } from "../failure.js";
 import type { Reporting } from "../view.js";

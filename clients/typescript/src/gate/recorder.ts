@@ -1,4 +1,6 @@
-/** Counts the outcomes of one circuit, and asks for reports: "Report" in docs/protocol.md. */
+/**
+ * Counts the outcomes of one circuit, and asks for reports: "Report" in docs/reference/protocol.md.
+ */
 
 import type { Context } from "../context.js";
 import { type Failure, TIMEOUT } from "../failure.js";

@@ -62,7 +62,8 @@ impl OptionalNameArg {
     }
 }
 
-/// Policy options. An option that is not given is inherited. docs/policies.md says how to choose.
+/// Policy options. An option that is not given is inherited. docs/concepts/policies.md says how to
+/// choose.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Policy")]
 pub(crate) struct PolicyArgs {

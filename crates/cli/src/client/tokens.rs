@@ -200,7 +200,7 @@ fn use_owner_token(connection: &mut Connection, file: Option<PathBuf>) -> Comman
         .config;
     let security = config.security.ok_or_else(|| {
         let text = "the configuration has no [security], so the node does not check tokens";
-        CommandError::usage(text).with_hint("docs/security.md says how to switch a cluster to tokens")
+        CommandError::usage(text).with_hint("docs/operate/security.md says how to switch a cluster to tokens")
     })?;
     let listen = config.node.client_listen;
     let address = match listen.ip() {

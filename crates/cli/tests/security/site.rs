@@ -15,10 +15,10 @@ use crate::support::{CommandOutput, eventually, run_with_timeout, send_signal, w
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The code blocks of one language in a page of the docs, each with its heading.
+/// The code blocks of one language in a page of docs/operate, each with its heading.
 pub(crate) fn all_blocks(page: &str, language: &str) -> Vec<(String, String)> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../docs")
+        .join("../../docs/operate")
         .join(page);
     let text = fs::read_to_string(path).unwrap();
     let (mut lines, mut heading, mut found) = (text.lines().map(str::trim), "", Vec::new());

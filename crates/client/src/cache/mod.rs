@@ -8,8 +8,8 @@
 //!  all other outcomes ──────────────────► pending outcomes ──► crate::sync::report_task
 //! ```
 //!
-//! While the client is connected, views decide: see docs/protocol.md. The status in a view is for
-//! the [local breaker](local_breaker), and for what programs are shown.
+//! While the client is connected, views decide: see docs/reference/protocol.md. The status in a
+//! view is for the [local breaker](local_breaker), and for what programs are shown.
 //!
 //! # Order of outcomes
 //! The cluster gets the outcomes of a circuit as one sequence, in an order that can have happened:

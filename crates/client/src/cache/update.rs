@@ -1,4 +1,4 @@
-//! Updates a circuit with views, see docs/protocol.md.
+//! Updates a circuit with views, see docs/reference/protocol.md.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

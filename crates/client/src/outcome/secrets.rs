@@ -1,4 +1,5 @@
-//! Makes the reason that the fleet may read from a text, as "Reasons" in docs/protocol.md says.
+//! Makes the reason that the fleet may read from a text, as "Reasons" in docs/reference/protocol.md
+//! says.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/protocol.md.
+//! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/reference/protocol.md.
 //!
 //! New streams replace the old ones only after they have sent their first views. Streams of many
 //! circuits are replaced less often. Meanwhile, `Sync` fetches the first views of new circuits.

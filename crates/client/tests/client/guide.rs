@@ -1,4 +1,4 @@
-//! The snippets of docs/client.md are part of the examples or of this file, so they compile.
+//! The snippets of docs/service/rust.md are part of the examples or of this file, so they compile.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -11,8 +11,8 @@ use brama_client::{
 };
 
 const GUIDE: &str = concat!(
-    include_str!("../../../../docs/client.md"),
-    include_str!("../../../../docs/client-reference.md")
+    include_str!("../../../../docs/service/rust.md"),
+    include_str!("../../../../docs/reference/rust-client.md")
 );
 const PROGRAMS: [&str; 4] = [
     include_str!("../../examples/quickstart.rs"),

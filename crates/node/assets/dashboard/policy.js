@@ -1,5 +1,5 @@
-// The options of a policy: what they mean, and how people write their values. docs/policies.md
-// explains them.
+// The options of a policy: what they mean, and how people write their values.
+// docs/concepts/policies.md explains them.
 
 import { duration, parseDuration, visible } from "./format.js";
 

@@ -68,6 +68,6 @@ pub enum ConfigError {
 fn hint(suggestion: &Option<String>) -> String {
     match suggestion {
         Some(name) => format!("; did you mean {name}?"),
-        None => "; docs/configuration.md lists them all".to_owned(),
+        None => "; docs/reference/configuration.md lists them all".to_owned(),
     }
 }

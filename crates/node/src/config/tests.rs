@@ -408,7 +408,7 @@ fn an_unknown_variable_is_named_with_a_suggestion() {
     );
     let text = rejection(MINIMAL, &[("BRAMA_NONSENSE__X", "1")], &[]);
     assert!(
-        text.contains("BRAMA_NONSENSE") && text.contains("docs/configuration.md"),
+        text.contains("BRAMA_NONSENSE") && text.contains("docs/reference/configuration.md"),
         "{text}"
     );
     load_text(MINIMAL, &[("BRAMA_ENDPOINTS", "a:1")], &[])

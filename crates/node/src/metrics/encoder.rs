@@ -10,7 +10,7 @@ use prometheus_client::metrics::exemplar::Exemplar;
 use brama_raft::histogram::Distribution;
 
 /// Encodes the metrics of one group. Names are complete, with unit and `_total`, so that they can
-/// be found in `docs/metrics.md`.
+/// be found in `docs/reference/metrics.md`.
 pub(super) struct Encoder<'a>(DescriptorEncoder<'a>);
 
 /// The value of a gauge or a counter.

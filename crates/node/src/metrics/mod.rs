@@ -1,9 +1,9 @@
 //! The metrics at `/metrics`, in the formats of Prometheus.
 //!
-//! Each file has the metrics of one subject. `docs/metrics.md` lists all metrics, and a test
-//! compares the two. A scrape only reads counters, so its cost does not depend on the number of
-//! circuits: the state machine counts circuits as they change, and the parts of the node count with
-//! atomics.
+//! Each file has the metrics of one subject. `docs/reference/metrics.md` lists all metrics, and a
+//! test compares the two. A scrape only reads counters, so its cost does not depend on the number
+//! of circuits: the state machine counts circuits as they change, and the parts of the node count
+//! with atomics.
 //!
 //! | subject | counted by |
 //! | --- | --- |

@@ -1,6 +1,6 @@
 //! Tests for defects of the Elixir library of the same name that are visible on a running node.
-//! Each test fails with the behaviour of that library. `docs/migrating-from-elixir.md` lists the
-//! defects by number.
+//! Each test fails with the behaviour of that library. `docs/service/migrating-from-elixir.md`
+//! lists the defects by number.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

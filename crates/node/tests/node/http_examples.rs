@@ -1,4 +1,4 @@
-//! Runs the `curl` commands of `docs/http.md`, in order.
+//! Runs the `curl` commands of `docs/reference/http.md`, in order.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -22,7 +22,7 @@ async fn the_examples_work_and_call_every_method() {
     within("node 4 has joined", cluster.node(fourth).ready()).await;
     let peer_address = cluster.config(fourth).node.peer_listen.to_string();
     let client_address = cluster.address(fourth).to_string();
-    let document = include_str!("../../../../docs/http.md");
+    let document = include_str!("../../../../docs/reference/http.md");
     let examples: Vec<_> = document
         .lines()
         .filter(|line| line.starts_with("curl "))

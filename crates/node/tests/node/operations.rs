@@ -1,5 +1,5 @@
-//! What operators see: all metrics in `docs/metrics.md` with plausible values, and the health
-//! checks.
+//! What operators see: all metrics in `docs/reference/metrics.md` with plausible values, and the
+//! health checks.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
@@ -44,7 +44,7 @@ async fn the_metrics_are_exactly_the_documented_ones() {
             scrape.value("brama_raft_snapshot_index") > 0.0 && scrape.value("brama_agreement_index") > 0.0
         })
         .await;
-        assert_eq!(scrape.types, documented, "node {i} and docs/metrics.md");
+        assert_eq!(scrape.types, documented, "node {i} and docs/reference/metrics.md");
         sampled.extend(scrape.sampled.iter().cloned());
         assert_histograms_are_consistent(&scrape);
         scrapes.push(scrape);
@@ -251,7 +251,7 @@ async fn send_requests(cluster: &TestCluster, i: usize) {
 
 /// Names and types of all metrics in the tables of the document.
 fn documented() -> BTreeMap<String, String> {
-    let document = include_str!("../../../../docs/metrics.md");
+    let document = include_str!("../../../../docs/reference/metrics.md");
     let rows = document.lines().filter_map(|line| {
         let mut cells = line.strip_prefix("| `")?.split('|').map(str::trim);
         let name = cells.next()?.strip_suffix('`')?;

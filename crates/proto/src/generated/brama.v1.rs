@@ -931,7 +931,7 @@ pub struct RegisterRequest {
     pub deployment: ::core::option::Option<Deployment>,
 }
 /// The process that declares a policy. Its policy replaces the registered one, unless a newer
-/// process or another service has declared that. See docs/protocol.md.
+/// process or another service has declared that. See docs/reference/protocol.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deployment {
     /// The program, e.g. "checkout". Cut to 255 bytes.
@@ -1289,7 +1289,7 @@ pub struct ReportItem {
     #[prost(message, optional, boxed, tag = "12")]
     pub results: ::core::option::Option<::prost::alloc::boxed::Box<CallResults>>,
     /// The calls that count for the consecutive failures of a closed circuit. Absent: all calls. The
-    /// clients of a large fleet pick them at random: see docs/protocol.md. From feature level 7 on.
+    /// clients of a large fleet pick them at random: see docs/reference/protocol.md. From feature level 7 on.
     #[prost(message, optional, tag = "13")]
     pub consecutive: ::core::option::Option<Summary>,
 }

@@ -48,7 +48,7 @@ are in maintenance there is no majority to lose.
   {{- fail (printf "voters=%d stops the nodes %s, which count for the majority until they are removed. Run `brama cluster remove ID` for each, and then also set removedNodes={%s}" (int .root.Values.voters) (join ", " $stopped) (join "," $stopped)) -}}
 {{- end -}}
 {{- if and $replaced (le (len $kept) (len $replaced)) -}}
-  {{- fail (printf "nodeIds replaces the nodes %s at once, which loses the majority. Replace one at a time. If the majority is lost already, restore or recover as in docs/kubernetes.md" (join ", " $replaced)) -}}
+  {{- fail (printf "nodeIds replaces the nodes %s at once, which loses the majority. Replace one at a time. If the majority is lost already, restore or recover as in docs/operate/kubernetes.md" (join ", " $replaced)) -}}
 {{- end -}}
 {{- end -}}
 

@@ -10,7 +10,7 @@
 //! programs that use the same toolkit.
 //!
 //! The help of `brama-faults` lists all scenarios. The documentation of each module names the
-//! guarantees that it tests (G1 to G16, see `docs/correctness.md`).
+//! guarantees that it tests (G1 to G16, see `docs/concepts/correctness.md`).
 
 mod requirement;
 

@@ -1,7 +1,7 @@
 defmodule Brama.Circuit.Declaration do
   @moduledoc false
   # What this VM has told the cluster about the policy of a circuit, and what it has logged of the
-  # answers: "Register" in docs/protocol.md.
+  # answers: "Register" in docs/reference/protocol.md.
 
   require Logger
 

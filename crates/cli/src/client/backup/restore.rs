@@ -113,7 +113,7 @@ fn begin_empty(config: &Config, as_json: bool) -> CommandResult {
                 "warning: the new cluster has no circuits and no webhooks, and the token `first` is valid again"
             }
             Some(None) => {
-                "warning: the new cluster has no circuits, webhooks or tokens: see \"Lost all tokens\" in docs/security.md"
+                "warning: the new cluster has no circuits, webhooks or tokens: see \"Lost all tokens\" in docs/operate/security.md"
             }
         },
     );

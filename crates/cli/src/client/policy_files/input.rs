@@ -45,7 +45,7 @@ pub(super) fn read(arguments: &[PathBuf]) -> Result<PolicyFiles, CommandError> {
         }
         let more = if found.has_more { "more than " } else { "" };
         CommandError::silent(ExitCode::Usage).with_hint(format!(
-            "{more}{}; nothing was changed. docs/policy-files.md describes the format",
+            "{more}{}; nothing was changed. docs/operate/policy-files.md describes the format",
             count(found.errors.len() as u64, "error")
         ))
     })

@@ -1,4 +1,5 @@
-//! Writes the body of a request in the format of its webhook. docs/webhooks.md shows all formats.
+//! Writes the body of a request in the format of its webhook. docs/operate/webhooks.md shows all
+//! formats.
 
 mod json;
 mod pagerduty;

@@ -15,8 +15,8 @@
 //! everything else that is wrong is damage, and is reported.
 //!
 //! [`journal`] is a single file, [`rotation`] selects the current one, [`index`] locates entries,
-//! and [`operations`] are the content of a group. docs/durability.md explains why no embedded
-//! database is used.
+//! and [`operations`] are the content of a group. docs/concepts/durability.md explains why no
+//! embedded database is used.
 
 mod index;
 mod journal;

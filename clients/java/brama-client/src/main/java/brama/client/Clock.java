@@ -7,7 +7,8 @@ import java.util.concurrent.locks.ReentrantLock;
 
 /**
  * The time of a client, which notices when the process stands still: "Lost time" in
- * docs/protocol.md. All times of this package are nanoseconds since the start of this class.
+ * docs/reference/protocol.md. All times of this package are nanoseconds since the start of this
+ * class.
  */
 final class Clock {
   static final long MILLI = 1_000_000;

@@ -17,7 +17,9 @@ import org.jspecify.annotations.Nullable;
 final class Cluster {
   static final String VERSION = "0.8.0";
 
-  /** From this {@code spread_ms} on, "Fleets of thousands" in docs/protocol.md applies. */
+  /**
+   * From this {@code spread_ms} on, "Fleets of thousands" in docs/reference/protocol.md applies.
+   */
   private static final long CROWDED = 100 * MILLI;
 
   private static final String OLD_NODE =

@@ -11,7 +11,10 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
-/** Admits or rejects calls: "Decide" and "Probes" in docs/protocol.md. Needs the gate's lock. */
+/**
+ * Admits or rejects calls: "Decide" and "Probes" in docs/reference/protocol.md. Needs the gate's
+ * lock.
+ */
 final class Decider {
   private static final long RETRY_SOON = 100 * MILLI;
   private static final long LOCAL_PROBE_TIMEOUT = 30 * SECOND;

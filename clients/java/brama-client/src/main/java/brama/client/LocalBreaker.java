@@ -4,7 +4,7 @@ import static brama.client.Clock.NEVER;
 
 import org.jspecify.annotations.Nullable;
 
-/** Decides while the cluster cannot: "Offline" in docs/protocol.md. */
+/** Decides while the cluster cannot: "Offline" in docs/reference/protocol.md. */
 final class LocalBreaker {
   final RateWindow window = new RateWindow();
   State state = State.CLOSED;

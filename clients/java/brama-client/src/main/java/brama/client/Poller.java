@@ -6,7 +6,7 @@ import static brama.client.Clock.SECOND;
 
 import java.util.List;
 
-/** Gets views when calls need them: "Without a stream" in docs/protocol.md. */
+/** Gets views when calls need them: "Without a stream" in docs/reference/protocol.md. */
 final class Poller extends Feed {
   /** Calls wait for new views if theirs are older. */
   private static final long MAX_AGE = SECOND;

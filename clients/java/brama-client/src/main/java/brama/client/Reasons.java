@@ -6,7 +6,7 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
-/** Makes a text fit for the whole fleet to read: "Reasons" in docs/protocol.md. */
+/** Makes a text fit for the whole fleet to read: "Reasons" in docs/reference/protocol.md. */
 final class Reasons {
   private static final int MAX_LINE = 2048;
   private static final int MAX_REASON = 1024;

@@ -14,7 +14,10 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** Counts outcomes and asks for reports: "Report" in docs/protocol.md. Needs the gate's lock. */
+/**
+ * Counts outcomes and asks for reports: "Report" in docs/reference/protocol.md. Needs the gate's
+ * lock.
+ */
 final class Recorder {
   private static final long LEAST_LOST_TIME = 10 * MILLI;
   private static final long ALARM_GAP = 100 * MILLI;

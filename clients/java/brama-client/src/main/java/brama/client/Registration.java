@@ -9,7 +9,9 @@ import java.util.Map;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/** When a circuit is registered: "Register" in docs/protocol.md. Needs the gate's lock. */
+/**
+ * When a circuit is registered: "Register" in docs/reference/protocol.md. Needs the gate's lock.
+ */
 final class Registration {
   private static final long REFUSAL_PAUSE = 10 * SECOND;
   private static final Set<String> LOCAL_OPTIONS =

@@ -14,7 +14,7 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 
-/** Reports outcomes exactly once: "When to report" and "Sessions" in docs/protocol.md. */
+/** Reports outcomes exactly once: "When to report" and "Sessions" in docs/reference/protocol.md. */
 final class Reporter {
   private static final int BURST = 8;
   private static final long GAP = 15 * MILLI;

@@ -7,7 +7,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** Asks for what calls wait for: "Probes" and "Register" in docs/protocol.md. */
+/** Asks for what calls wait for: "Probes" and "Register" in docs/reference/protocol.md. */
 final class Requester {
   private static final int PER_REQUEST = 16;
   private static final long MIN_PAUSE = 20 * MILLI;

@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** The summary, classes and order of a sequence of calls: "Items" in docs/protocol.md. */
+/** The summary, classes and order of a sequence of calls: "Items" in docs/reference/protocol.md. */
 final class Tally {
   /** The counts of a summary. */
   enum Kind {
