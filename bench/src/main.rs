@@ -4,6 +4,7 @@
 //! ratios. `brama-bench size` and `brama-bench soak` test only Brama: with large amounts of data,
 //! and over a long time.
 
+mod against;
 mod compare;
 mod connect;
 mod connection;
@@ -13,6 +14,8 @@ mod failover;
 mod fanout;
 mod figures;
 mod floor;
+#[cfg(test)]
+mod instructions;
 mod load;
 mod operations;
 mod pb;
@@ -32,6 +35,7 @@ use brama_harness::findings::{Findings, Verdict};
 use brama_harness::process_stats;
 use clap::{Parser, Subcommand};
 
+use crate::against::Against;
 use crate::compare::Compare;
 use crate::floor::Floor;
 use crate::secure::Secure;
@@ -78,6 +82,8 @@ enum Command {
     /// Exit codes: 0 measured; with --check: 1 a target was missed, 3 a target could not be
     /// checked.
     Compare(Compare),
+    /// Measures this build and another one in turn, and prints the ratios
+    Against(Against),
     /// Compares unary reports with and without encryption and access control
     Secure(Secure),
     /// Measures the cost of many circuits, sessions and subscribers
@@ -137,6 +143,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             );
         }
         Command::Compare(compare) => return compare::run(&compare, &arguments.data).await,
+        Command::Against(against) => against::compare(&against, &arguments.data).await?,
         Command::Secure(secure) => secure::compare(&secure, &arguments.data).await?,
         Command::Size(sizes) => return Ok(print_findings(size::measure(&sizes, &arguments.data).await)),
         Command::Soak(soak) => return Ok(print_findings(soak::run(&soak, &arguments.data).await)),

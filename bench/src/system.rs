@@ -1,7 +1,7 @@
 //! The system under test: a cluster of Brama or of etcd.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use brama_faults::cluster::{Cluster, ClusterOptions};
@@ -33,21 +33,28 @@ impl System {
     /// # Errors
     /// If the cluster is not ready in time.
     pub(crate) async fn start(kind: Kind, under: &Path) -> anyhow::Result<Self> {
-        Ok(match kind {
-            Kind::Brama => {
-                // Restores the production settings that the fault suite changes.
-                let settings = vec![
-                    ("log", "level", "warn".into()),
-                    ("events", "progress_interval", "5s".into()),
-                ];
-                let options = ClusterOptions {
-                    settings,
-                    ..Default::default()
-                };
-                Self::Brama(Box::new(Cluster::start_in(under, options).await?))
-            }
-            Kind::Etcd => Self::Etcd(Etcd::start(under).await?),
-        })
+        match kind {
+            Kind::Brama => Self::start_brama(None, under).await,
+            Kind::Etcd => Ok(Self::Etcd(Etcd::start(under).await?)),
+        }
+    }
+
+    /// `binary`: `None` is that of this build.
+    ///
+    /// # Errors
+    /// If the cluster is not ready in time.
+    pub(crate) async fn start_brama(binary: Option<PathBuf>, under: &Path) -> anyhow::Result<Self> {
+        // Restores the production settings that the fault suite changes.
+        let settings = vec![
+            ("log", "level", "warn".into()),
+            ("events", "progress_interval", "5s".into()),
+        ];
+        let options = ClusterOptions {
+            binary,
+            settings,
+            ..Default::default()
+        };
+        Ok(Self::Brama(Box::new(Cluster::start_in(under, options).await?)))
     }
 
     pub(crate) fn kind(&self) -> Kind {
