@@ -1,0 +1,1 @@
+"""Runs the commands of the first pages of the manual, and compares what they print."""

@@ -1,0 +1,39 @@
+"""The code blocks of a page, and whether real output looks like the output on the page."""
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+
+PROJECT = Path(__file__).resolve().parents[3]
+# A count, a date, a time or a duration. These differ from run to run.
+_FIGURE = r"\d[\d.:-]*(?:ms|s|m(?: \d+s)?)?"
+
+
+@dataclass(frozen=True)
+class Block:
+    """`sh` has commands, `text` their output, and `log` new lines of a log."""
+
+    language: str
+    text: str
+
+
+def blocks(page: str, port: int, heading: str | None = None) -> list[Block]:
+    """The blocks of a page or of one section, for a cluster whose first port is `port`."""
+    text = (PROJECT / page).read_text("utf-8")
+    if heading:
+        text = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    text = re.sub(r"^brama (init|dev)$", rf"\g<0> --port {port}", text, flags=re.M)
+    text = re.sub(r"(?<=127\.0\.0\.1:)740[123]", lambda old: str(port + int(old[0]) - 7401), text)
+    return [Block(*found) for found in re.findall(r"^```(\w+)\n(.*?)^```", text, flags=re.M | re.S)]
+
+
+def shows(output: str, sample: Block) -> bool:
+    """Whether each line of `sample` is in `output`, in any order and with any figures."""
+    wanted = {_shape(line) for line in sample.text.splitlines() if line != "..."}
+    return wanted <= {_shape(line) for line in output.splitlines()}
+
+
+def _shape(line: str) -> str:
+    # It is chance which replica fails, and which one sends a probe.
+    line = re.sub(r"replica \w: FAILED", "a replica: FAILED", line)
+    return " ".join(re.sub(_FIGURE, "N", line).split())
