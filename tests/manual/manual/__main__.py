@@ -1,5 +1,6 @@
 """Follows the pages. A command that the page shows with its output is repeated until they agree."""
 
+import signal
 import tempfile
 import time
 from collections.abc import Callable
@@ -90,6 +91,8 @@ def expect(read: Callable[[], str], sample: Block) -> None:
         raise AssertionError(f"the page shows:\n{sample.text}but the output is:\n{output}") from error
 
 
+# The terminals have process groups of their own, so only the unwinding of the stack ends them.
+signal.signal(signal.SIGTERM, signal.default_int_handler)
 for follow in (readme, tutorial):
     began = time.monotonic()
     with ExitStack() as stack:

@@ -19,6 +19,8 @@ class Terminal:
         (self._files / "brama").symlink_to(os.environ["BRAMA_BIN"])
         environment = clean_environment() | {"HOME": str(home), "PATH": f"{self._files}:{os.environ['PATH']}"}
         del environment["PYTHONPATH"]
+        # On a busy machine an election can outlast the default, which ends a subscriber.
+        environment["BRAMA_TIMEOUT"] = "20s"
         self._shell = subprocess.Popen(
             ["bash"], stdin=subprocess.PIPE, cwd=folder, env=environment, bufsize=0, start_new_session=True
         )
