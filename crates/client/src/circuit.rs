@@ -90,7 +90,8 @@ impl Circuit {
     }
 
     /// The state in this client's cache. `None` if the circuit is not registered, or the cluster
-    /// has not sent its state yet. In degraded mode it is the last state that the cluster sent.
+    /// has not sent its state yet. While the client is offline, it is the last state that the
+    /// cluster sent.
     pub fn known_state(&self) -> Option<StateName> {
         self.cached().ok()?.known_state()
     }

@@ -68,7 +68,7 @@ pub enum HealthEvent {
     Degraded,
     /// The cluster is reachable again and has sent the states of all circuits in use.
     Recovered {
-        /// How long the client was in degraded mode.
+        /// How long the client was offline.
         after: Duration,
     },
 }
@@ -201,12 +201,12 @@ impl Connectivity {
         }
     }
 
-    /// The client's tasks have ended. The caller enters degraded mode.
+    /// The client's tasks have ended. The caller takes the client offline.
     pub(crate) fn stop(&self) {
         self.has_stopped.store(true, Ordering::Release);
     }
 
-    /// Returns how long the client was degraded, if this ends degraded mode.
+    /// Returns how long the client was offline, if this ends that time.
     fn enter(&self, mode: Mode) -> Option<Duration> {
         let mut state = self.state.lock();
         let before = state.mode;

@@ -8,7 +8,7 @@ use brama_core::command::ReportItem;
 
 /// Outcomes, with the labels `scope`, `circuit` and `outcome`.
 const OUTCOMES: &str = "brama_client_outcomes_total";
-/// 1 in degraded mode, else 0.
+/// 1 while the client is offline, else 0.
 const DEGRADED: &str = "brama_client_degraded";
 /// 0: closed, or not registered any more. 1: half-open. 2: open. With the labels `scope` and
 /// `circuit`.

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 /// A tick that is this late shows a stall.
 const MIN_STALL: Duration = Duration::from_millis(250);
-/// A stall of the process that is this long is a suspension, see docs/reference/protocol.md.
+/// A stall of the process that is this long is a pause, see docs/reference/protocol.md.
 pub(crate) const MIN_SUSPENSION: Duration = Duration::from_secs(3);
 /// The stalls that are remembered.
 const MAX_STALLS: usize = 128;
@@ -159,7 +159,7 @@ impl Ticker {
 pub(crate) struct Stalls {
     started: OnceLock<(Option<Arc<Ticker>>, runtime::Id)>,
     of_runtime: StallLog,
-    /// Notified after a suspension of the process.
+    /// Notified after a pause of the process.
     pub(crate) resumed: Notify,
 }
 

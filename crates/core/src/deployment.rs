@@ -1,8 +1,8 @@
-//! Policies that follow deployments.
+//! Lets the policy in a service's code replace the registered one with each deployment.
 //!
-//! A circuit remembers the service and the start of the process that has declared its policy. Only
-//! a newer process of that service replaces it. So the order in which registrations arrive does not
-//! matter, and a rollback works like a rollout.
+//! During a rollout, old and new processes register in any order. So a circuit remembers which
+//! service has declared its policy, and when that process started. Only a newer process of the same
+//! service replaces the policy. A rollback starts new processes too, so it works like a rollout.
 
 use serde::{Deserialize, Serialize};
 

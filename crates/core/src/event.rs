@@ -98,7 +98,7 @@ named_enum! {
         /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
         /// `expires_at` (`None`: never). Kind: `Configured`.
         ExpiryChanged = "expiry_changed",
-        /// A rule holds for single clients: other clients succeed, or the failures come from fewer
+        /// A rule is met for single clients: other clients succeed, or the failures come from fewer
         /// reporters than `min_reporters`. The clients with these sessions stop calling until
         /// `expires_at`. Kind: `Configured`.
         ReporterSuspect = "reporter_suspect",

@@ -84,7 +84,7 @@ impl FeatureLevel {
     ///
     /// - The [rules for fleets](crate::circuit::fleet_rules), and for their
     ///   [probes](crate::circuit::probe_rules).
-    /// - With `min_reporters`, a rate must hold without the worst clients.
+    /// - With `min_reporters`, a rate must be reached without the worst clients.
     /// - If the table of sessions is full, reports of new sessions count at least once.
     /// - The state machine, not the node, counts unpicked failures in a long run.
     /// - A command changes the limits of the cluster, and tokens have limits of their own.
@@ -177,7 +177,7 @@ features! {
     has_incidents: SEVENTH,
     /// Single clients are stopped, and decisions can wait for the outcomes of other clients.
     has_fleet_rules: EIGHTH,
-    /// With `min_reporters`, a rate must hold without the worst clients.
+    /// With `min_reporters`, a rate must be reached without the worst clients.
     rates_exclude_worst: EIGHTH,
     /// A webhook gets the incidents that last when it begins to select them, and their ends.
     webhooks_follow_incidents: EIGHTH,

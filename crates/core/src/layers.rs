@@ -1,6 +1,7 @@
-//! The layers of a policy: what was set by hand, by a file and by the code.
+//! Keeps apart the options that were set by hand, by a file and by the code, so that a change in
+//! one layer does not destroy the values of another. The layers take precedence in this order.
 //!
-//! Decisions do not know layers. A circuit, a profile and the cluster each store their merged
+//! The rules know nothing of layers. A circuit, a profile and the cluster each store their merged
 //! values, and the machine merges them again when a layer changes.
 
 mod settings;

@@ -117,7 +117,7 @@ pub(crate) struct ModeSetting {
 }
 
 impl ModeSetting {
-    /// Whether the mode still holds at this time.
+    /// Whether the mode still applies at this time.
     pub(crate) fn holds_at(&self, time: ClusterTime) -> bool {
         self.ends_at.is_none_or(|ends_at| ends_at > time)
     }

@@ -10,7 +10,7 @@ use crate::metadata::Metadata;
 use crate::mode::Mode;
 use crate::state::StateName;
 
-/// Conditions for circuits. All of them must hold, and those that are not set always hold.
+/// Conditions for circuits. All of them must be met, and those that are not set always are.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selector {
     /// The scope. An empty pattern selects circuits without a scope.
@@ -141,7 +141,7 @@ impl fmt::Display for Pattern {
 }
 
 impl Selector {
-    /// Whether the conditions for scope and identifier hold.
+    /// Whether the conditions for scope and identifier are met.
     pub fn matches_name(&self, name: &CircuitName) -> bool {
         let scope = name.scope.as_deref().unwrap_or_default();
         self.scope.as_ref().is_none_or(|pattern| {
@@ -152,7 +152,7 @@ impl Selector {
             .is_none_or(|pattern| pattern.matches(&name.identifier))
     }
 
-    /// Whether the conditions for metadata hold.
+    /// Whether the conditions for metadata are met.
     pub fn matches_metadata(&self, metadata: &Metadata) -> bool {
         let holds = |(key, pattern): &(Name, Pattern)| {
             let value = metadata.get(key);
@@ -161,7 +161,7 @@ impl Selector {
         self.metadata.iter().all(holds)
     }
 
-    /// Whether the conditions for state and mode hold.
+    /// Whether the conditions for state and mode are met.
     pub fn matches_state(&self, state: StateName, mode: Mode) -> bool {
         (self.states.is_empty() || self.states.contains(&state))
             && (self.modes.is_empty() || self.modes.contains(&mode))

@@ -1,11 +1,13 @@
-//! Webhooks, and the changes that wait for them. Part of the replicated state.
+//! Keeps webhooks and their undelivered changes in the replicated state, so that a new leader
+//! continues the deliveries of the old one.
 //!
 //! ```text
 //! incident, mode ──► backlog ──Seal──► message ──Delivered──► gone
 //! ```
 //!
-//! The leader seals a message in the log before it sends it. So every leader sends the same
-//! changes, until one records the delivery.
+//! A change first waits in the backlog. Before the leader sends a message, it seals it with a log
+//! entry, which fixes its changes. So every leader sends the same message, until one of them
+//! records the delivery.
 
 mod backlog;
 mod change;

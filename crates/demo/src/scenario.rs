@@ -346,7 +346,7 @@ impl Scenario {
         self.terminal.print_step(colour, symbol, text);
     }
 
-    /// Handles updates until the condition holds. `expected` describes it in the error.
+    /// Handles updates until the condition is met. `expected` describes it in the error.
     async fn wait_until(
         &mut self,
         expected: &str,

@@ -1,10 +1,12 @@
-//! When would another policy have opened a circuit?
+//! Answers `brama try-policy`: when would another policy have opened a circuit?
 //!
-//! The history does not say everything: not the order of the calls within a slice, and not how the
-//! calls would have ended that the circuit rejected. Two guesses, a good and a bad one, are not
-//! enough, because a circuit that opens earlier also closes earlier. So a trial follows every state
-//! that the circuit can have, with bounds instead of numbers. If all open, the policy opens.
-//! If only some do, it may open.
+//! The history cannot always say. It lacks the order of the calls within a slice of time, and it
+//! cannot know how the calls would have ended that the circuit rejected. It would not be enough to
+//! try the best and the worst case, because a circuit that opens earlier also closes earlier.
+//!
+//! So a trial follows every state that the circuit can have, with bounds instead of exact numbers.
+//! If all these states open, the answer is that the policy opens the circuit. If only some do, the
+//! answer is that it may.
 //!
 //! ```text
 //! timeline -> [recorded]: calls and commands -> [step] -> [circuit] -> [answer]
@@ -12,7 +14,8 @@
 //!                                          [possibility], [rules], [window]
 //! ```
 //!
-//! These rules repeat those of `brama-core`. `tests/history/twins.rs` compares both.
+//! The rules here repeat those of `brama-core`, so change both together. `tests/history/twins.rs`
+//! compares them.
 
 mod answer;
 mod bounds;

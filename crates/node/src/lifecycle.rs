@@ -374,7 +374,7 @@ impl Node {
 
     /// Reads the certificates in `[security]` again, and uses them for new connections. If they
     /// cannot be used, the node logs the problem and goes on with those that it has. It also reads
-    /// them by itself every 10 seconds. The same holds for the CAs that webhooks trust.
+    /// them by itself every 10 seconds. The same is true of the CAs that webhooks trust.
     pub async fn reload_certificates(&self) {
         self.webhooks.reload_certificates();
         self.security.reload().await;

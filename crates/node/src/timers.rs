@@ -1,9 +1,12 @@
-//! The leader's timers: they end open periods, expire probes, and remove idle sessions and
-//! circuits.
+//! Fires the timers while this node is the leader. They end open periods, expire probes, and remove
+//! idle sessions and circuits.
 //!
-//! Deadlines are part of the replicated state and use cluster time, so a new leader continues
-//! exactly where the old one stopped. This loop only reads what is due and proposes it; the state
-//! machine decides. A timer stays due until its effect is applied, so a lost proposal is repeated.
+//! This loop only reads which timers are due, and proposes them. The state machine then decides
+//! what happens. A timer stays due until its effect is applied, so the loop repeats a lost
+//! proposal.
+//!
+//! Deadlines are part of the replicated state, and use cluster time. So a new leader continues
+//! exactly where the old one stopped.
 
 use std::time::Duration;
 

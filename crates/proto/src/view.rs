@@ -322,7 +322,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
     format!("{:016x}", tag.finish())
 }
 
-/// It holds in all states, because a client can learn of a transition before its stream does.
+/// It applies in all states, because a client can learn of a transition before its stream does.
 fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reporting {
     let policy = &status.policy;
     let admitted = status.obeyed_shedding().map_or(1.0, |shedding| shedding.share());

@@ -3,7 +3,7 @@
 # still there.
 #
 # The kernel keeps the writes of a killed process, but a power cut loses them. So the log is on a
-# file system in an image file. The image is copied while the writer is suspended, without the
+# file system in an image file. The image is copied while the writer is paused, without the
 # writes that are still in memory, and the copy is mounted like a disk after a power cut.
 #
 # Needs Linux, root, and 600 MB in TMPDIR. Usage: crates/raft/tests/log_store_power_cut.sh [rounds]

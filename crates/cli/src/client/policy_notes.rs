@@ -1,5 +1,5 @@
 //! Says what has changed in a policy, what a registration has kept, what is hidden, and
-//! which rules never hold.
+//! which rules can never be met.
 
 use std::collections::BTreeMap;
 

@@ -62,7 +62,7 @@ pub(crate) enum HeldPermit {
     None,
     /// The cluster granted it: the call is a probe.
     Cluster(PermitId),
-    /// The outcome changes no state: the call is inside a probe, or has run through a suspension of
+    /// The outcome changes no state: the call is inside a probe, or has run through a pause of
     /// the process.
     TotalsOnly,
     /// The local breaker admitted the call.

@@ -1,8 +1,8 @@
-//! When calls began, for circuits with a setting that needs it.
+//! Measures how long calls take, but only for circuits with a setting that needs it.
 //!
-//! To read a clock takes longer than to decide about a call of a closed circuit. So the packed
-//! state of a circuit says whether its calls are checked ([`PackedState::with_checked_calls`]). The
-//! fast path admits only calls that are not.
+//! Reading a clock takes longer than deciding about a call of a closed circuit. So the fast path
+//! reads no clock. The packed state of a circuit says whether its calls must be checked
+//! ([`PackedState::with_checked_calls`]), and such calls take a slower path.
 
 use std::num::NonZeroU64;
 use std::sync::LazyLock;

@@ -1,9 +1,10 @@
-//! Reports the calls of a circuit with a window of calls often enough.
+//! Makes a circuit with a window of calls report often enough.
 //!
-//! The cluster decides when it has the calls. So a regular report is sent after `every_calls` of
-//! the view at the latest. This also keeps the calls of one client from filling the window.
+//! The cluster can only decide about calls that it has. So the client sends a regular report at the
+//! latest after the view's `every_calls` calls. This also keeps one report of one client from
+//! filling the whole window.
 //!
-//! Other circuits do not count here: see [`PackedState::with_checked_calls`].
+//! Other circuits do not pay for this count: see [`PackedState::with_checked_calls`].
 //!
 //! [`PackedState::with_checked_calls`]: super::packed_state::PackedState::with_checked_calls
 

@@ -45,7 +45,7 @@ pub(crate) struct ClientState {
     pub(crate) pace: Pace,
     /// Whether the views of the cluster have holds. Set by the pool of connections.
     pub(crate) has_holds: Arc<AtomicBool>,
-    /// Whether the node must not hold the next batch.
+    /// Whether the node must not delay the next batch.
     pub(crate) cannot_wait: AtomicBool,
     pub(crate) connectivity: Connectivity,
     /// Whether the log says that the client decides without the cluster.

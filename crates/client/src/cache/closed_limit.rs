@@ -1,9 +1,10 @@
-//! Closed circuits that do not allow all calls of this client.
+//! Rejects calls of a circuit that is closed, but does not allow all calls of this client.
 //!
-//! - After the circuit closed, `ramp_duration` of the policy can allow only a rising share of the
-//!   calls, so that the fleet does not overload a dependency that has just recovered.
-//! - If the cluster finds that only this client reports failures, a view suspends the client: its
-//!   [own breaker](super::local_breaker) opens. The circuit stays closed for the others.
+//! - A ramp or shedding allows only a share of the calls. A ramp follows the closing of a circuit,
+//!   so that the fleet does not overload a dependency that has just recovered.
+//! - A suspension stops this client alone, because the cluster has found that only its calls fail.
+//!   The client's [own breaker](super::local_breaker) opens, and the circuit stays closed for the
+//!   others.
 //!
 //! Calls of other closed circuits do not get here, see [`super::packed_state`].
 

@@ -1,4 +1,5 @@
-//! Decides how the end of a call counts, and tells the program.
+//! Decides how the end of a call counts, and tells the program's hook. For example, a timeout is no
+//! failure if the time that the call has lost in this process explains it.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! Which rule of the policy judges a failure.
+//! Finds the rule of the policy that counts a failure: that of its class, or the general one.
 //!
-//! One rule judges all failures of a report item. So an item ends when the next failure has another
-//! rule: then the cluster decides as if it had got the outcomes one by one.
+//! The cluster applies one rule to all failures of a report item. So the client begins a new item
+//! when the next failure has another rule. The cluster then decides as if it had got the outcomes
+//! one by one.
 
 use brama_core::Name;
 use brama_proto::v1;

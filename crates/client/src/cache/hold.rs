@@ -1,11 +1,12 @@
 //! Stops the calls of this client as soon as its own failures would open the circuit.
 //!
-//! The report of these failures takes a round trip. Calls that fail at once would reach the
-//! dependency thousands of times meanwhile. So calls wait for the answer. If it takes longer than
-//! the acquire timeout, the client decides as it does without a cluster.
+//! The report of these failures takes a round trip. If calls fail at once, thousands of them could
+//! reach the dependency in that time. So new calls wait for the cluster's answer, which is called a
+//! hold. If the answer takes longer than the acquire timeout, the client decides as it does
+//! offline.
 //!
-//! The view says after how many failures. Older clusters and the fake one have no holds: tests that
-//! were written for them count calls.
+//! The view says after how many failures a hold begins. Older clusters and the fake one ask for no
+//! holds, because tests that were written for them count calls.
 
 use brama_core::circuit::StateName;
 use brama_core::report::Summary;

@@ -1,15 +1,15 @@
-//! This client's own circuit breaker, for degraded mode and while the client is
+//! This client's own circuit breaker. It decides while the client is offline or
 //! [suspended](super::closed_limit).
 //!
-//! It is the state machine of the cluster, [`Machine`], with one circuit: the same policy, the same
-//! rules, the same permits for probes. It begins with the last known state, and its time is this
-//! process's monotonic clock.
+//! The breaker is the cluster's state machine, [`Machine`], with a single circuit. So it has the
+//! same policy, the same rules and the same permits for probes. It begins in the last known state,
+//! and takes its time from this process's monotonic clock.
 //!
-//! A mode that the client has seen holds until its end. Underneath, the breaker counts, and changes
-//! its state.
+//! A mode that the client has seen lasts until its end. Underneath the mode, the breaker still
+//! counts outcomes and changes its state.
 //!
-//! If the cluster has not sent the circuit yet, the policy is that of the program, with the
-//! cluster's defaults for the options that it does not set.
+//! If the cluster has not sent the circuit yet, the breaker uses the policy of the program. Options
+//! that the program does not set have the cluster's defaults.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! The time that a call has lost by this client or its process. The dependency is not to blame for
-//! it: see [`crate::stalls`].
+//! Measures the time that a call has lost by waiting for this client, or by stalls of its process.
+//! A timeout that this time explains is not the dependency's fault: see [`crate::stalls`].
 
 use std::time::Duration;
 

@@ -196,7 +196,7 @@ impl CachedCircuit {
     }
 
     /// The state; `None` if the circuit is not registered or its state is not known yet. In
-    /// degraded mode it is the last known state.
+    /// the offline state it is the last known state.
     pub(crate) fn known_state(&self) -> Option<StateName> {
         match self.packed_state().tag() {
             // Decisions follow the packed state, and the details change a moment earlier.

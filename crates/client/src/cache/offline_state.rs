@@ -4,7 +4,7 @@ use super::local_breaker::LocalBreaker;
 
 #[derive(Debug, Default)]
 pub(super) struct OfflineState {
-    /// Exists in degraded mode from the first call on, during an overdue hold, and while the client
+    /// Exists offline from the first call on, during an overdue hold, and while the client
     /// is suspended.
     breaker: Option<LocalBreaker>,
     /// Incremented for each breaker, so that an outcome is reported only to the one that admitted

@@ -312,7 +312,7 @@ impl CachedCircuit {
         self.announce_early(pending);
     }
 
-    /// The same, but the node of a large fleet may hold them for a moment.
+    /// The same, but the node of a large fleet may delay them for a moment.
     pub(super) fn announce_early(&self, pending: &mut PendingOutcomes) {
         if self.client.pace.report_interval().is_zero() {
             self.client.cannot_wait.store(true, Ordering::Relaxed);

@@ -1,7 +1,8 @@
-//! Notices when the calls of this client alone reach the failure rate that opens the circuit.
+//! Sends a report at once when this client's own calls reach the failure rate that opens the
+//! circuit.
 //!
-//! Only regular reports count for rates. Without one at once, a dead dependency would get a whole
-//! interval of calls more than with a breaker in the process.
+//! Only regular reports count for rates. If the client waited for the next one, a dead dependency
+//! would get a whole interval of calls more than it would with a breaker in the process.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -40,7 +40,7 @@ pub(crate) struct PendingOutcomes {
     pub(super) keeps_order: bool,
     /// Whether only picked calls count for consecutive failures, see [`super::picker`].
     pub(super) is_sampled: bool,
-    /// In degraded mode: when the window of the outcomes that still count began.
+    /// While offline: when the window of the outcomes that still count began.
     window_began: Option<Instant>,
     counted: Counts,
     /// Whether the report task knows that this circuit has something to report.
@@ -164,7 +164,7 @@ impl PendingOutcomes {
         }
     }
 
-    /// In degraded mode: if a window is over, its outcomes become stale. The cluster would count
+    /// While offline: if a window is over, its outcomes become stale. The cluster would count
     /// them at the time of the report, so the failures of a long outage would open the circuit
     /// together.
     pub(super) fn end_window(&mut self, policy: &EffectivePolicy, now: Instant) {

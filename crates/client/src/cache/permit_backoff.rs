@@ -1,4 +1,7 @@
-//! Limits how often the cluster is asked for a permit of a half-open circuit.
+//! Limits how often this client asks for a permit of a half-open circuit.
+//!
+//! Without a limit, each call of a busy process would send a request. So the client pauses after a
+//! refusal, and doubles the pause after each further one.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

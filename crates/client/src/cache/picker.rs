@@ -1,7 +1,8 @@
 //! Picks the calls that count for consecutive failures in a large fleet.
 //!
-//! Picked successes and failures are reported equally fast. Otherwise stray failures would look
-//! consecutive.
+//! A large fleet cannot report every call at once. If it reported only its failures at once, stray
+//! ones would look consecutive. So the client picks a random share of its calls, and reports picked
+//! successes as fast as picked failures.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 

@@ -1,9 +1,9 @@
-//! Reports the calls for rates, so that the times of reports do not bias them.
+//! Reports the calls for rates in such a way that the timing of reports does not distort a rate.
 //!
-//! Failures are reported at once and successes later. The rate over what has arrived would be too
-//! high. So if the view asks for rates, an early report adds nothing to the rates (its items have
-//! an empty sample), and the next regular one has a sample with all calls since the regular one
-//! before it.
+//! The client reports failures at once, and successes later. A rate over all that has arrived would
+//! therefore be too high. So if the view asks for rates, the items of an early report have an empty
+//! sample, and add nothing to the rates. The next regular report has a sample with all calls since
+//! the previous regular one.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};

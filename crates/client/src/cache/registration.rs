@@ -1,7 +1,8 @@
-//! How this program registers a circuit, and whether the cluster has answered.
+//! Remembers how this program registers a circuit, and whether the cluster has answered.
 //!
-//! The program can start while the cluster is away. So a registration without an answer is kept:
-//! [`crate::registration`] sends it later, and until then its policy applies to the local breaker.
+//! The program can start while the cluster is unreachable. So the client keeps a registration that
+//! has no answer yet, and [`crate::registration`] sends it later. Until then, the local breaker
+//! uses its policy.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

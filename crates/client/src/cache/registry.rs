@@ -89,7 +89,8 @@ impl Registry {
         let mut larger = Map::clone(&map);
         larger.insert(name.clone(), circuit.clone());
         self.map.store(Arc::new(larger));
-        // Degraded mode may have begun since the circuit was created, and before it was in the map.
+        // The client may have gone offline since the circuit was created, and before it was in the
+        // map.
         if self.client.connectivity.is_degraded() {
             circuit.enter_degraded_mode();
         }

@@ -1,6 +1,7 @@
-//! Shows the state by which this client decides about a circuit: in the log and as a metric.
+//! Shows the state by which this client decides about a circuit, in the log and as a metric.
 //!
-//! That is the state in the cluster, or in degraded mode the one of the local breaker.
+//! That is usually the state in the cluster. While the client is offline, it is the state of the
+//! local breaker.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};

@@ -1,11 +1,12 @@
-//! Notices calls that take longer than `slow_call_duration` of the policy, also if they never end.
+//! Notices calls that take longer than the policy's `slow_call_duration`, even if they never end.
 //!
-//! All calls of a circuit have the same limit, so they exceed it in the order in which they began.
-//! The circuit keeps the calls in progress in a list with this order. One task for all circuits of
-//! a client, [`SlowCallTimers::run`], sleeps until the first call may exceed its limit.
+//! All calls of a circuit have the same limit, so they pass it in the order in which they began.
+//! The circuit therefore keeps its running calls in a list in that order. One task for all circuits
+//! of a client, [`SlowCallTimers::run`], sleeps until the first call can pass its limit.
 //!
-//! A call counts as slow once, when its age exceeds the limit. Its result counts for the failure
-//! rules when it ends, as it would without the limit. Stalls do not add to its age.
+//! A call counts as slow once, at the moment when it passes the limit. When it ends, its result
+//! counts for the failure rules as it would without the limit. Stalls of the process do not add to
+//! its age.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;

@@ -1,6 +1,6 @@
-//! Keeps a permit that came after its caller had left, for the next call.
+//! Keeps a permit that arrived after its caller had stopped waiting, and gives it to the next call.
 //!
-//! Without this, calls that cannot wait for a round trip would never be probes.
+//! Without this, a program whose calls cannot wait for a round trip would never make a probe.
 
 use brama_core::command::PermitId;
 

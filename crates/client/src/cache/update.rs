@@ -1,4 +1,7 @@
-//! Updates a circuit with views, see docs/reference/protocol.md.
+//! Applies the views that the cluster sends to a cached circuit, see docs/reference/protocol.md.
+//!
+//! Nodes can be behind each other, so a view replaces the cached one only if it is not older. This
+//! module also switches the circuit to the local breaker when the client goes offline.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -69,7 +72,7 @@ impl CachedCircuit {
             self.set_reporting(&mut locked.outcomes, reporting);
         }
         if is_older {
-            // Setting the cached view again ends degraded mode.
+            // Setting the cached view again ends the offline state.
             let older = std::mem::replace(&mut new, CircuitDetails::clone(&cached));
             if source == Source::Stream && older.has_rules_of(&cached) {
                 new.rules = older.rules;
@@ -132,7 +135,7 @@ impl CachedCircuit {
         }
     }
 
-    /// The process was suspended, so the view is out of date: calls wait for the next one.
+    /// The process was paused, so the view is out of date: calls wait for the next one.
     pub(crate) fn await_view(&self) {
         let mut locked = self.locked.lock();
         let state = self.packed_state();
@@ -144,7 +147,7 @@ impl CachedCircuit {
         }
     }
 
-    /// Sets the details and the packed state that follows from them. This ends degraded mode.
+    /// Sets the details and the packed state that follows from them. This ends the offline state.
     fn set_details(&self, locked: &mut LockedState, details: CircuitDetails) {
         let before = self.packed_state();
         self.collect_counted(&mut locked.outcomes.pending, before);

@@ -9,7 +9,7 @@
 //! | not closed, inside a probe of the circuit | allowed, see `super::running` |
 //! | not registered | not found, unless this program can register the circuit again |
 //! | unknown: first use | waits for the state, then one of the others |
-//! | degraded: the cluster is unreachable | as [`OnUnreachable`] says |
+//! | offline: the cluster is unreachable | as [`OnUnreachable`] says |
 //!
 //! A call goes through this file from top to bottom. [`TryAcquire`] reads the state of a closed
 //! circuit with one atomic read. [`decide`] uses the rest of the cache. Only if that is not enough,

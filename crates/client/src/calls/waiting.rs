@@ -1,4 +1,6 @@
-//! Decides about a call for which the cache is not enough, and limits its wait for the cluster.
+//! Decides about a call that needs an answer of the cluster, and limits how long it waits.
+//!
+//! A call with a time limit spends only a part of that limit on the wait:
 //!
 //! | a call waits for | part of its limit | at most | then it is |
 //! | --- | --- | --- | --- |
@@ -98,7 +100,8 @@ impl Wait<'_> {
         let hold_end = self.end(self.deadline());
         let mut may_register = true;
         let mut decision = decide(cached);
-        // The state can change during each wait. E.g. an empty cluster answers a held call.
+        // The state can change during each wait. E.g. an empty cluster answers a call that waits in
+        // a hold.
         loop {
             decision = match decision {
                 CachedDecision::Allowed(call) => return Ok(call),

@@ -204,7 +204,7 @@ impl Reporter {
             .map(Acknowledgement::into_reply)
     }
 
-    /// As [`Reporter::report`]. `can_wait`: the node may hold the batch for a moment.
+    /// As [`Reporter::report`]. `can_wait`: the node may delay the batch for a moment.
     /// `circuits`: those whose views the response has if they have changed.
     pub(crate) async fn send(
         &mut self,

@@ -21,7 +21,7 @@ pub(super) struct Batch {
     /// One for each item.
     pub(super) origins: Vec<Origin>,
     pub(super) flushes: Vec<oneshot::Sender<()>>,
-    /// Whether the node may hold the batch for a moment.
+    /// Whether the node may delay the batch for a moment.
     pub(super) can_wait: bool,
     bytes: usize,
 }

@@ -1,5 +1,5 @@
-//! Keeps the cached circuits up to date, with the protocol that the cluster has: [`view_sync`] or
-//! [`legacy`]. This file has what both share.
+//! Keeps the cached circuits up to date. It uses [`view_sync`] if the cluster sends views, and
+//! [`legacy`] for an older cluster. This file has what the two share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,7 +156,7 @@ impl CacheSync {
         }
     }
 
-    /// When degraded mode begins if no node has a quorum. `None`: it has begun.
+    /// When the client goes offline if no node has a quorum. `None`: it is offline.
     pub(super) fn degrade_at(&self, plan: &WatchPlan) -> Option<Instant> {
         (!self.state.connectivity.is_degraded()).then(|| plan.last_contact + self.unreachable_after)
     }

@@ -1,9 +1,9 @@
-//! Keeps circuits outside the token's scopes from affecting the others.
+//! Keeps a circuit outside the token's scopes from affecting the client's other circuits.
 //!
-//! Without `brama.v1.Fleet`, a node refuses a whole batch or watch for one such circuit. The client
-//! does not know the rights of its token, and they change when the token is replaced. So it keeps
-//! trying: it reports on these scopes in batches of their own, and asks about them when a watch is
-//! refused.
+//! A node without `brama.v1.Fleet` refuses a whole batch or watch if it has one such circuit. The
+//! client cannot simply give these circuits up: it does not know the rights of its token, and they
+//! change when the token is replaced. So it reports on refused scopes in batches of their own, and
+//! asks about them when a watch is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

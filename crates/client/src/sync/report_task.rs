@@ -1,18 +1,20 @@
-//! Reports outcomes to the cluster.
+//! The background task that reports outcomes to the cluster, exactly once.
 //!
-//! Outcomes come from two places: the cached circuits, which sum up the outcomes of their calls
-//! (see [`crate::cache`]), and a bounded queue of items whose callers wait for the acknowledgement.
-//! The task sends what is there as one batch of an exactly-once session, retries until it is
-//! acknowledged, and then sends what has accumulated since. So one batch is in flight, and batches
-//! grow by themselves when the cluster is slow.
+//! Outcomes come from two places. The cached circuits sum up the outcomes of their calls (see
+//! [`crate::cache`]), and a bounded queue has the items whose callers wait for the acknowledgement.
+//! The task sends all of them as one batch of its session, and retries until the batch is
+//! acknowledged. Then it sends what has accumulated since. So only one batch is in flight, and
+//! batches grow by themselves when the cluster is slow.
 //!
-//! A batch begins at once if a caller waits, or if an outcome can change a decision: a failure, a
-//! success after one, the end of a probe. Other outcomes wait for at most `report_interval`, or for
-//! `every_ms` of the circuit's view if that is shorter. A program with constant failures would send
-//! a batch in each round trip, so a [`RateLimit`] applies. In a large fleet, the node sets a longer
-//! interval, and only picked calls begin a batch.
+//! A batch begins at once if a caller waits, or if an outcome can change a decision. Such outcomes
+//! are a failure, a success after a failure, and the end of a probe. Other outcomes wait for at
+//! most `report_interval`, or for the view's `every_ms` if that is shorter.
 //!
-//! If the batch can change a decision, the response has the views that have changed.
+//! A program with constant failures would send a batch in each round trip, so a [`RateLimit`]
+//! applies. In a large fleet, the node also sets a longer interval, and only picked calls begin a
+//! batch.
+//!
+//! If a batch can change a decision, its response brings the views that have changed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,9 @@
 //! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/reference/protocol.md.
 //!
-//! New streams replace the old ones only after they have sent their first views. Streams of many
-//! circuits are replaced less often. Meanwhile, `Sync` fetches the first views of new circuits.
+//! The circuits of a stream are fixed, so a new circuit needs a new stream. The old streams stay
+//! until the new ones have sent their first views. Replacing a stream of many circuits is
+//! expensive, so the task does that less often. Meanwhile, `Sync` fetches the first views of new
+//! circuits.
 
 use std::time::Duration;
 
@@ -244,7 +246,7 @@ impl ViewSync<'_> {
             return;
         }
         if state.connectivity.is_degraded() && !self.resume() {
-            // Only the views of all circuits end degraded mode.
+            // Only the views of all circuits end the offline state.
             return self.plan.open_within(self.random_spread());
         }
         (self.has_quorum, self.leave_at) = (true, None);
@@ -276,8 +278,8 @@ impl ViewSync<'_> {
         });
     }
 
-    /// Ends degraded mode with the cached views, if the node is crowded. It sends what has changed.
-    /// New streams of all its clients would cost it the quorum again.
+    /// Ends the offline state with the cached views, if the node is crowded. It sends what has
+    /// changed. New streams of all its clients would cost it the quorum again.
     fn resume(&mut self) -> bool {
         let CacheSync {
             pool,
@@ -345,7 +347,7 @@ impl ViewSync<'_> {
         (self.silence, self.return_at) = (None, None);
     }
 
-    /// The process was suspended, so the messages in the streams are out of date.
+    /// The process was paused, so the messages in the streams are out of date.
     fn on_resumed(&mut self) {
         self.sync
             .registry

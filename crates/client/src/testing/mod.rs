@@ -311,7 +311,7 @@ impl FakeCluster {
         self.settle().await;
     }
 
-    /// Makes the cluster unreachable. Clients enter degraded mode after their
+    /// Makes the cluster unreachable. Clients go offline after their
     /// [`unreachable_after`](ClientBuilder::unreachable_after). To test how a program starts
     /// without the cluster, call this before the program starts.
     pub fn cut_off(&self) {

@@ -38,7 +38,7 @@ fn rejection(circuit: &Circuit) -> crate::Rejection {
 #[tokio::test]
 async fn a_circuit_opens_recovers_obeys_a_mode_and_is_unregistered() {
     for (cluster, circuit) in both(Policy::new().max_attempts(2)).await {
-        // Nothing is reported meanwhile, and no call is held.
+        // Nothing is reported meanwhile, and no call waits.
         for _ in 0..4 {
             fail(&circuit).await;
         }

@@ -146,7 +146,7 @@ async fn clients_decide_alone_while_the_cluster_is_unreachable() {
     cluster.reconnect();
     assert!(matches!(health.next().await, Some(HealthEvent::Recovered { .. })));
     cluster.settle().await;
-    // The failures of the degraded client open the circuit in the cluster.
+    // The failures of the offline client open the circuit in the cluster.
     assert_eq!(cluster.status(circuit.name()).unwrap().state, StateName::Open);
 }
 

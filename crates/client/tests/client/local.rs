@@ -1,4 +1,4 @@
-//! Cached circuits: counting, decisions, and degraded mode.
+//! Cached circuits: counting, decisions, and the offline client.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,7 +1,9 @@
-//! Applies the option `adaptive` to a closed circuit. [`crate::rules::adaptive`] decides.
+//! Connects the option `adaptive` to a closed circuit. This module passes each report on to
+//! [`crate::rules::adaptive`], which chooses the share of calls, and applies what that decides.
 //!
-//! It takes the place of `max_attempts` while deciding clients report, unless one client makes few
-//! calls. All other rules open the circuit as they do without it.
+//! While deciding clients report, shedding takes the place of `max_attempts`. The exception is a
+//! single client with few calls, for which `max_attempts` still opens the circuit. All other rules
+//! open the circuit as they do without the option.
 
 use std::sync::Arc;
 

@@ -1,4 +1,12 @@
-//! Counts the outcomes of report items.
+//! Applies the outcomes of a report item to a circuit, and finds the transitions that they cause.
+//!
+//! A closed circuit counts consecutive failures, and opens at `max_attempts`. A half-open circuit
+//! counts probes: it closes at `half_open_successes`, and opens at `half_open_failures`. The
+//! outcomes of an open circuit and late ones count only in the totals, except that a `retry_after`
+//! can extend an opening.
+//!
+//! One item can cause two transitions. For example, its first success closes a half-open circuit,
+//! and the failures after that open it again.
 
 use std::sync::Arc;
 

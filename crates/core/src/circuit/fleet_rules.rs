@@ -1,18 +1,20 @@
 //! Keeps the trouble of one client from opening a closed circuit for all.
 //!
-//! Five failures in a row mean that the dependency is down, or that the clients which reported them
-//! are sick. The outcomes of the other clients tell which:
+//! Five failures in a row can mean that the dependency is down, or that the clients which reported
+//! them are sick. Three rules tell these cases apart by the outcomes of the other clients:
 //!
 //! - A client whose own failures reach the limit is **stopped** if other clients have succeeded
-//!   meanwhile, or make many calls. It probes by itself: see [`crate::rules::fleet::Stop`].
-//! - While other clients make many calls, a run that reaches its limit **waits** for their
-//!   outcomes. A success ends the run. The circuit opens when [`WITNESSES`] clients have failed,
-//!   when the other clients fail too, or after [`MAX_WAIT_MS`].
-//! - After a probe has closed the circuit, quick failures arrive before slow successes. So no rule
-//!   but `retry_after` decides during a **grace period**, which follows from the time of the probe.
+//!   meanwhile, or make many calls. Its view then has a suspension, and it probes by itself: see
+//!   [`crate::rules::fleet::Stop`].
+//! - If a run reaches its limit while other clients make many calls, the circuit **waits** for
+//!   their outcomes. A success ends the run. The circuit opens when [`WITNESSES`] clients have
+//!   failed, when the other clients fail too, or after [`MAX_WAIT_MS`].
+//! - After a probe has closed the circuit, quick failures arrive before slow successes. So the
+//!   circuit gets a **grace period**, in which only `retry_after` can open it. The length of that
+//!   period follows from the duration of the probe.
 //!
-//! These rules apply while deciding clients report to the circuit, because only those can be
-//! stopped. [`super::probe_rules`] has the rules for a half-open circuit.
+//! These rules apply only while deciding clients report to the circuit, because other callers
+//! cannot be stopped. [`super::probe_rules`] has the rules for a half-open circuit.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Begins and ends the incidents of a circuit.
+//!
+//! An incident is one outage as a person would count it. It begins when a closed circuit opens or
+//! starts to shed calls, and it lasts through failed probes until all calls pass again.
 
 use std::sync::Arc;
 

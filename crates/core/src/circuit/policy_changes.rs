@@ -1,4 +1,8 @@
-//! How a changed policy moves the end of an open period, of the half-open state, and of a ramp.
+//! Moves the deadlines of a circuit when its policy changes: the end of an open period, of the
+//! half-open state, and of a ramp.
+//!
+//! For example, a circuit has been open for 20 s when its expiry changes from 60 s to 30 s. It then
+//! becomes half-open in 10 s.
 
 use super::{Circuit, OpenedBy, State, half_open_end};
 use crate::policy::EffectivePolicy;

@@ -1,8 +1,11 @@
 //! Keeps the probes of a sick client from prolonging an outage.
 //!
-//! A busy client gets most permits. If it is sick, its probes fail although the dependency has
-//! recovered. So a [doubtful](crate::rules::fleet::Doubts) client lets other clients go first. If
-//! it probes all the same and fails, the circuit stays half-open, and another client probes next.
+//! A busy client asks for permits most often, so it gets most of them. If that client is sick, its
+//! probes fail although the dependency has recovered, and the circuit stays open for all.
+//!
+//! So a [doubtful](crate::rules::fleet::Doubts) client must let other clients probe first. If it
+//! gets a permit anyway and its probe fails, the circuit stays half-open, and another client probes
+//! next.
 
 use super::rule_input::Reporter;
 use super::{Circuit, Rules, State};

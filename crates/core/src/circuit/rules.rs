@@ -1,8 +1,11 @@
-//! Applies the rules that open a closed circuit, if the policy has others than `max_attempts`.
+//! Decides whether a closed circuit opens, if its policy has more rules than `max_attempts`.
 //!
-//! After each report item the rules are checked in the order of [`RuleKind`]. The first that holds
-//! opens the circuit. With `min_reporters`, a rule that counts the failures of too few reporters
-//! only makes them suspect. The [rules for fleets](super::fleet_rules) can delay an opening.
+//! After each report item, this module checks the rules in the order of [`RuleKind`]. The first
+//! rule that is met opens the circuit.
+//!
+//! There are two exceptions. With `min_reporters`, a rule that is met by the failures of too few
+//! reporters only makes those reporters suspect. And the [rules for fleets](super::fleet_rules) can
+//! delay an opening.
 
 use std::sync::Arc;
 
@@ -36,17 +39,18 @@ pub(crate) struct RuleEffect {
     pub(crate) shedding: Option<SheddingChange>,
 }
 
-/// A rule that holds.
+/// A rule that is met.
 #[derive(Debug)]
 pub(crate) struct Decision {
     pub(crate) rule: DecidingRule,
     /// The reporters of the failures that the rule counts. Empty without `min_reporters`.
     pub(crate) reporters: Vec<u128>,
-    /// A rate that holds only with the worst clients. `reporters` are those of them that must stop.
+    /// A rate that is reached only with the worst clients. `reporters` are those of them that must
+    /// stop.
     pub(super) needs_worst: bool,
 }
 
-/// A rule holds for single clients, and they stop calling.
+/// A rule is met for single clients, and they stop calling.
 #[derive(Debug)]
 pub(crate) struct Suspicion {
     /// Its reporters are these clients.
@@ -98,7 +102,7 @@ impl Circuit {
         }
     }
 
-    /// Counts the outcomes of an item in a closed circuit, and opens it if a rule holds.
+    /// Counts the outcomes of an item in a closed circuit, and opens it if a rule is met.
     pub(super) fn apply_rules(
         &mut self,
         input: &RuleInput<'_>,
@@ -184,7 +188,7 @@ impl Circuit {
     }
 
     /// Checks the rules at the end of a wait or of the grace period, and opens the circuit if one
-    /// holds.
+    /// is met.
     pub(crate) fn check_rules(
         &mut self,
         rules: Rules<'_>,

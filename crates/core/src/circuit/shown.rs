@@ -1,4 +1,7 @@
-//! What clients see of a circuit: its state, unless a mode decides.
+//! Finds the state that clients must obey.
+//!
+//! That is usually the circuit's own state. A mode overrules it: with `forced_open`, for example,
+//! clients see an open circuit while the state underneath can be closed.
 
 use std::sync::Arc;
 
@@ -39,7 +42,7 @@ impl Circuit {
         self.mode().shown_state(self.state_name())
     }
 
-    /// Whether all conditions of a selector hold.
+    /// Whether all conditions of a selector are met.
     pub(crate) fn matches(&self, selector: &Selector) -> bool {
         selector.matches_name(&self.name)
             && selector.matches_metadata(&self.metadata)

@@ -1,7 +1,8 @@
-//! Adds report items to the window of a circuit, and finds the rules that hold for it.
+//! Checks the rules that look at recent calls: the failure count, the failure rate and the rate of
+//! slow calls. It adds each report item to the circuit's window, and finds the rules that are met.
 //!
-//! A window of time is checked after each item, and when the wait for reporters ends. A window of
-//! calls is checked after each call whose place in the order is known.
+//! A window of time is checked after each item, and once more when its wait for reporters ends. A
+//! window of calls is checked after each call, as far as the item gives the order of its calls.
 
 use super::rule_input::{Calls, RuleInput};
 use super::worst_clients::sick_among_worst;
@@ -23,8 +24,8 @@ const WINDOW_RULES: [RuleKind; 3] = [
     RuleKind::SlowCallRate,
 ];
 
-/// While a rate must hold without the worst clients, a run of calls that replaces a whole window is
-/// checked this often. The shares of the clients change with each call.
+/// While a rate must be reached without the worst clients, a run of calls that replaces a whole
+/// window is checked this often. The shares of the clients change with each call.
 const SHARE_CHECKS: u64 = 32;
 
 /// What a window counts.
@@ -192,7 +193,7 @@ impl RuleState {
         }
     }
 
-    /// Whether a rule of the window holds. For a rate that only waits for reporters, it sets the
+    /// Whether a rule of the window is met. For a rate that only waits for reporters, it sets the
     /// timer. Almost every report ends with this check.
     pub(super) fn check_window(&mut self, rules: Rules<'_>) -> bool {
         let (mut holds, mut check_at) = (false, None);
@@ -217,7 +218,7 @@ impl RuleState {
         holds
     }
 
-    /// The rules of the window that hold, in the order in which they are checked.
+    /// The rules of the window that are met, in the order in which they are checked.
     pub(super) fn window_decisions(&self, rules: Rules<'_>) -> impl Iterator<Item = Decision> {
         let all = WINDOW_RULES
             .into_iter()
@@ -225,7 +226,7 @@ impl RuleState {
         all.filter_map(move |(kind, counted)| self.decision(kind, counted, rules))
     }
 
-    /// `None`: the rule does not hold for this window.
+    /// `None`: the rule is not met for this window.
     fn decision(&self, kind: RuleKind, counted: Counted, rules: Rules<'_>) -> Option<Decision> {
         let window = self.counts(counted)?;
         let figures = window.figures();
@@ -312,7 +313,7 @@ impl RuleState {
     }
 }
 
-/// The first calls of a run. Only with the last of them can a rule begin to hold. So a run takes
+/// The first calls of a run. Only with the last of them can a rule begin to be met. So a run takes
 /// the same time whatever its length.
 fn until_next_rule(
     window: &WindowCounts,

@@ -1,7 +1,8 @@
-//! With `min_reporters`, a rate must also hold without the worst `min_reporters` - 1 clients.
+//! Keeps a few sick clients from opening a circuit by a rate. With `min_reporters`, a rate must
+//! still reach its threshold without the worst `min_reporters` - 1 clients.
 //!
-//! Counting the clients with failures is not enough: one busy, sick client fills the window, and a
-//! stray failure of any other would be the second.
+//! It would not be enough to require failures from `min_reporters` clients. One busy, sick client
+//! can fill the window, and a stray failure of any other client would then make two reporters.
 
 use super::Rules;
 use super::window_rules::minimum_calls;
@@ -12,8 +13,8 @@ use crate::rules::reporters::distinct;
 use crate::rules::shares::Shares;
 use crate::rules::window::WindowCounts;
 
-/// Examines a rate that holds for the whole window. `None`: it holds without the worst clients,
-/// too. Otherwise returns those of them whose own calls mostly fail.
+/// Examines a rate that is reached in the whole window. `None`: it is reached without the worst
+/// clients, too. Otherwise returns those of them whose own calls mostly fail.
 pub(super) fn sick_among_worst(
     kind: RuleKind,
     threshold: f64,

@@ -20,7 +20,7 @@ use crate::time::ClusterTime;
 /// The details of an event. Most events have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct EventDetails {
-    /// `CircuitOpened` and `ReporterSuspect`: the rule that holds. `None` if another reason opened
+    /// `CircuitOpened` and `ReporterSuspect`: the rule that is met. `None` if another reason opened
     /// the circuit: a probe, a deadline or a manual command.
     pub rule: Option<Box<DecidingRule>>,
     /// `Success`, `Failure` and `CallsReported`: all outcomes of the report item, if the kind and
@@ -112,8 +112,8 @@ pub struct DecidingRule {
 }
 
 named_enum! {
-    /// The rules that open a closed circuit. If several hold, the first of them is named. Rules are
-    /// checked in this order.
+    /// The rules that open a closed circuit. If several are met, the first of them is named. Rules
+    /// are checked in this order.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[non_exhaustive]
     pub enum RuleKind {

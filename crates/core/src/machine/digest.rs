@@ -1,10 +1,11 @@
-//! The input of the rolling state hash.
+//! Feeds the rolling state hash, by which nodes notice that their states differ.
 //!
-//! Encoding everything with postcard took a third of the time to apply a report. So the frequent
+//! The hash covers each command, its answer, its events and the circuits that it changed. Encoding
+//! all of that with postcard would take a third of the time to apply a report. So the frequent
 //! parts (answers, events, and the circuits of reports) are added as words of fixed width, at the
 //! time when they are created. Only rare parts are added in their encoding. The names, policies and
-//! metadata of circuits are not added with each circuit: they come from commands, which are part of
-//! the hash.
+//! metadata of circuits are not added with each circuit, because they come from commands, which are
+//! hashed.
 //!
 //! A change in this file gives the same state another hash, so it needs a new feature level: see
 //! [`super::Machine::hash_scheme`].

@@ -1,4 +1,5 @@
-//! Finds out what an [`Apply`] changes, and checks it against the state. Changes nothing.
+//! Plans how policy files are applied: finds out what an [`Apply`] would change, and checks it
+//! against the state. This module changes nothing, so a refused file has no effect at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 

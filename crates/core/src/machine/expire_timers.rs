@@ -1,9 +1,11 @@
-//! Finds due timers, and applies them.
+//! Finds the timers that are due, and applies them.
 //!
-//! Open circuits and probes have exact deadlines. Idle circuits and sessions are found by sweeps
-//! over all of them. Each sweep remembers the oldest activity that it found, and the next one is
-//! not due before that activity can be too old. On a busy cluster with a threshold of a day, sweeps
-//! are rare.
+//! Open circuits and probes have exact deadlines. Idle circuits and sessions have none: a sweep
+//! over all of them finds those that are too old.
+//!
+//! Each sweep remembers the oldest activity that it has found, and the next sweep is due only when
+//! that activity can be too old. For example, if the threshold is a day and every circuit was used
+//! in the last hour, no sweep is needed for 23 hours.
 
 use super::report_events::record_decisions;
 use super::{Machine, PolicyResolver};

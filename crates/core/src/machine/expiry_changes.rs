@@ -1,13 +1,15 @@
-//! Applies changed policies to circuits that are open.
+//! Applies a changed policy to circuits that are already open.
 //!
-//! After a change of the expiry, an open circuit half-opens when the new policy says, counted from
-//! the time at which it opened. A change of one circuit's policy updates this circuit at once. A
-//! change of the cluster's policy can affect every circuit, so it only sets a mark in the state,
-//! and the leader's timers update the circuits in short steps. If the old deadline of a circuit is
-//! due before its step, the circuit is updated first.
+//! After a change of the expiry, an open circuit becomes half-open when the new policy says so,
+//! counted from the time at which it opened.
 //!
-//! A changed `half_open_timeout` applies to half-open circuits in the same way, without an event.
-//! So does a changed `ramp_duration` to circuits in their ramp.
+//! A change of one circuit's policy updates that circuit at once. A change of the cluster's policy
+//! can affect every circuit, which is too much work for one log entry. So it only sets a mark in
+//! the state, and the leader's timers then update the circuits in short steps. If the old deadline
+//! of a circuit comes before its step, that circuit is updated first.
+//!
+//! In the same way, but without an event, a changed `half_open_timeout` applies to half-open
+//! circuits, and a changed `ramp_duration` to circuits in their ramp.
 
 use super::{Machine, PolicyResolver};
 use crate::circuit::Circuit;

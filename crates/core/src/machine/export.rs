@@ -1,4 +1,5 @@
-//! Reads what is set as [entries](crate::entries), in which a plan finds no differences.
+//! Exports the options that are set as the [entries](crate::entries) of a policy file. Applying the
+//! result to the same state changes nothing.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;

@@ -84,7 +84,7 @@ impl<'a> CircuitHealth<'a> {
         self.0.registered_at
     }
 
-    /// Whether all conditions of a selector hold.
+    /// Whether all conditions of a selector are met.
     pub fn matches(self, selector: &Selector) -> bool {
         self.0.matches(selector)
     }

@@ -1,4 +1,7 @@
-//! Sets and ends the modes of circuits.
+//! Sets and ends the modes with which an operator overrules the state of a circuit.
+//!
+//! When a mode with a duration ends, the mode that it replaced returns, unless that has expired
+//! too.
 
 use std::sync::Arc;
 

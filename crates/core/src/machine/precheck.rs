@@ -1,4 +1,7 @@
-//! Refuses commands before they are written to the log.
+//! Refuses commands that cannot succeed, so that they cost no write to the log.
+//!
+//! A refusal for invalid values is final. A refusal for the feature level or a limit depends on
+//! this node's state, and a newer state may accept the command.
 
 use super::Machine;
 use crate::command::Command;

@@ -1,8 +1,8 @@
-//! Applies changes of profiles.
+//! Applies changes of profiles, which are policies for many circuits.
 //!
-//! A change costs the same for every number of circuits: it drops the cached policies, and the next
-//! use of each circuit resolves its policy again. Only open circuits need more: their deadlines
-//! change in the steps of [`super::expiry_changes`].
+//! The cost of a change does not grow with the number of circuits. The change only drops the cached
+//! policies, and each circuit resolves its policy again at its next use. Open circuits need more,
+//! because their deadlines can move. [`super::expiry_changes`] updates them in steps.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
-//! Applies reports: the outcomes of calls, and their sessions.
+//! Applies reports, which bring the outcomes of calls to their circuits.
+//!
+//! A batch of a session counts exactly once. If the session has sent the batch before, the machine
+//! returns the stored reply and changes nothing. Otherwise it applies each item to its circuit, and
+//! records the events.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

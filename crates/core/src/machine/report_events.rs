@@ -280,7 +280,7 @@ fn opening_details(
     }
 }
 
-/// A rule that holds, and the sessions whose failures it counts.
+/// A rule that is met, and the sessions whose failures it counts.
 fn decision_details(decision: &Decision) -> EventDetails {
     let sessions = decision.reporters.iter().copied();
     EventDetails {

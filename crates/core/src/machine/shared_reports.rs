@@ -1,7 +1,9 @@
-//! Lets the reports of many clients share events.
+//! Lets the reports of many clients share events, so that a large fleet does not flood the event
+//! log.
 //!
-//! Each item is applied by itself. Only its events wait, until the log entry ends or the circuit
-//! has another event. So the events of a circuit keep the order of its reports.
+//! The machine still applies each item by itself. Only the item's events wait, to be merged with
+//! those of later items for the same circuit. They are recorded when the log entry ends, or before
+//! any other event of that circuit. So the events of a circuit keep the order of its reports.
 
 use std::collections::BTreeMap;
 

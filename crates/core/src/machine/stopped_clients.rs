@@ -1,4 +1,5 @@
-//! Reads what the [rules for fleets](crate::circuit::fleet_rules) mean for single clients.
+//! Tells which clients the [rules for fleets](crate::circuit::fleet_rules) have stopped. A node
+//! reads this to add a suspension to their views.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

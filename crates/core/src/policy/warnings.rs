@@ -1,11 +1,11 @@
-//! Finds rules that can never hold. Such a policy is valid: its options can come from different
+//! Finds rules that can never be met. Such a policy is valid: its options can come from different
 //! places, and change one after the other.
 
 use super::{AddedOption, EffectivePolicy, Window, built_in};
 use crate::relevance::{failure_matters, has_rate_rules};
 
 impl EffectivePolicy {
-    /// A sentence for each rule that can never hold as it is written. The texts can change.
+    /// A sentence for each rule that can never be met as it is written. The texts can change.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         let has_rates = has_rate_rules(self);

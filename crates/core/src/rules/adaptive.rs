@@ -1,14 +1,17 @@
-//! The option `adaptive`: finds out whether rejecting calls would help, and how many to admit.
+//! Decides for the option `adaptive` whether rejecting calls would help, and how many to admit.
 //!
 //! It rejects calls in three cases, and tolerates all other failures:
 //!
-//! - The failures of one client are too many in a row for the usual failure rate. That client is
+//! - One client has more failures in a row than the usual failure rate explains. That client is
 //!   sick, and [stops](super::fleet::Stop).
-//! - The same holds for the picked calls of all clients. The fleet stops, except for a trickle.
-//! - Most calls are slow, or fail. The circuit tries whether fewer calls fare better.
+//! - The picked calls of all clients have such a run of failures. The whole fleet stops, except for
+//!   a few calls a second.
+//! - Most calls are slow, or fail. The circuit admits fewer calls, to see whether they fare better.
 //!
-//! An [`episode`] then chooses the share. Picked calls arrive at once, so they show what the
-//! dependency does now. The counts of all calls come later, and give the demand and the usual
+//! In the last two cases, an [`episode`] then chooses the share of admitted calls.
+//!
+//! The decision uses two kinds of input. Picked calls arrive at once, so they show what the
+//! dependency does now. The counts of all calls arrive later, and give the demand and the usual
 //! failure rate. All arithmetic is in integers.
 
 mod episode;

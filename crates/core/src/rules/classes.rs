@@ -1,4 +1,8 @@
-//! Error classes: which rule counts the failures of a report item.
+//! Decides which rule counts the failures of a report item, by their error class.
+//!
+//! A policy can ignore a class, or give it a limit of its own. All other failures count for the
+//! general rules. So do the failures of an item whose classes have different rules, because their
+//! order is not known.
 
 use serde::{Deserialize, Serialize};
 

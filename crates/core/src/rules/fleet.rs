@@ -1,7 +1,7 @@
 //! What a circuit remembers of its deciding clients, to tell a sick client from a dead dependency.
 //!
-//! [`crate::circuit::fleet_rules`] has the rules. A client is a session. Each table has a fixed
-//! limit, and a report costs O(log n) in its size.
+//! [`crate::circuit::fleet_rules`] has the rules that use it. A client is known by its session.
+//! Each table here has a fixed limit, and a report costs O(log n) in the size of the table.
 
 mod callers;
 mod doubts;

@@ -1,7 +1,8 @@
-//! The random part of open periods: circuits that opened together do not half-open together.
+//! Makes open periods longer by a random part, so that circuits that opened together do not all
+//! become half-open together.
 //!
-//! The state machine has no randomness of its own. The leader draws a number for each log entry,
-//! and the part of a circuit follows from that number and the circuit's id.
+//! The state machine has no randomness of its own. So the leader draws a number for each log entry,
+//! and the part for a circuit follows from that number and the circuit's id.
 
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
-//! Remembers which clients reported failures: one sick replica must not open a circuit for a
-//! healthy fleet.
+//! Remembers which clients have reported failures, so that `min_reporters` can keep one sick
+//! replica from opening a circuit for a healthy fleet.
 //!
-//! A reporter is the session of a client. Reports without a session are one reporter,
+//! A reporter is the session of a client. All reports without a session count as one reporter,
 //! [`WITHOUT_SESSION`]. At most [`MAX_REPORTERS`] are remembered, which is enough for every rule.
 
 use serde::{Deserialize, Serialize};

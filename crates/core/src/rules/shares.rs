@@ -1,8 +1,8 @@
-//! What the clients with the most failures have added to a window. With `min_reporters`, a rate
-//! must hold without them.
+//! Remembers what the clients with the most failures have added to a window. With `min_reporters`,
+//! a rate must reach its threshold without their calls.
 //!
-//! Calls that no share has stay with the rest of the fleet: those from before a client was
-//! followed, and those of clients with few failures.
+//! Only those clients are followed. All other calls count for the rest of the fleet: the calls of
+//! clients with few failures, and those that a client made before it was followed.
 
 use serde::{Deserialize, Serialize};
 

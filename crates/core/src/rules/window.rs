@@ -1,10 +1,11 @@
-//! Counts the calls in the window of a circuit.
+//! Counts the recent calls of a circuit, for the rules with rates and counts.
 //!
-//! A window of time has ten buckets, each for a tenth of it. A report item belongs to the bucket of
-//! the cluster time at which it is applied. The window is that bucket and the nine before it.
+//! A window of time has ten buckets, each for a tenth of its length. A report item goes into the
+//! bucket of the cluster time at which it is applied. The window consists of that bucket and the
+//! nine before it.
 //!
-//! A window of calls has exactly the [last calls](last_calls). Below feature level 7 it has ten
-//! buckets, too, and an item belongs to the bucket of its first call.
+//! A window of calls has exactly the [last calls](last_calls). Below feature level 7, it has ten
+//! buckets instead, and an item goes into the bucket of its first call.
 
 mod last_calls;
 

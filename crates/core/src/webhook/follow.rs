@@ -1,7 +1,9 @@
-//! Decides which incidents a receiver gets, so that its open ones end up equal to the cluster's.
+//! Decides which incidents a webhook's receiver gets. The aim is that the incidents that are open
+//! at the receiver end up the same as those of the cluster.
 //!
-//! No set of incidents is stored for a webhook. A receiver is owed the incident of a circuit if
-//! the incident has lasted for the minimum duration, and the circuit matches or did so since.
+//! A webhook stores no set of incidents. A receiver must get the incident of a circuit if two
+//! things are true: the incident has lasted for the minimum duration, and the circuit matches the
+//! webhook or has matched it since then.
 
 use std::sync::Arc;
 

@@ -18,7 +18,7 @@ pub(crate) enum Rule {
 }
 
 impl Rule {
-    /// Whether the rule holds for the calls in a window that has room for `room` calls.
+    /// Whether the rule is met for the calls in a window that has room for `room` calls.
     pub(crate) fn holds(self, window: &[Call], room: usize) -> bool {
         let failures = window.iter().filter(|call| call.fails).count();
         let slow = window.iter().filter(|call| call.is_slow).count();

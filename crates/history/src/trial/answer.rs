@@ -1,4 +1,5 @@
-//! Collects certain and possible openings, and compares them with the recorded ones.
+//! Builds the answer of a trial. It collects the times at which the tried policy certainly or
+//! possibly opens the circuit, and compares them with the openings that really happened.
 
 use brama_core::ClusterTime;
 use brama_core::event::{Cause, DecidingRule};

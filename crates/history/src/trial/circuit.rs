@@ -1,4 +1,7 @@
-//! Follows all states that the tried circuit can have through calls, timers and commands.
+//! Follows the tried circuit through calls, timers and commands.
+//!
+//! The circuit is a set of possible states. Each step replaces every state by all that can follow
+//! from it. The circuit certainly opens if all of them have opened at about the same time.
 
 use brama_core::FeatureLevel;
 use brama_core::event::{Cause, DecidingRule, RuleKind};

@@ -1,4 +1,7 @@
-//! Puts the calls and commands of a timeline in order, and finds the times of unknown calls.
+//! Turns a recorded timeline into the input of a trial: its calls and commands, in order.
+//!
+//! It also finds the times whose calls are unknown. For example, the recorded circuit rejected
+//! calls while it was open, but the tried circuit might have admitted them.
 
 use std::collections::VecDeque;
 use std::iter::Peekable;

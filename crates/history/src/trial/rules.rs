@@ -1,4 +1,5 @@
-//! Whether the rules of the tried policy can or must open a closed circuit.
+//! Decides whether the rules of the tried policy open a closed circuit in one step. They may open
+//! it if some possible order of the calls meets a rule, and they must if every order does.
 
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::MAX_EXPIRY_MS;
@@ -14,7 +15,7 @@ use super::window::WindowRule;
 pub(super) struct Finding {
     /// When they may open the circuit.
     pub(super) may: Option<Bounds>,
-    /// A rule that certainly holds, with the lowest figure that it can have.
+    /// A rule that is certainly met, with the lowest figure that it can have.
     pub(super) must: Option<DecidingRule>,
 }
 

@@ -1,4 +1,7 @@
-//! Recorded calls, as the tried policy counts them.
+//! One step of a trial: the recorded calls of a short time, as the tried policy counts them.
+//!
+//! That can differ from the record. For example, the tried policy can ignore a class of failures,
+//! or have another limit for slow calls.
 
 use brama_core::limits::MAX_EXPIRY_MS;
 use brama_core::policy::{ClassRule, EffectivePolicy};

@@ -1,8 +1,10 @@
-//! Bounds of what a rule finds in its window.
+//! Finds the lowest and the highest figure that a rule can see in its window.
 //!
 //! A window has the calls from some position up to the newest step. Position `2n` is the start of
-//! step `n`, and `2n + 1` is within it. A rule may hold if it holds for some start and some
-//! order of the calls within steps. It must hold if it does for all of them.
+//! step `n`, and `2n + 1` is somewhere within it.
+//!
+//! Neither the exact start nor the order of the calls within a step is known. So a rule may be met
+//! if some start and some order meet it. It is certainly met if all of them do.
 
 use std::collections::VecDeque;
 
@@ -222,7 +224,7 @@ impl WindowRule {
         })
     }
 
-    /// The lowest figure after the last report of the step, if the rule holds even for that.
+    /// The lowest figure after the last report of the step, if the rule is met even for that.
     fn holds_at_end(&self, step: &Step<'_>, starts: Bounds, since: Bounds) -> Option<(f64, u64)> {
         let slice = &step.slice;
         let has_order = step.has_order()

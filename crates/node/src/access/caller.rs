@@ -1,9 +1,12 @@
-//! The caller of the running request, and the rights of the caller.
+//! Tells the services who has sent the running request, and what this caller may do.
 //!
-//! The port for clients authenticates each request and runs it with its caller. The services check
-//! the circuits that a request names here, and leave others out of their responses. All changes go
-//! through [`authorize`], which also writes the caller into the command. So a node that forwards a
-//! command to the leader states who has sent it, and only nodes can do that.
+//! The port for clients authenticates each request, and runs it together with its caller. A service
+//! asks this module about each circuit that the request names. It also leaves circuits that the
+//! caller may not see out of its response.
+//!
+//! Every change goes through [`authorize`], which also writes the caller into the command. So the
+//! leader learns who has sent a forwarded command from the forwarding node. Only nodes can state
+//! that.
 
 use std::fmt;
 use std::net::IpAddr;

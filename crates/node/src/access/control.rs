@@ -1,4 +1,5 @@
-//! Finds out who sends a request, and refuses what the caller may not do.
+//! Guards each request on the port for clients. It finds out who sends the request, and refuses it
+//! if that caller lacks the rights. A refusal is in the caller's protocol, gRPC or HTTP.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,9 @@
-//! The rights that tokens, sessions and certificates give, as this node knows them.
+//! Looks up the rights that a token, a session or a certificate gives.
+//!
+//! The node follows the tokens in its replicated state. It can be behind, so a caller that it does
+//! not know may have a token that was just created. The node therefore catches up with the leader
+//! before it refuses the caller. If it cannot, it answers UNAVAILABLE, and the client asks another
+//! node.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Limits the calls of a caller.
+//! Limits how many requests a second a caller can send. After a pause, it allows a short burst.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
-//! Which rights a request needs.
+//! Says which rights each method and each page needs.
 //!
-//! A request without a rule needs all rights. So a new method or page is closed until somebody
-//! decides about it here, and a test reminds them.
+//! A request without a rule needs all rights. So a new method or page stays closed until somebody
+//! gives it a rule here, and a test reminds them to.
 
 use std::collections::HashMap;
 

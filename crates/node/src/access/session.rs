@@ -1,12 +1,15 @@
-//! The value of the dashboard's cookie: a token, sealed for some hours.
+//! Creates and checks the cookie that keeps a user signed in to the dashboard. The cookie contains
+//! the user's token in encrypted form, and is valid for some hours.
 //!
 //! ```text
 //! NAME~END~DATA   the name of the token, the end in cluster time, a nonce and the encrypted token
 //! ```
 //!
-//! The key comes from the hash of the token. So every node can open the value while the token
-//! exists, and no node stores sessions. The value contains the token and not only a signature,
-//! because hashes are no secrets: who reads one in a file must not be able to sign in.
+//! The key for the encryption comes from the hash of the token. So every node can decrypt the
+//! cookie while the token exists, and no node stores sessions.
+//!
+//! A signature alone would not be enough, because the hash is no secret. Somebody who reads a hash
+//! in a file must not be able to sign in, so the cookie has to contain the token itself.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,4 +1,5 @@
-//! Ends a stream when its caller loses the right to read it.
+//! Ends a stream when its caller loses the right to read it, because the token is revoked or has
+//! expired. Other responses are sent completely, such as the response to the revocation itself.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,4 +1,5 @@
-//! Who still calls without encryption or without a token, while `security.mode` is `migrate`.
+//! Records who still calls without encryption or without a token, while `security.mode` is
+//! `migrate`. An operator needs that list before the switch to `required`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;

@@ -1,6 +1,8 @@
-//! Opens the connection to a receiver: directly or through a proxy, and with TLS.
+//! Opens the connection to a receiver, directly or through a proxy, and with TLS if the URL needs
+//! it.
 //!
-//! Without a proxy, it connects to the addresses that it has checked.
+//! Without a proxy, it checks the addresses of the host, and connects to exactly those. So a second
+//! lookup of the name cannot lead it to a forbidden address.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;

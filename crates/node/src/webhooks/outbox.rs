@@ -1,7 +1,8 @@
-//! Splits a sealed message into small requests, and further if the receiver finds one too large.
+//! Splits a sealed message into small requests. If the receiver finds one of them too large, it
+//! splits that one further.
 //!
-//! The parts follow from the message and from the answers alone. So a new leader, which begins
-//! with the first part again, repeats the same bodies under the same ids.
+//! The parts depend only on the message and on the receiver's answers. A new leader begins with the
+//! first part again, so it repeats the same bodies under the same ids.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
-//! Where a webhook may send to.
+//! Checks the URL and the addresses of a webhook's receiver.
+//!
+//! Clouds serve the credentials of a machine at link-local and some other addresses. A webhook must
+//! not reach these, so a host is refused if any of its addresses is among them.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

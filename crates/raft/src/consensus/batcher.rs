@@ -1,10 +1,11 @@
-//! Puts the leader's waiting commands into log entries.
+//! Puts the commands that wait on the leader into log entries, so that many share one `fdatasync`.
 //!
-//! Commands that wait together share one entry, and so one `fdatasync` and one cluster time. While
-//! an entry is replicated, further commands wait, and the next entry contains all of them. So a
-//! single command is written at once, and a busy leader writes large entries. If the same number of
-//! clients sends commands again and again, [`commit_delay`](super::commit_delay) delays an entry to
-//! fill it.
+//! While one entry is replicated, further commands wait. The next entry contains all of them, with
+//! one cluster time. So a single command is written at once, and a busy leader writes large
+//! entries.
+//!
+//! If the same number of clients sends commands again and again,
+//! [`commit_delay`](super::commit_delay) delays an entry to fill it.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! A leader without a majority steps down (`CheckQuorum` in etcd).
+//! Makes a leader step down when no majority answers it (`CheckQuorum` in etcd).
 //!
-//! Its heartbeats may still reach followers whose responses it does not receive. They would renew
-//! its lease and never elect another leader.
+//! Such a leader can commit nothing. But if only the responses are lost, its heartbeats still reach
+//! the followers. They would keep renewing its lease, and never elect another leader.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::context::NodeContext;
 use crate::types::{LeaderId, RaftHandle, Vote};
 
 /// How long this node has led without responses from a majority. Time in which the process was
-/// suspended does not count: it first has to receive the responses that wait.
+/// paused does not count: it first has to receive the responses that wait.
 #[derive(Default)]
 pub(super) struct QuorumLoss {
     time: Duration,
@@ -47,7 +47,7 @@ impl QuorumLoss {
 /// the next term for the voter with the longest log, as if that voter had asked. Raft allows a vote
 /// in a new term at any time, and it ends the current one. A vote for itself would make openraft
 /// treat the node as a candidate that continues to replicate. openraft rejects the vote while the
-/// lease holds.
+/// lease lasts.
 pub(super) async fn step_down(node: &NodeContext, raft: &RaftHandle) -> bool {
     let (vote, last_log_id) = {
         let (metrics, data) = (raft.metrics(), raft.data_metrics());

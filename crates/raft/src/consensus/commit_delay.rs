@@ -1,13 +1,13 @@
-//! Delays a log entry by up to 1 ms if that will fill it.
+//! Raises the throughput of writes by delaying a log entry for up to 1 ms, if that will fill it.
 //!
-//! Clients that send their next command as soon as they get a response split into two groups. While
-//! the commands of one group are replicated, those of the other wait, and every entry is half full.
-//! An entry costs the three nodes much more than a command in it. So the next entry waits until
-//! most of the clients have sent their command.
+//! An entry costs the nodes much more than one command in it. Now suppose that each client sends
+//! its next command as soon as it has a response. The clients then split into two groups: the
+//! commands of one are replicated while those of the other wait. So every entry is only half full.
+//! To avoid that, the next entry waits until most of the clients have sent their command.
 //!
 //! The delay needs no configuration. It applies only when the number of clients has been about the
-//! same for several entries in a row, which does not happen by chance. After a delay that filled no
-//! entry, it takes twice as many entries to apply again. PostgreSQL's `commit_delay` with
+//! same for several entries in a row, which does not happen by chance. If a delay fills no entry,
+//! twice as many such entries are needed before the next one. PostgreSQL's `commit_delay` with
 //! `commit_siblings` has the same purpose.
 
 use std::sync::Arc;

@@ -1,14 +1,18 @@
-//! What a node does between winning an election and accepting its first command.
+//! Prepares a node that has won an election, before it accepts its first command.
 //!
 //! 1. It waits until it has applied all entries of earlier terms.
-//! 2. It sets its clock. A node that received entries from an earlier leader since it started
-//!    already knows cluster time, and asks the others only for a later one. If no node of a
-//!    majority knows cluster time, the whole cluster was down. Then the leader takes the median of
-//!    what this majority estimates from its wall clocks (see `time::cluster_clock`), but at least
-//!    the newest time in the log. So a single wrong wall clock never ends a timer early.
+//! 2. It sets its clock, as described below.
 //! 3. If the log is new, it writes the cluster's first command.
 //!
 //! Only then is the node published as leader. Proposals, timers and clock entries wait for that.
+//!
+//! Usually the node knows cluster time already, because it has received entries from an earlier
+//! leader since its start. It then asks the other nodes only whether they know a later time.
+//!
+//! If no node of a majority knows cluster time, the whole cluster was down. Each node of this
+//! majority then estimates the time from its wall clock (see `time::cluster_clock`). The leader
+//! takes the median, but at least the newest time in the log. So a single wrong wall clock never
+//! ends a timer early.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,8 @@
-//! Hands leadership to another voter.
+//! Hands leadership to another voter, so that a planned change needs no election timeout.
+//!
+//! Unless the caller names a target, the leader chooses the voter with the healthiest disk and the
+//! longest log. No write is accepted during a transfer, so it first checks that the target can lead
+//! at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

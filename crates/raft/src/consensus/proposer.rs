@@ -1,5 +1,7 @@
-//! Proposes commands through the leader, which may be this node or another one, and retries those
-//! that may be repeated.
+//! Gets a command into the log through the leader, which may be this node or another one.
+//!
+//! If an attempt fails, the command may still take effect. So the proposer tries again only if the
+//! command was certainly not applied, or if applying it twice does no harm.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
-//! Whether this node is connected to a majority, and keeps up with it.
+//! Tells whether this node is connected to a majority, and keeps up with it.
+//!
+//! A leader knows when a majority last responded. A follower knows when it last heard from a leader
+//! that had a majority.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,6 @@
-//! The leader's side of linearizable reads (`ReadIndex` in Raft). One request to a majority serves
-//! all reads that wait.
+//! Confirms for linearizable reads that this node still leads, and tells them up to which log index
+//! they must wait (`ReadIndex` in Raft). One request to a majority serves all reads that are
+//! waiting.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Recovery after a restart.
+//! Tells when a restarted node has recovered: its state again has every committed entry that its
+//! disk knew of at the start.
 
 use std::time::Duration;
 

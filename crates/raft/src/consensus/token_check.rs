@@ -1,8 +1,8 @@
-//! The leader's check that the token of a caller is still valid.
+//! Makes sure that no write follows the revocation of its token.
 //!
-//! The node that receives a request checks its rights, but that node may not know a revocation yet.
-//! So it names the token to the leader, which checks it where it orders commands. The log does not
-//! contain the token, and the check works at every feature level.
+//! The node that receives a request checks the caller's rights, but it may not know of a revocation
+//! yet. So it also names the token to the leader, which checks it again at the place where it puts
+//! commands in order. The token does not enter the log, so this check works at every feature level.
 
 use std::collections::HashMap;
 use std::num::NonZeroU64;

@@ -1,22 +1,24 @@
-//! How a node with a new data directory becomes part of a cluster.
+//! Makes a node with a new data directory part of a cluster. The node creates, restores or joins
+//! one.
 //!
 //! **Creating a cluster.** All listed members start empty. The one with the lowest id asks the
-//! others for their identities, chooses a random cluster id, and starts a log whose first
-//! membership contains each member with its incarnation. If another member already belongs to a
-//! cluster, then this node was a member of it and lost its data. The node fails then: under its old
-//! id it could vote twice.
+//! others for their identities, and chooses a random cluster id. It then starts a log whose first
+//! membership has each member with its incarnation, the random id of its data directory.
 //!
-//! First the node compares its `cluster.members` with the list of each member. With different
-//! lists, some nodes would create one cluster and some another. The other members compare their
-//! list with that of the creator, and log why they wait.
+//! Three checks keep this from going wrong:
 //!
-//! No empty cluster is created while one of the nodes has found backups or has a restored state:
-//! see [`super::introductions`].
+//! - With different lists of members, some nodes would create one cluster and some another. So the
+//!   creator first compares its `cluster.members` with the list of each member. The other members
+//!   compare theirs with that of the creator, and log why they wait.
+//! - If another member already belongs to a cluster, then this node was a member too and has lost
+//!   its data. The node fails then, because under its old id it could vote twice.
+//! - No empty cluster is created while one of the nodes has found backups or has a restored state:
+//!   see [`super::introductions`].
 //!
 //! **Restoring a cluster.** A node with a restored state creates the cluster, whatever its id. It
 //! begins with a snapshot instead of a log, and sends that to the others: see [`restore`].
 //!
-//! **Joining a cluster.** The node asks a running node to add it as a learner until that succeeds.
+//! **Joining a cluster.** The node asks a running node to add it as a learner, until that succeeds.
 
 mod latecomers;
 mod problem;

@@ -1,5 +1,5 @@
-//! Adds, promotes and removes members. Also the entry point for the other requests of an operator:
-//! leadership transfers and upgrades. The leader does one of them at a time.
+//! Adds, promotes and removes members. An operator's other requests enter here too: transfers of
+//! leadership, and upgrades. The leader runs only one of all these at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

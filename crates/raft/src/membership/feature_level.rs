@@ -1,9 +1,9 @@
-//! Which feature levels the members support.
+//! Checks that all members support a feature level before the cluster begins to use it.
 //!
-//! The cluster's feature level is part of the replicated state, and every node follows it (see
+//! The cluster's level is part of the replicated state, and every node follows it (see
 //! `brama_core::feature_level`). A node that does not support the level can neither join nor stay.
-//! So the leader asks all members, including learners, before it raises the level. Other membership
-//! changes wait meanwhile.
+//! So the leader asks all members, including learners, before it raises the level. Other changes of
+//! the membership wait meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! What nodes without a cluster tell each other when they say hello.
+//! Lets nodes without a cluster find each other, and keeps them from creating an empty cluster
+//! while one of them has data to restore.
 //!
-//! After changes of the members, no configuration lists all nodes. So a node that looks for its
-//! cluster names its address, and the callee passes that on. In the same way, all of them learn
-//! that one has a restored state or has found backups, and create no empty cluster.
+//! After changes of the membership, no configuration file lists all nodes. So a node that looks for
+//! its cluster states its own address when it says hello, and the other node passes that on. In the
+//! same way, all nodes learn that one of them has a restored state or has found backups.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

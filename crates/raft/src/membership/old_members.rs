@@ -1,4 +1,5 @@
-//! Looks for running members of a cluster that an operator wants to replace.
+//! Looks for running members of a cluster that an operator wants to replace, so that a restore does
+//! not create a second cluster beside a working one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Stores the difference between cluster time and this machine's wall clock, so that a cluster can
-//! tell how long it was down as a whole: see [`cluster_clock`](super::cluster_clock).
+//! Lets a cluster tell how long it was down as a whole. For that, each node stores the difference
+//! between cluster time and its own wall clock: see [`cluster_clock`](super::cluster_clock).
 
 use std::time::Duration;
 

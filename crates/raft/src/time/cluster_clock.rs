@@ -1,24 +1,32 @@
-//! Cluster time on this node.
+//! Keeps cluster time on this node: the clock of all timers, which a jump of a wall clock does not
+//! move.
 //!
-//! Cluster time uses monotonic clocks only. A *base* is a cluster time together with the value of
-//! this machine's monotonic clock at that moment. Each entry from a leader offers a new base, and
-//! the latest one is used. An entry takes time to arrive, so a base can be behind the leader's
-//! clock, but never ahead. So a timer can be late by a network delay, but never early.
+//! # While the cluster runs
+//!
+//! Cluster time uses only monotonic clocks. The node keeps a *base*, which is a cluster time
+//! together with the value of this machine's monotonic clock at that moment. Each entry from a
+//! leader offers a new base, and the node uses the latest. An entry takes time to arrive, so a base
+//! can be behind the leader's clock, but never ahead of it. A timer can therefore be late by a
+//! network delay, but never early.
 //!
 //! A leader moves its clock towards its wall clock by at most [`MAX_CORRECTION_PPM`] millionths of
-//! the time that passes. So cluster time follows the calendar in the long run, but a wall clock
+//! the time that passes. So cluster time follows the calendar in the long run. But a wall clock
 //! that is wrong by an hour changes a timer of ten seconds by only 2 ms.
 //!
-//! Entries that a node reads from its own disk do not show the current time. So a node that has
-//! received no entry from a leader since it started has no base (it is not *live*). A new leader
-//! without a base asks the other nodes: see `consensus::leader_setup`. If none has a base, the
-//! whole cluster was down, and only wall clocks show for how long. Cluster time may have fallen
-//! behind the calendar by then, and a jump to the calendar would end openings early. So each node
-//! stores the difference between cluster time and its own wall clock
-//! ([`clock_offset`](super::clock_offset)), and offers the earlier of two times: its wall clock,
-//! and its wall clock with this difference. So time continues correctly or late if one of them is
-//! wrong, because the wall clock jumped forward while the node was down, or was corrected just
-//! before.
+//! # After a restart
+//!
+//! The entries that a node reads from its own disk do not show the current time. So a node has no
+//! base until it receives an entry from a leader, and until then it is not *live*. A new leader
+//! without a base asks the other nodes: see `consensus::leader_setup`.
+//!
+//! If none of them has a base, the whole cluster was down, and only wall clocks show for how long.
+//! The node cannot simply take its wall clock: cluster time may have fallen behind the calendar,
+//! and a jump would end openings early. So each node stores the difference between cluster time and
+//! its wall clock ([`clock_offset`](super::clock_offset)).
+//!
+//! The node then has two estimates: its wall clock, and its wall clock with this difference. One of
+//! them is wrong if the wall clock jumped forward while the node was down, or was corrected just
+//! before. The node offers the earlier one, so that time continues correctly or late.
 
 use std::sync::Arc;
 use std::time::Duration;

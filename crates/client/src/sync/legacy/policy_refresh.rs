@@ -1,8 +1,9 @@
-//! When the client reads the policies again that events have changed.
+//! Decides when the client reads changed policies from an older cluster.
 //!
-//! An event says that a policy has changed, but only a new watch has the new one. A bulk command
-//! changes thousands of policies within a second, and a profile those of all clients at once. So a
-//! client reads policies at most once in each interval, and clients spread over it.
+//! An event says that a policy has changed, but only a new watch brings the new policy. Opening a
+//! watch for each such event would overload the nodes. A bulk command changes thousands of policies
+//! within a second, and a profile changes those of all clients at once. So a client reads policies
+//! at most once in each interval, and the clients spread over that interval.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Finds out why circuits are gone that were registered before the connection broke.
+//! Finds out why a circuit has disappeared while the connection was broken.
 //!
-//! If somebody has unregistered a circuit, the client must not register it again. If the cluster
-//! has removed it because it was idle, the client must. A snapshot does not say which, but the
-//! event log does.
+//! If somebody has unregistered the circuit, the client must not register it again. If the cluster
+//! has removed it because it was idle, the client must. A snapshot does not say which of the two
+//! has happened, so the client looks in the event log.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Chooses how many calls a second a circuit admits, from a first reduction until it is calm.
+//! Chooses how many calls a second an adaptive circuit admits. An episode lasts from the first
+//! reduction until all calls have passed for a while, and goes through these phases:
 //!
 //! ```text
 //!  almost nothing works ──► Stopped ── a success ─────────┐
@@ -7,8 +8,8 @@
 //!  or fail                     └────── that has not: as before
 //! ```
 //!
-//! Any phase can be followed by `Stopped`, and `Rising` and `Calm` by `Reduced`. Rates are in
-//! thousandths of a call a second.
+//! Beyond these arrows, `Stopped` can follow any phase, and `Reduced` can follow `Rising` and
+//! `Calm`. Rates are in thousandths of a call a second.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,8 @@
-//! Tells failures that chance explains from those that it does not, and a few clients from most.
+//! Judges whether failures mean something, so that an adaptive circuit does not react to chance.
+//!
+//! A run of failures means something if the usual failure rate makes it very unlikely. For example,
+//! five in a row are enough if 1 % of all calls fail, but not if 30 % do. This module also tells
+//! whether a few clients fail, or most of them.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
-//! Estimates whether clients make so many calls that their outcomes are worth waiting for.
+//! Estimates whether other clients make so many calls that a circuit should wait for their outcomes
+//! before it opens. "Many" is about three calls a second, from one client or from several.
 //!
-//! Each of the last clients that reported has a weight: its recent calls, which fade within two
-//! seconds. One report adds only a few calls, because it can describe a burst that is over. So
-//! "many" is about three calls a second, from one client or from several.
+//! Each of the last clients that reported has a weight. Its calls raise the weight, and fade within
+//! two seconds. One report adds only a few calls, because it can describe a burst that is over.
 
 use serde::{Deserialize, Serialize};
 

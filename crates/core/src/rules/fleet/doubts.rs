@@ -1,4 +1,7 @@
-//! The doubtful clients of an outage: their failed probe can be their own fault.
+//! Remembers the doubtful clients of an outage, whose failed probe can be their own fault.
+//!
+//! A client is doubtful if it failed by itself before the circuit opened, or if one of the last
+//! failed probes was its own.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Counts the consecutive failures of each client. All its calls count here, picked or not.
+//! Counts the consecutive failures of each single client, to find those that are sick. All calls of
+//! a client count here, whether they were picked or not.
 
 use std::collections::BTreeMap;
 

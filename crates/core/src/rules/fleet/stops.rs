@@ -1,8 +1,9 @@
-//! The clients that are stopped while the circuit stays closed, and their pauses.
+//! Remembers the clients that are stopped while the circuit stays closed, and chooses their pauses.
 //!
-//! A stopped client probes after each pause. The pauses double, and the short ones add up to the
-//! open period of the policy: with 60 s they are 0.47 s, 0.94 s, .. 30.2 s, and then 60 s. So the
-//! client probes whenever a breaker of its own would, and several times before that.
+//! A stopped client probes after each pause, and the pause doubles after each failed probe. The
+//! short pauses add up to the open period of the policy. With 60 s, they are 0.47 s, 0.94 s and so
+//! on up to 30.2 s, and all further ones are 60 s. So the client probes whenever a breaker of its
+//! own would, and several times before that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

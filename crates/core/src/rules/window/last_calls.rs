@@ -1,7 +1,8 @@
-//! Exactly the last calls of a circuit, for a window of calls.
+//! Stores exactly the last calls of a circuit, for a window of calls.
 //!
-//! They are stored as consecutive parts. Calls of the same kind share a part, so time and memory
-//! grow with the number of runs. In a part of unknown order, failures are spread evenly.
+//! Consecutive calls of the same kind share one part. So time and memory grow with the number of
+//! runs, and not with the number of calls. If the order within a part is not known, its failures
+//! count as evenly spread.
 
 use std::collections::VecDeque;
 

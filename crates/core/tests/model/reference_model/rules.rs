@@ -47,13 +47,13 @@ pub(crate) enum Failures {
     Ignored,
 }
 
-/// A rule that holds.
+/// A rule that is met.
 #[derive(Clone)]
 pub(super) struct Found {
     pub(super) rule: DecidingRule,
     /// The reporters of what it counts.
     pub(super) reporters: Vec<u128>,
-    /// A rate that holds only with the worst clients. `reporters` are the sick ones.
+    /// A rate that is reached only with the worst clients. `reporters` are the sick ones.
     needs_worst: bool,
 }
 
@@ -350,7 +350,7 @@ impl ReferenceModel {
         self.open_by(run, at, expiry, reason, metadata);
     }
 
-    /// Sets the timer if more rules hold after the wait for reporters than now.
+    /// Sets the timer if more rules are met after the wait for reporters than now.
     fn set_timer(&mut self, at: usize, policy: &EffectivePolicy) {
         let (now, held) = (self.now, self.window_rules(at, policy).len());
         let end = self.wait(at).map(|(since, ms)| since.plus_ms(ms));
@@ -551,7 +551,7 @@ impl ReferenceModel {
         })
     }
 
-    /// All rules that hold except `max_attempts`, in the order of their precedence.
+    /// All rules that are met except `max_attempts`, in the order of their precedence.
     fn other_rules(
         &self,
         at: usize,

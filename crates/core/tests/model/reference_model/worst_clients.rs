@@ -13,7 +13,8 @@ use brama_core::policy::{EffectivePolicy, Window};
 use super::Circuit;
 
 impl Circuit {
-    /// `None`: the rate holds without the worst clients. Otherwise those of them that must stop.
+    /// `None`: the rate is reached without the worst clients. Otherwise those of them that must
+    /// stop.
     pub(super) fn sick_clients(&self, rule: &DecidingRule, policy: &EffectivePolicy) -> Option<Vec<u128>> {
         // For each call: its client, and whether the rule counts it.
         let mut calls = Vec::new();

@@ -438,7 +438,7 @@ fn snapshot(
     pages.right_stream()
 }
 
-/// Whether all conditions hold for a circuit.
+/// Whether all conditions are met for a circuit.
 fn selects(selector: &Selector, circuit: &CircuitStatus) -> bool {
     selector.matches_name(&circuit.name)
         && selector.matches_metadata(&circuit.metadata)

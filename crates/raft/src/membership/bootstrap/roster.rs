@@ -1,8 +1,8 @@
-//! Which nodes get a vote in a restored cluster.
+//! Chooses the nodes that get a vote in a restored cluster.
 //!
-//! Two lists can name them, and each can be out of date: `cluster.members` lacks all changes since
-//! the first start, and the members of the restored state lack those since the backup. So the nodes
-//! that respond decide.
+//! Two lists can name these nodes, and each can be out of date. `cluster.members` lacks all changes
+//! since the first start, and the members in the restored state lack those since the backup. So the
+//! choice depends on which of the nodes respond.
 
 use std::collections::BTreeSet;
 
