@@ -195,8 +195,8 @@ impl CachedCircuit {
         self.details.load()
     }
 
-    /// The state; `None` if the circuit is not registered or its state is not known yet. In
-    /// the offline state it is the last known state.
+    /// The state; `None` if the circuit is not registered or its state is not known yet. While
+    /// the client is offline, it is the last known state.
     pub(crate) fn known_state(&self) -> Option<StateName> {
         match self.packed_state().tag() {
             // Decisions follow the packed state, and the details change a moment earlier.
