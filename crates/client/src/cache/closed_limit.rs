@@ -1,4 +1,4 @@
-//! Rejects calls of a circuit that is closed, but does not allow all calls of this client.
+//! Limits the calls of a closed circuit. There are two reasons for that:
 //!
 //! - A ramp or shedding allows only a share of the calls. A ramp follows the closing of a circuit,
 //!   so that the fleet does not overload a dependency that has just recovered.
