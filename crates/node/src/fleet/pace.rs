@@ -28,7 +28,7 @@ const HEARTBEATS: Budget = Budget {
 };
 const RECONNECTS: Budget = Budget {
     per_second: 1000,
-    max_ms: 4000,
+    max_ms: 1600,
 };
 const PERMIT_REQUESTS: Budget = Budget {
     per_second: 200,
