@@ -5,11 +5,10 @@ import static java.util.Objects.requireNonNullElse;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.net.SocketException;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
-import java.util.function.Supplier;
+import java.util.function.Predicate;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -27,7 +26,7 @@ enum Blame {
   CALLER;
 
   private static final int MAX_CAUSES = 16;
-  private static final Pattern GRPC_CODE = Pattern.compile("^[A-Z_]+");
+  private static final Pattern GRPC_CODE = Pattern.compile("^[A-Z_]{1,64}");
   private static final Pattern REQUEST_BUILDERS =
       Pattern.compile(
           "jdk\\.internal\\.net\\.http\\.HttpRequestBuilderImpl|java\\.net\\.URI|okhttp3\\.(Headers|Request|HttpUrl).*");
@@ -36,32 +35,40 @@ enum Blame {
           ".*\\.(CallNotPermittedException|BulkheadFullException|RequestNotPermitted"
               + "|Connection(Request|Pool)TimeoutException|PoolAcquire\\w+|RejectedExecutionException"
               + "|URISyntaxException|MalformedURLException|RejectedException|VirtualMachineError)");
-  private static final ClassValue<Blame> BY_TYPE =
+  private static final Pattern CANCELLATIONS =
+      Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
+  private static final List<Blame> ALL = List.of(values());
+
+  // A value of a type of this library would keep its class loader alive after a redeployment.
+  private static final ClassValue<Integer> BY_TYPE =
       new ClassValue<>() {
         @Override
-        protected Blame computeValue(Class<?> type) {
+        protected Integer computeValue(Class<?> type) {
           String name = type.getName();
+          Blame blame = DEPENDENCY;
           if (OF_THE_CALLER.matcher(name).matches()) {
-            return CALLER;
-          } else if (name.substring(name.lastIndexOf('.') + 1).matches("[^$]*Timed?[oO]ut[^$]*")) {
-            return TIMEOUT;
-          } else if (name.matches(
-              "java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception")) {
-            return CANCELLED;
+            blame = CALLER;
+          } else if (NAMES.get(type).matches("[^$]*Timed?[oO]ut[^$]*")) {
+            blame = TIMEOUT;
+          } else if (CANCELLATIONS.matcher(name).matches()) {
+            blame = CANCELLED;
           }
-          return type.getSuperclass() == null ? DEPENDENCY : get(type.getSuperclass());
+          Class<?> parent = type.getSuperclass();
+          return blame != DEPENDENCY || parent == null ? ALL.indexOf(blame) : get(parent);
+        }
+      };
+  private static final ClassValue<String> NAMES =
+      new ClassValue<>() {
+        @Override
+        protected String computeValue(Class<?> type) {
+          return Reasons.className(type.getName().replaceFirst(".*\\.", ""));
         }
       };
 
   /** Returns the first verdict among the error and its causes. */
   static Blame of(Throwable error) {
-    for (Throwable cause : causes(error)) {
-      Blame blame = ofOne(cause);
-      if (blame != DEPENDENCY) {
-        return blame;
-      }
-    }
-    return DEPENDENCY;
+    Throwable cause = find(error, each -> ofOne(each) != DEPENDENCY);
+    return cause == null ? DEPENDENCY : ofOne(cause);
   }
 
   private static Blame ofOne(Throwable error) {
@@ -79,45 +86,54 @@ enum Blame {
     } else if (error instanceof SocketException && "Closed by interrupt".equals(messageOf(error))) {
       return CANCELLED; // a virtual thread
     }
-    return BY_TYPE.get(error.getClass());
+    return ALL.get(BY_TYPE.get(error.getClass()));
   }
 
-  static List<Throwable> causes(Throwable error) {
-    var causes = new ArrayList<Throwable>();
-    for (Throwable cause = error;
-        cause != null && causes.size() < MAX_CAUSES;
-        cause = attempt(cause::getCause)) {
-      causes.add(cause);
+  /** Returns the first match among the error and its causes. */
+  static @Nullable Throwable find(Throwable error, Predicate<Throwable> wanted) {
+    try {
+      Throwable cause = error;
+      for (int i = 0; cause != null && i < MAX_CAUSES; i++, cause = cause.getCause()) {
+        if (wanted.test(cause)) {
+          return cause;
+        }
+      }
+      return null;
+    } catch (Throwable broken) {
+      return null;
     }
-    return causes;
   }
 
   /** Returns the error without the wrappers of futures. */
   static Throwable unwrap(Throwable error) {
-    for (Throwable cause : causes(error)) {
-      if (!(cause instanceof CompletionException || cause instanceof ExecutionException)) {
-        return cause;
-      }
-    }
-    return error;
+    return isWrapper(error)
+        ? requireNonNullElse(find(error, each -> !isWrapper(each)), error)
+        : error;
+  }
+
+  private static boolean isWrapper(Throwable error) {
+    return error instanceof CompletionException || error instanceof ExecutionException;
   }
 
   static String typeOf(Throwable error) {
-    String name = error.getClass().getName();
-    return name.substring(name.lastIndexOf('.') + 1);
+    return NAMES.get(error.getClass());
   }
 
   static String classOf(Throwable error) {
     return requireNonNullElse(grpcCode(error), typeOf(error));
   }
 
+  /** Returns the type and the message, without secrets. */
   static String textOf(Throwable error) {
-    String message = messageOf(error);
-    return message.isEmpty() ? typeOf(error) : typeOf(error) + ": " + message.stripLeading();
+    return new Cause(typeOf(error), messageOf(error), "", null).reason();
   }
 
-  private static String messageOf(Throwable error) {
-    return requireNonNullElse(attempt(error::getMessage), "");
+  static String messageOf(Throwable error) {
+    try {
+      return requireNonNullElse(error.getMessage(), "");
+    } catch (Throwable broken) {
+      return "";
+    }
   }
 
   private static @Nullable String grpcCode(Throwable error) {
@@ -129,18 +145,8 @@ enum Blame {
   }
 
   private static boolean isFromRequestBuilder(Throwable error) {
-    StackTraceElement[] frames = attempt(error::getStackTrace);
-    return frames != null
-        && Stream.of(frames)
-            .limit(5)
-            .anyMatch(frame -> REQUEST_BUILDERS.matcher(frame.getClassName()).matches());
-  }
-
-  private static <T> @Nullable T attempt(Supplier<@Nullable T> method) {
-    try {
-      return method.get();
-    } catch (Throwable broken) {
-      return null;
-    }
+    return Stream.of(error.getStackTrace())
+        .limit(5)
+        .anyMatch(frame -> REQUEST_BUILDERS.matcher(frame.getClassName()).matches());
   }
 }

@@ -16,8 +16,8 @@ public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
   @Nullable Boolean followDeployment;
   Map<String, String> metadata = Map.of();
   @Nullable Duration timeout;
-  Predicate<Throwable> ignore = error -> false;
-  Predicate<Throwable> accept = error -> false;
+  @Nullable Predicate<Throwable> ignore;
+  @Nullable Predicate<Throwable> accept;
   @Nullable Function<Object, @Nullable Failure> judgeResult;
 
   CircuitBuilder(String identifier, Function<CircuitBuilder, Circuit> factory) {

@@ -121,10 +121,7 @@ final class Client implements BramaClient {
     if ((connected || context.feeds.stream().anyMatch(feed -> now >= feed.offlineAt))
         && !Objects.equals(online, connected)) {
       online = connected;
-      context.threads.tell(
-          () ->
-              context.log.run(
-                  "onConnectivity", () -> context.settings.onConnectivity.accept(connected)));
+      context.log.tell("onConnectivity", () -> context.settings.onConnectivity.accept(connected));
     }
     long missed = context.threads.takeMissed();
     if (missed > 0) {
@@ -160,10 +157,7 @@ final class Client implements BramaClient {
   private boolean flush(long timeout, boolean patient) {
     long deadline = Clock.read() + timeout;
     if (!patient) {
-      context
-          .gates
-          .values()
-          .forEach(gate -> gate.change(() -> gate.decider.returnOldPermit(NEVER)));
+      context.changeAll(gate -> gate.decider.returnOldPermit(NEVER));
     }
     boolean done = context.isAlone() || context.reporter.flush(deadline, patient);
     context.threads.awaitListeners(deadline);
@@ -207,7 +201,7 @@ final class Client implements BramaClient {
     unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(exitHook));
     context.subscriptions.clear();
     context.connections.forEach(Connection::close);
-    context.gates.values().forEach(gate -> gate.change(() -> gate.feed = null));
+    context.changeAll(gate -> gate.feed = null);
     context.feeds.forEach(feed -> feed.work.raise());
     context.reporter.wake();
     context.requester.wake();
@@ -224,12 +218,11 @@ final class Client implements BramaClient {
     }
   }
 
-  private static boolean unlessExiting(Runnable changeOfHooks) {
+  private static void unlessExiting(Runnable changeOfHooks) {
     try {
       changeOfHooks.run();
-      return true;
     } catch (IllegalStateException exiting) {
-      return false;
+      // The hooks are running already.
     }
   }
 }

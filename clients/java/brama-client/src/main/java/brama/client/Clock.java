@@ -6,9 +6,8 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.locks.ReentrantLock;
 
 /**
- * The time of a client, which notices when the process stands still: "Lost time" in
- * docs/reference/protocol.md. All times of this package are nanoseconds since the start of this
- * class.
+ * The time of a client, which notices when the process stands still: "Lost time" in protocol.md.
+ * All times of this package are nanoseconds since the start of this class.
  */
 final class Clock {
   static final long MILLI = 1_000_000;

@@ -6,6 +6,7 @@ import java.lang.System.Logger.Level;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
@@ -17,9 +18,7 @@ import org.jspecify.annotations.Nullable;
 final class Cluster {
   static final String VERSION = "0.8.0";
 
-  /**
-   * From this {@code spread_ms} on, "Fleets of thousands" in docs/reference/protocol.md applies.
-   */
+  /** From this {@code spread_ms} on, "Fleets of thousands" in protocol.md applies. */
   private static final long CROWDED = 100 * MILLI;
 
   private static final String OLD_NODE =
@@ -40,13 +39,13 @@ final class Cluster {
     Json client =
         Json.of("instance", id, "service", context.settings.service, "host", ThisProcess.HOST);
     client.put("version", "java/" + VERSION).put("dropped_outcomes", context.dropped.get());
-    return Json.of(
-        "client",
-        client,
-        "cluster_id",
-        context.clusterId,
-        "timeout_ms",
-        Math.max(timeout / MILLI * 19 / 20, 1));
+    return Json.of("client", client, "cluster_id", context.clusterId)
+        .put("timeout_ms", Math.max(timeout / MILLI * 19 / 20, 1));
+  }
+
+  /** Makes one attempt to get the views of {@code gates}, and applies the answer. */
+  Json views(Connection connection, List<Gate> gates, boolean registers, long limit) {
+    return sync(connection, gates, registers, request -> {}, limit);
   }
 
   /** Makes one attempt with the circuits of {@code gates}, and applies the answer. */
@@ -107,7 +106,7 @@ final class Cluster {
       if (replaced) {
         context.log.write(
             Level.WARNING, "the cluster was replaced by " + id + "; circuits are registered again");
-        context.gates.values().forEach(gate -> gate.change(gate::onNewCluster));
+        context.changeAll(Gate::onNewCluster);
       }
       if (context.maxShare != pace.number("max_share", 1)) {
         context.maxShare = pace.number("max_share", 1);

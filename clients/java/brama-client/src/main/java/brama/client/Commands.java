@@ -29,79 +29,66 @@ final class Commands {
   }
 
   CompletableFuture<Snapshot> register(Gate gate) {
-    if (context.isAlone()) {
-      return CompletableFuture.completedFuture(snapshot(gate));
+    return context.isAlone()
+        ? CompletableFuture.completedFuture(snapshot(gate))
+        : submit(() -> snapshot(gate), deadline -> register(gate, deadline));
+  }
+
+  private Snapshot register(Gate gate, long deadline) {
+    Json response = Json.EMPTY;
+    try {
+      response =
+          attempt(
+              deadline,
+              true,
+              false,
+              left -> {
+                gate.change(gate.registration::insist);
+                return context.cluster.views(connection, List.of(gate), true, left);
+              });
+    } catch (ClusterException error) {
+      if (!error.isTemporary() || error.status() == 401) {
+        throw error;
+      }
+      context.requester.register(gate);
     }
-    return submit(
-        () -> snapshot(gate),
-        deadline -> {
-          Json response;
-          try {
-            response =
-                attempt(
-                    deadline,
-                    true,
-                    false,
-                    left -> {
-                      gate.change(gate.registration::insist);
-                      return context.cluster.sync(
-                          connection, List.of(gate), true, request -> {}, left);
-                    });
-          } catch (ClusterException error) {
-            if (!error.isTemporary() || error.status() == 401) {
-              throw error;
-            }
-            context.requester.register(gate);
-            return snapshot(gate);
-          }
-          for (Json view : response.objects("views")) {
-            if (view.has("error")) {
-              throw refusal(
-                  gate,
-                  view.object("error").text("message", ""),
-                  view.object("error").text("reason", ""));
-            }
-          }
-          for (Json note : response.objects("policy_notes")) {
-            if ("refused".equals(note.text("kind"))) {
-              throw refusal(gate, note.text("text", ""), "INVALID_ARGUMENT");
-            }
-          }
-          return snapshot(gate);
-        });
+    for (Json view : response.objects("views")) {
+      Json error = view.object("error");
+      if (view.has("error")) {
+        throw refusal(gate, error.text("message", ""), error.text("reason", ""));
+      }
+    }
+    for (Json note : response.objects("policy_notes")) {
+      if ("refused".equals(note.text("kind"))) {
+        throw refusal(gate, note.text("text", ""), "INVALID_ARGUMENT");
+      }
+    }
+    return snapshot(gate);
   }
 
   CompletableFuture<Status> status(Gate gate) {
-    if (context.standalone) {
-      return CompletableFuture.completedFuture(
-          gate.get(
-              () -> {
-                Snapshot own = gate.snapshot(Clock.read());
-                Tally sum = gate.recorder.outcomes.sumOfOld();
-                return new Status(
-                    own.state(),
-                    own.failureCount(),
-                    sum.successes,
-                    sum.failures,
-                    sum.rejected,
-                    Map.of());
-              }));
-    }
-    return submit(
-        null,
-        deadline -> {
-          prepare(gate, deadline);
-          Json answer = send(gate, "", null, deadline);
-          Json circuit = answer.has("circuit") ? answer.object("circuit") : answer;
-          Json totals = circuit.object("totals");
-          return new Status(
-              circuit.choice("state", State.CLOSED),
-              circuit.integer("failure_count", 0),
-              totals.integer("successes", 0),
-              totals.integer("failures", 0),
-              totals.integer("rejected", 0),
-              Collections.unmodifiableMap(circuit.map()));
-        });
+    return context.standalone
+        ? CompletableFuture.completedFuture(gate.get(() -> ownStatus(gate)))
+        : submit(null, deadline -> statusOf(send(gate, "", null, deadline)));
+  }
+
+  private static Status ownStatus(Gate gate) {
+    Snapshot own = gate.snapshot(Clock.read());
+    Tally sum = gate.recorder.outcomes.sumOfOld();
+    return new Status(
+        own.state(), own.failureCount(), sum.successes, sum.failures, sum.rejected, Map.of());
+  }
+
+  private static Status statusOf(Json answer) {
+    Json circuit = answer.has("circuit") ? answer.object("circuit") : answer;
+    Json totals = circuit.object("totals");
+    return new Status(
+        circuit.choice("state", State.CLOSED),
+        circuit.integer("failure_count", 0),
+        totals.integer("successes", 0),
+        totals.integer("failures", 0),
+        totals.integer("rejected", 0),
+        Collections.unmodifiableMap(circuit.map()));
   }
 
   /** Sends {@code open}, {@code close}, {@code reset} or {@code mode}. */
@@ -110,24 +97,22 @@ final class Commands {
       gate.change(() -> changeLocally(gate, command, body, Clock.read()));
       return CompletableFuture.completedFuture(snapshot(gate));
     }
-    return submit(
-        null,
-        deadline -> {
-          prepare(gate, deadline);
-          send(gate, "/" + command, body, deadline);
-          try {
-            attempt(
-                deadline,
-                true,
-                false,
-                left ->
-                    context.cluster.sync(connection, List.of(gate), false, request -> {}, left));
-          } catch (ClusterException error) {
-            context.explain(error); // The command has worked, and the stream brings its view.
-          }
-          context.threads.awaitListeners(deadline);
-          return snapshot(gate);
-        });
+    return submit(null, deadline -> change(gate, command, body, deadline));
+  }
+
+  private Snapshot change(Gate gate, String command, Json body, long deadline) {
+    send(gate, "/" + command, body, deadline);
+    try {
+      attempt(deadline, true, false, views(gate, false));
+    } catch (ClusterException error) {
+      context.explain(error); // The command has worked, and the stream brings its view.
+    }
+    context.threads.awaitListeners(deadline);
+    return snapshot(gate);
+  }
+
+  private Function<Long, Json> views(Gate gate, boolean registers) {
+    return left -> context.cluster.views(connection, List.of(gate), registers, left);
   }
 
   private static void changeLocally(Gate gate, String command, Json body, long now) {
@@ -135,16 +120,9 @@ final class Commands {
     if (command.equals("mode")) {
       boolean rejects = mode == Mode.FORCED_OPEN;
       Object time = body.map().get("duration_ms");
-      Json view =
-          Json.of(
-              "admit",
-              rejects ? "none" : "all",
-              "state",
-              rejects ? "open" : "closed",
-              "retry_after_ms",
-              time);
-      view.put("mode", Json.of("mode", body.text("mode"), "remaining_ms", time))
-          .put("reason", body.text("reason"));
+      Json view = Json.of("admit", rejects ? "none" : "all", "retry_after_ms", time);
+      view.put("state", rejects ? "open" : "closed").put("reason", body.text("reason"));
+      view.put("mode", Json.of("mode", body.text("mode"), "remaining_ms", time));
       gate.setView(mode == Mode.NORMAL ? Json.EMPTY : view, now);
     } else if (gate.breaker != null && command.equals("open")) {
       gate.breaker.open(
@@ -156,19 +134,12 @@ final class Commands {
     }
   }
 
-  /** Lets the cluster have the circuit, and the outcomes from before the request. */
-  private void prepare(Gate gate, long deadline) {
+  /** Before the request, the cluster gets the circuit and the outcomes so far. */
+  private Json send(Gate gate, String command, @Nullable Json body, long deadline) {
     context.reporter.flush(deadline, false);
     if (gate.view.isMissing()) {
-      attempt(
-          deadline,
-          true,
-          true,
-          left -> context.cluster.sync(connection, List.of(gate), true, request -> {}, left));
+      attempt(deadline, true, true, views(gate, true));
     }
-  }
-
-  private Json send(Gate gate, String command, @Nullable Json body, long deadline) {
     String scope = gate.name.scope().isEmpty() ? "" : "?scope=" + encode(gate.name.scope());
     String path = "/v1/circuits/" + encode(gate.name.identifier()) + command + scope;
     return attempt(
@@ -177,9 +148,8 @@ final class Commands {
         true,
         left -> {
           connection.use(connection.failures == 0 ? context.nodes.preferred : connection.node);
-          Json answer =
-              connection.request(
-                  path, () -> body, body == null ? Math.min(left, context.attemptTimeout()) : left);
+          long timeout = body == null ? Math.min(left, context.attemptTimeout()) : left;
+          Json answer = connection.request(path, () -> body, timeout);
           connection.failures = 0;
           return answer;
         });

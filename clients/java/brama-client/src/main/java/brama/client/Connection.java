@@ -210,11 +210,13 @@ final class Connection {
     http = null;
   }
 
-  private static boolean shut(@Nullable Socket raw) {
-    try (raw) {
-      return raw != null;
+  private static void shut(@Nullable Socket raw) {
+    try {
+      if (raw != null) {
+        raw.close();
+      }
     } catch (IOException error) {
-      return false; // The socket is closed all the same.
+      // The socket is closed all the same.
     }
   }
 

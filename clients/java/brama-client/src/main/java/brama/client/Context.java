@@ -9,6 +9,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Consumer;
 import javax.net.ssl.SSLException;
 import org.jspecify.annotations.Nullable;
 
@@ -91,6 +92,10 @@ final class Context {
         });
   }
 
+  void changeAll(Consumer<Gate> action) {
+    gates.values().forEach(gate -> gate.change(() -> action.accept(gate)));
+  }
+
   void drop(long count, String cause) {
     if (count > 0) {
       log.warn(
@@ -125,7 +130,7 @@ final class Context {
     if (!isAlone()) {
       nodes.forgetAttempts();
       feeds.forEach(Feed::resume);
-      gates.values().forEach(gate -> gate.change(gate::onResumed));
+      changeAll(Gate::onResumed);
     }
   }
 

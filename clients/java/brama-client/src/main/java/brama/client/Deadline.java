@@ -23,7 +23,7 @@ final class Deadline {
             timeout, () -> expire(judge.timeout("timed out after ", timeout)));
   }
 
-  private void expire(Failure failure) {
+  private void expire(Cause failure) {
     lock.lock();
     try {
       counted = ended ? null : ticket.count(Outcome.FAILURE, failure);

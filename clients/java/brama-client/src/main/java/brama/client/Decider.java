@@ -11,10 +11,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
-/**
- * Admits or rejects calls: "Decide" and "Probes" in docs/reference/protocol.md. Needs the gate's
- * lock.
- */
+/** Admits or rejects calls: "Decide" and "Probes" in protocol.md. Needs the gate's lock. */
 final class Decider {
   private static final long RETRY_SOON = 100 * MILLI;
   private static final long LOCAL_PROBE_TIMEOUT = 30 * SECOND;
@@ -161,7 +158,7 @@ final class Decider {
     return reject(gate.view.state, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
   }
 
-  private Admission decideLocally(Ask ask, LocalBreaker breaker, long now) {
+  private Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
     Context context = gate.context;
     Unreachable choice =
         gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;

@@ -14,7 +14,7 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * One circuit in one process: its view, and whether that or the local breaker decides.
+ * One circuit in one process: its view, and whether that or the offline breaker decides.
  *
  * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
  * never waits, runs no code of the program, and takes no lock of another gate.
@@ -56,7 +56,7 @@ final class Gate {
   String tag = "";
 
   /** Set while it decides. */
-  @Nullable LocalBreaker breaker;
+  @Nullable OfflineBreaker breaker;
 
   @Nullable Hold hold;
 
@@ -154,7 +154,7 @@ final class Gate {
   }
 
   Snapshot snapshot(long now) {
-    LocalBreaker local = breaker;
+    OfflineBreaker local = breaker;
     State state = local == null ? view.state : local.state;
     long retryAt = state != State.OPEN ? NEVER : local == null ? view.retryAt : local.retryAt;
     return new Snapshot(
@@ -185,7 +185,7 @@ final class Gate {
           && !Collections.disjoint(suspension.list("sessions"), context.sessions)) {
         lastSuspension = suspension.integer("revision", 0);
         suspended = true;
-        breaker = new LocalBreaker();
+        breaker = new OfflineBreaker();
         breaker.open(
             suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));
       }
@@ -253,7 +253,7 @@ final class Gate {
       return;
     }
     if (breaker == null) {
-      breaker = new LocalBreaker();
+      breaker = new OfflineBreaker();
       if (hold != null) {
         breaker.open(hold.reason, now + view.offline.open());
       } else if ((view.admit == Admit.NONE || view.admit == Admit.ASK) && view.modeUntil == 0) {
@@ -265,10 +265,9 @@ final class Gate {
 
   /** Opens or closes the lane, and tells the listeners. */
   private void publish(long now) {
-
     chooseBreaker(now);
     Feed source = feed;
-    LocalBreaker local = breaker;
+    OfflineBreaker local = breaker;
     boolean healthy =
         local != null
             ? context.standalone && local.state == State.CLOSED
@@ -276,18 +275,27 @@ final class Gate {
                 && hold == null
                 && view.admit == Admit.ALL
                 && view.admittedShare(now) >= 1;
-    long until = source == null ? NEVER : source.freshUntil();
-    lane.set(
-        healthy
-            ? new Lane.Open(origin(), view.slow, until, recorder.lockedShare(), snapshot(now))
-            : null);
+    Lane.Open open = lane.open;
+    if (healthy) {
+      long until = source == null ? NEVER : source.freshUntil();
+      double share = recorder.lockedShare();
+      boolean fails = !recorder.runs.isEmpty();
+      if (open == null || !open.is(view, until, share, fails)) {
+        lane.set(new Lane.Open(origin(), view, until, share, fails ? null : snapshot(now)));
+      }
+    } else if (open != null) {
+      lane.set(null);
+    }
     long next = Math.min(decider.permitUntil(), recorder.alarmAt);
     if (local != null) {
       next = Math.min(next, local.retryAt);
     } else if (hold != null) {
       next = Math.min(next, hold.until);
     }
-    dueAt = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
+    next = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
+    if (dueAt != next) {
+      dueAt = next;
+    }
     if (announced.state() != (local == null ? view.state : local.state)
         || announced.shared() != (local == null && !context.isAlone())
         || announced.mode() != (local == null ? view.mode : Mode.NORMAL)) {
@@ -298,10 +306,11 @@ final class Gate {
   private void announce(Snapshot before, Snapshot after) {
     announced = after;
     for (var listener : listeners) {
-      context.threads.tell(
+      context.log.tell(
+          "a listener of " + name,
           () -> {
             if (listeners.contains(listener)) {
-              context.log.run("a listener of " + name, () -> listener.accept(before, after));
+              listener.accept(before, after);
             }
           });
     }

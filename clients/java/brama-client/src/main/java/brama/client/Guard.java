@@ -12,6 +12,10 @@ import org.jspecify.annotations.Nullable;
 
 /** A handle of a circuit: runs the program's calls through its gate. */
 final class Guard implements Circuit {
+  private static final String UNSEEN_END =
+      " are ignored: they return a future or a publisher, whose end the client cannot see. "
+          + "Return a CompletionStage, or use acquire()";
+
   private final Gate gate;
   private final Context context;
   private final Judge judge;
@@ -44,7 +48,7 @@ final class Guard implements Circuit {
       result = ticket.inside(work);
     } catch (Throwable error) {
       if (deadline != null && deadline.end()) {
-        throw new CallTimeoutException(Duration.ofNanos(timeout), error);
+        throw new CallTimeoutException(timeout, error);
       }
       ticket.endWith(error);
       throw error;
@@ -54,11 +58,7 @@ final class Guard implements Circuit {
       endLater(ticket, (CompletionStage<?>) result, deadline);
     } else if (deadline == null || !deadline.end()) {
       if (kind == Results.PENDING) {
-        context.log.warnOnce(
-            "calls of "
-                + gate.name
-                + " are ignored: they return a Future or Publisher, "
-                + "whose end the client cannot see. Return a CompletionStage, or use acquire()");
+        context.log.warnOnce("calls of " + gate.name + UNSEEN_END);
         ticket.ignore();
       } else {
         judge.endWithResult(ticket, result, kind);
@@ -104,20 +104,7 @@ final class Guard implements Circuit {
   private <T extends @Nullable Object> void start(
       Ticket ticket, Work<? extends CompletionStage<T>, ?> work, CompletableFuture<T> result) {
     if (timeout != NEVER) {
-      Runnable expire =
-          () -> {
-            Outcome outcome =
-                ticket.count(Outcome.FAILURE, judge.timeout("timed out after ", timeout));
-            if (outcome != null) {
-              context.threads.callers.execute(
-                  () -> {
-                    ticket.tell(outcome);
-                    result.completeExceptionally(
-                        new CallTimeoutException(Duration.ofNanos(timeout), null));
-                  });
-            }
-          };
-      Runnable cancel = context.threads.after(timeout, expire);
+      Runnable cancel = context.threads.after(timeout, () -> expire(ticket, result));
       whenDone(
           result,
           (value, error) -> {
@@ -154,6 +141,17 @@ final class Guard implements Circuit {
             }
           }
         });
+  }
+
+  private void expire(Ticket ticket, CompletableFuture<?> result) {
+    Outcome outcome = ticket.count(Outcome.FAILURE, judge.timeout("timed out after ", timeout));
+    if (outcome != null) {
+      context.threads.callers.execute(
+          () -> {
+            ticket.tell(outcome);
+            result.completeExceptionally(new CallTimeoutException(timeout, null));
+          });
+    }
   }
 
   private void end(Ticket ticket, @Nullable Object value, @Nullable Throwable error) {
@@ -196,7 +194,7 @@ final class Guard implements Circuit {
     if (lane == null || now >= lane.until()) {
       return null;
     }
-    var ticket = new Ticket(gate, judge, lane.origin(), now, lane.slow());
+    var ticket = new Ticket(gate, judge, lane.origin(), now, lane.view().slow);
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -265,9 +263,8 @@ final class Guard implements Circuit {
   public Snapshot snapshot() {
     long now = context.clock.now();
     Lane.Open lane = gate.lane.open;
-    return lane != null && now < lane.until()
-        ? lane.snapshot()
-        : gate.get(now, () -> gate.snapshot(now));
+    Snapshot known = lane != null && now < lane.until() ? lane.snapshot() : null;
+    return known != null ? known : gate.get(now, () -> gate.snapshot(now));
   }
 
   @Override
@@ -301,10 +298,7 @@ final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry) {
-    Json time =
-        expiry == null
-            ? null
-            : Json.of("ms", Checks.millis("expiry", Checks.positive("expiry", expiry)));
+    Json time = expiry == null ? null : Json.of("ms", millis("expiry", expiry));
     return context.commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
   }
 
@@ -321,10 +315,13 @@ final class Guard implements Circuit {
   @Override
   public CompletableFuture<Snapshot> setMode(
       Mode mode, @Nullable String reason, @Nullable Duration duration) {
-    Long time =
-        duration == null ? null : Checks.millis("duration", Checks.positive("duration", duration));
+    Long time = duration == null ? null : millis("duration", duration);
     return context.commands.change(
         gate, "mode", Json.of("mode", Json.nameOf(mode), "reason", reason, "duration_ms", time));
+  }
+
+  private static long millis(String option, Duration time) {
+    return Checks.millis(option, Checks.positive(option, time));
   }
 
   @Override

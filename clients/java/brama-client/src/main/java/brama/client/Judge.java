@@ -16,8 +16,8 @@ final class Judge {
   final Context context;
   private final CircuitName name;
   private final long dropLimit;
-  private final Predicate<Throwable> ignore;
-  private final Predicate<Throwable> accept;
+  private final @Nullable Predicate<Throwable> ignore;
+  private final @Nullable Predicate<Throwable> accept;
   private final @Nullable Function<Object, @Nullable Failure> judgeResult;
   private final @Nullable Function<Throwable, @Nullable String> reason;
   private final @Nullable Function<Throwable, @Nullable String> classify;
@@ -55,7 +55,7 @@ final class Judge {
     if (blame == Blame.CANCELLED) {
       return ticket.cancel();
     } else if (blame == Blame.CALLER) {
-      if (ticket.isProbe() && Blame.causes(error).stream().anyMatch(this::isOwnRejection)) {
+      if (ticket.isProbe() && Blame.find(error, this::isOwnRejection) != null) {
         ticket.gate.decider.widenProbes();
       }
       return ticket.ignore();
@@ -64,39 +64,36 @@ final class Judge {
     }
     return holds("accept", accept, error)
         ? ticket.succeed()
-        : ticket.end(Outcome.FAILURE, describe(error));
+        : ticket.end(Outcome.FAILURE, describe(error, blame));
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */
-  @Nullable Failure dropped(long duration) {
+  @Nullable Cause dropped(long duration) {
     return duration < dropLimit ? null : timeout("cancelled after the drop limit of ", dropLimit);
   }
 
-  Failure timeout(String text, long limit) {
-    return clean(new Failure(text + limit / MILLI + " ms", Failure.TIMEOUT, null));
+  Cause timeout(String text, long limit) {
+    return describe(new Failure(text + limit / MILLI + " ms", Failure.TIMEOUT, null));
   }
 
-  Failure describe(Throwable thrown) {
-    Throwable error = Blame.unwrap(thrown);
+  Cause describe(Throwable error, Blame blame) {
     String text = choose("reason", reason, error);
-    String errorClass = choose("classify", classify, error);
-    if (text == null) {
-      text = context.settings.typeOnlyReasons ? Blame.typeOf(error) : Blame.textOf(error);
+    String chosen = choose("classify", classify, error);
+    String usual = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
+    String errorClass = chosen == null ? usual : Reasons.className(chosen);
+    if (text != null) {
+      return new Cause("", text, errorClass, null);
     }
-    if (errorClass == null) {
-      errorClass = Blame.of(error) == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
-    }
-    return new Failure(Reasons.clean(text), Reasons.className(errorClass), null);
+    String message = context.settings.typeOnlyReasons ? "" : Blame.messageOf(error);
+    return new Cause(Blame.typeOf(error), message, errorClass, null);
   }
 
-  /** Returns a failure that fits into a report. */
-  Failure clean(Failure failure) {
+  Cause describe(Failure failure) {
     String errorClass = Reasons.className(requireNonNullElse(failure.errorClass(), ""));
     String text =
         context.settings.typeOnlyReasons ? errorClass : requireNonNullElse(failure.reason(), "");
     Duration wait = failure.retryAfter();
-    return new Failure(
-        Reasons.clean(text), errorClass, wait == null || Checks.nanos(wait) == 0 ? null : wait);
+    return new Cause("", text, errorClass, wait == null || Checks.nanos(wait) == 0 ? null : wait);
   }
 
   void tell(Outcome outcome, long duration) {
@@ -111,8 +108,9 @@ final class Judge {
         && rejected.rejection().circuit().equals(name);
   }
 
-  private boolean holds(String option, Predicate<Throwable> filter, Throwable error) {
-    return Objects.equals(context.log.guard(option, () -> filter.test(error)), true);
+  private boolean holds(String option, @Nullable Predicate<Throwable> filter, Throwable error) {
+    return filter != null
+        && Objects.equals(context.log.guard(option, () -> filter.test(error)), true);
   }
 
   private @Nullable String choose(

@@ -1,6 +1,5 @@
 package brama.client;
 
-import java.util.Objects;
 import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
@@ -13,13 +12,20 @@ final class Lane {
   /**
    * What a call needs to know.
    *
-   * @param origin the view that admits calls
-   * @param slow the time after which a call is slow, or 0
+   * @param origin names the view that admits calls
+   * @param view that view
    * @param until when the view needs a renewal
    * @param share of the successes that need the lock: those that are picked, or all
-   * @param snapshot what the program sees meanwhile
+   * @param snapshot what the program sees meanwhile; null while calls fail
    */
-  record Open(Origin origin, long slow, long until, double share, Snapshot snapshot) {
+  record Open(Origin origin, View view, long until, double share, @Nullable Snapshot snapshot) {
+    boolean is(View current, long currentUntil, double currentShare, boolean fails) {
+      return view.equals(current)
+          && until == currentUntil
+          && share == currentShare
+          && (snapshot == null) == fails;
+    }
+
     boolean takes(Origin admitted, double draw) {
       return draw >= share && origin.equals(admitted);
     }
@@ -39,10 +45,8 @@ final class Lane {
   }
 
   void set(@Nullable Open next) {
-    if (!Objects.equals(open, next)) {
-      origin = next == null ? origin : next.origin;
-      open = next;
-    }
+    origin = next == null ? origin : next.origin;
+    open = next;
   }
 
   @SuppressWarnings("ReferenceEquality") // An equal lane can have been closed in between.
@@ -61,7 +65,9 @@ final class Lane {
   long take() {
     long before = taken;
     long sum = successes.sum();
-    taken = sum;
+    if (sum != before) {
+      taken = sum;
+    }
     return sum - before;
   }
 }

@@ -60,9 +60,14 @@ final class Log {
     try {
       return code.get();
     } catch (Throwable error) {
-      warn(name + " has failed", Reasons.clean(Blame.textOf(error)));
+      warn(name + " has failed", Blame.textOf(error));
       return null;
     }
+  }
+
+  /** Runs a listener of the program in the background. */
+  void tell(String name, Runnable listener) {
+    threads.tell(() -> run(name, listener));
   }
 
   void run(String name, Runnable code) {

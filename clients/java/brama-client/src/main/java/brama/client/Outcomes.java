@@ -1,7 +1,6 @@
 package brama.client;
 
 import static brama.client.Clock.NEVER;
-import static java.util.Objects.requireNonNullElse;
 
 import brama.client.Tally.Kind;
 import brama.client.View.Reporting;
@@ -38,7 +37,7 @@ final class Outcomes {
     /** It takes no further outcome. */
     boolean complete;
 
-    @Nullable Failure failure;
+    @Nullable Cause failure;
 
     /** The class whose rule counts the failures, or "" for the rule of the circuit. */
     @Nullable String rule;
@@ -54,12 +53,8 @@ final class Outcomes {
       this(0, NEVER, "");
     }
 
-    boolean isEmpty() {
-      return !hasSlow && summary.size() == 0;
-    }
-
-    void add(Kind kind, long count, @Nullable Failure cause, boolean wasSlow) {
-      String errorClass = cause == null ? "" : requireNonNullElse(cause.errorClass(), "");
+    void add(Kind kind, long count, @Nullable Cause cause, boolean wasSlow) {
+      String errorClass = cause == null ? "" : cause.errorClass();
       if (!wasSlow) {
         summary.add(kind, count, errorClass);
       }
@@ -108,10 +103,6 @@ final class Outcomes {
     var sum = new Tally();
     totals.forEach(item -> sum.addAll(item.summary));
     return sum;
-  }
-
-  boolean isEmpty() {
-    return items.isEmpty() && totals.isEmpty();
   }
 
   /** Returns the item that takes the next outcome. At the limit, that counts in the totals only. */

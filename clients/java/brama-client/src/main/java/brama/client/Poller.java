@@ -6,7 +6,7 @@ import static brama.client.Clock.SECOND;
 
 import java.util.List;
 
-/** Gets views when calls need them: "Without a stream" in docs/reference/protocol.md. */
+/** Gets views when calls need them: "Without a stream" in protocol.md. */
 final class Poller extends Feed {
   /** Calls wait for new views if theirs are older. */
   private static final long MAX_AGE = SECOND;
@@ -57,7 +57,7 @@ final class Poller extends Feed {
     long began = context.clock.now();
     try {
       // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
-      context.cluster.sync(connection, List.copyOf(gates), false, request -> {}, NEVER);
+      context.cluster.views(connection, List.copyOf(gates), false, NEVER);
       // The answer is old if the process has stood still since.
       if (began >= context.clock.resumedAt) {
         askedAt = Math.max(began, Clock.read() - REFRESH_AGE / 2);

@@ -2,11 +2,12 @@ package brama.client;
 
 import java.util.List;
 import java.util.Map;
+import java.util.regex.MatchResult;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
-/** Makes a text fit for the whole fleet to read: "Reasons" in docs/reference/protocol.md. */
+/** Makes a text fit for the whole fleet to read: "Reasons" in protocol.md. */
 final class Reasons {
   private static final int MAX_LINE = 2048;
   private static final int MAX_REASON = 1024;
@@ -20,58 +21,43 @@ final class Reasons {
       Pattern.compile("(?s)^([^:]*?)[\\w.-]*+:.*@(?=(?:tcp[46]?|unix)\\()");
 
   // The groups are possessive, or each character of a text would take a frame of the stack.
-  private static final String KEY =
-      "password|passwd|pwd|passphrase|secret|token|(?:api|access|secret|private)[-_]?key";
-  private static final String HEADER = "authorization|cookie";
-  private static final String FIELD = "auth|bearer|credentials?|userinfo|query";
   private static final String QUOTED = "\"(?:[^\"\\\\]|\\\\.?)*+\"?|'(?:[^'\\\\]|\\\\.?)*+'?";
-  private static final String CLOSED =
-      "(?:b|~c|Some)?(?:" + QUOTED + "|[\\[{(](?:" + QUOTED + "|[^\\]})\"'])*+[\\]})]?)";
-  private static final String BARE = "[^ ]*[^ )\\]}>.,;:'\"\\\\]";
-  private static final String IS = "(?:\\\\?[\"'])? *(?:=>|=|:) *";
+  private static final Map<String, String> NAMES =
+      Map.of(
+          "KEY",
+              "password|passwd|pwd|passphrase|secret|token|(?:api|access|secret|private)[-_]?key",
+          "HEADER", "authorization|cookie",
+          "FIELD", "auth|bearer|credentials?|userinfo|query",
+          "CLOSED",
+              "(?:b|~c|Some)?(?:" + QUOTED + "|[\\[{(](?:" + QUOTED + "|[^\\]})\"'])*+[\\]})]?)",
+          "BARE", "[^ ]*[^ )\\]}>.,;:'\"\\\\]",
+          "IS", "(?:\\\\?[\"'])? *(?:=>|=|:) *");
   private static final List<Pattern> LABELS =
       Stream.of(
               "(Command )'(?:.*'( (?:returned|timed out|died) )|.*)",
               "(Command failed: |\\[SQL: |\\[parameters: |input_value=).+",
-              "(?i)((?:"
-                  + KEY
-                  + "|"
-                  + HEADER
-                  + "|"
-                  + FIELD
-                  + ")(?:"
-                  + IS
-                  + "|[\"'], *)|:bearer, *|header value:? |Headers\\.\\w+: )"
-                  + CLOSED,
-              "(?i)((?:" + HEADER + ")" + IS + ")(?:\\*\\*\\*|[^ ].*)",
-              "(?i)/token[\"']?: |(?:"
-                  + KEY
-                  + ")::|((?:"
-                  + KEY
-                  + ")"
-                  + IS
-                  + ")(?:\\*\\*\\*|"
-                  + BARE
-                  + ")",
-              "(?i)((?:(?<!\\w)bearer|--password|--token) +)(?:\\*\\*\\*|"
-                  + CLOSED
-                  + "|"
-                  + BARE
-                  + ")")
-          .map(label -> Pattern.compile(label, Pattern.DOTALL))
+              "(?i)((?:KEY|HEADER|FIELD)(?:IS|[\"'], *)|:bearer, *|header value:? |Headers\\.\\w+: )CLOSED",
+              "(?i)((?:HEADER)IS)(?:\\*\\*\\*|[^ ].*)",
+              "(?i)/token[\"']?: |(?:KEY)::|((?:KEY)IS)(?:\\*\\*\\*|BARE)",
+              "(?i)((?:(?<!\\w)bearer|--password|--token) +)(?:\\*\\*\\*|CLOSED|BARE)")
+          .map(Reasons::compile)
           .toList();
-
-  /** In an outage, most failures have the same text. */
-  private static volatile Map.Entry<String, String> last = Map.entry("", "");
 
   private Reasons() {}
 
+  private static Pattern compile(String label) {
+    for (var name : NAMES.entrySet()) {
+      label = label.replace(name.getKey(), "(?:" + name.getValue() + ")");
+    }
+    return Pattern.compile(label, Pattern.DOTALL);
+  }
+
+  private static String mask(MatchResult match) {
+    return match.group(1) == null ? "$0" : match.groupCount() > 1 ? "$1***$2" : "$1***";
+  }
+
   static String clean(String text) {
     String line = firstLine(text);
-    Map.Entry<String, String> known = last;
-    if (known.getKey().equals(line)) {
-      return known.getValue();
-    }
     String reason = cut(line, MAX_LINE);
     boolean whole = reason.length() == line.length();
     reason = CONTROL.matcher(reason).replaceAll(" ");
@@ -81,17 +67,10 @@ final class Reasons {
         WORD.matcher(reason)
             .replaceAll(word -> Matcher.quoteReplacement(cleanWord(word.group(), MAX_DECODINGS)));
     for (Pattern label : LABELS) {
-      reason =
-          label
-              .matcher(reason)
-              .replaceAll(
-                  match ->
-                      match.group(1) == null ? "$0" : match.groupCount() > 1 ? "$1***$2" : "$1***");
+      reason = label.matcher(reason).replaceAll(Reasons::mask);
     }
     reason = cut(reason, MAX_REASON);
-    reason = reason.substring(0, endBefore(reason, " "));
-    last = Map.entry(line, reason);
-    return reason;
+    return reason.substring(0, endBefore(reason, " "));
   }
 
   /** Returns whether the text is whole, and has no control characters. */
@@ -111,6 +90,9 @@ final class Reasons {
 
   /** Returns the whole characters in the first {@code bytes} of UTF-8. */
   static String cut(String text, int bytes) {
+    if (text.length() <= bytes / 3) {
+      return text;
+    }
     int end = 0;
     for (int used = 0; end < text.length(); end = text.offsetByCodePoints(end, 1)) {
       int c = text.codePointAt(end);
@@ -122,7 +104,7 @@ final class Reasons {
     return text.substring(0, end);
   }
 
-  private static String firstLine(String text) {
+  static String firstLine(String text) {
     int start = 0;
     while (start < text.length() && " \t\r\n".indexOf(text.charAt(start)) >= 0) {
       start++;
@@ -140,19 +122,16 @@ final class Reasons {
     plain =
         (plain.contains("(") ? LOGIN.matcher(plain).replaceFirst("$1") : plain)
             + word.substring(end);
-    String decoded =
-        ENCODED
-            .matcher(plain)
-            .replaceAll(
-                code ->
-                    code.group(1) == null
-                        ? "/"
-                        : Character.toString(Integer.parseInt(code.group(1), 16)));
+    String decoded = ENCODED.matcher(plain).replaceAll(Reasons::decode);
     if (decodings == 0 || decoded.equals(plain)) {
       return plain;
     }
     String cleaned = cleanWord(decoded, decodings - 1);
     return cleaned.equals(decoded) ? plain : cleaned;
+  }
+
+  private static String decode(MatchResult code) {
+    return code.group(1) == null ? "/" : Character.toString(Integer.parseInt(code.group(1), 16));
   }
 
   private static String withoutUsers(String word) {

@@ -2,7 +2,6 @@ package brama.client;
 
 import static brama.client.Clock.MILLI;
 import static brama.client.Clock.NEVER;
-import static java.util.Objects.requireNonNullElse;
 
 import brama.client.ClientBuilder.Unreachable;
 import brama.client.Outcomes.Item;
@@ -14,10 +13,7 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/**
- * Counts outcomes and asks for reports: "Report" in docs/reference/protocol.md. Needs the gate's
- * lock.
- */
+/** Counts outcomes and asks for reports: "Report" in protocol.md. Needs the gate's lock. */
 final class Recorder {
   private static final long LEAST_LOST_TIME = 10 * MILLI;
   private static final long ALARM_GAP = 100 * MILLI;
@@ -41,6 +37,10 @@ final class Recorder {
 
   private final Gate gate;
   private final RateWindow ownRate = new RateWindow();
+
+  /** A bit for each kind of report that was asked for since the last one. */
+  private int requests;
+
   private long quietUntil;
   private long recoveredAt = -NEVER;
 
@@ -102,7 +102,7 @@ final class Recorder {
       Ticket ticket,
       boolean countedSlow,
       Outcome outcome,
-      @Nullable Failure failure,
+      @Nullable Cause failure,
       double draw,
       long now) {
     boolean spoilt = ticket.probe && wasInterrupted(ticket);
@@ -112,7 +112,7 @@ final class Recorder {
     }
     outcomes.expire(oldBefore(now));
     Calls call = callOf(ticket, wasSlow);
-    LocalBreaker breaker = gate.breaker;
+    OfflineBreaker breaker = gate.breaker;
     boolean isLocalProbe = breaker != null && breaker.probe == ticket;
     if (spoilt
         || outcome == Outcome.IGNORED
@@ -148,6 +148,7 @@ final class Recorder {
 
   /** Removes the outcomes for a report. */
   List<Taken> take(boolean regular, long now) {
+    requests = 0;
     outcomes.expire(oldBefore(now));
     if (gate.hold != null) {
       gate.hold.sent = true;
@@ -180,7 +181,7 @@ final class Recorder {
     return !gate.context.standalone && ticket.began < gate.context.clock.resumedAt;
   }
 
-  private boolean ignores(Ticket ticket, Failure failure, long now) {
+  private boolean ignores(Ticket ticket, Cause failure, long now) {
     View.ClassRule rule = gate.view.classes.get(failure.errorClass());
     if (rule != null && rule.ignored()) {
       return true;
@@ -199,7 +200,7 @@ final class Recorder {
     }
   }
 
-  private void countResult(Calls calls, @Nullable Failure failure, double draw, long now) {
+  private void countResult(Calls calls, @Nullable Cause failure, double draw, long now) {
     Reporting report = gate.report;
     Kind kind = failure == null ? Kind.SUCCESSES : Kind.FAILURES;
     double share =
@@ -236,7 +237,7 @@ final class Recorder {
       alarmAt = quietUntil;
       ringAlarm(now);
     }
-    LocalBreaker breaker = gate.breaker;
+    OfflineBreaker breaker = gate.breaker;
     if (breaker != null
         && breaker.state == State.CLOSED
         && breaker.window.add(calls.count, failure != null, rules, now)) {
@@ -244,14 +245,13 @@ final class Recorder {
     }
   }
 
-  private String ruleOf(Failure failure) {
-    String errorClass = requireNonNullElse(failure.errorClass(), "");
-    return gate.view.classes.containsKey(errorClass) ? errorClass : "";
+  private String ruleOf(Cause failure) {
+    return gate.view.classes.containsKey(failure.errorClass()) ? failure.errorClass() : "";
   }
 
-  private void extendRun(Item item, Failure failure, boolean picked, long now) {
+  private void extendRun(Item item, Cause failure, boolean picked, long now) {
     View view = gate.view;
-    LocalBreaker breaker = gate.breaker;
+    OfflineBreaker breaker = gate.breaker;
     Settings settings = gate.context.settings;
     item.rule = ruleOf(failure);
     Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
@@ -279,7 +279,7 @@ final class Recorder {
     }
   }
 
-  private Item record(Calls calls, Kind kind, @Nullable Failure failure, long now) {
+  private Item record(Calls calls, Kind kind, @Nullable Cause failure, long now) {
     Context context = gate.context;
     Reporting report = gate.report;
     String cluster = calls.origin.cluster();
@@ -304,7 +304,7 @@ final class Recorder {
         && generation > 0
         && generation == gate.view.generation) {
       Item period = outcomes.period;
-      period.add(kind, calls.count, failure, calls.wasSlow);
+      period.add(kind, calls.count, null, calls.wasSlow);
       period.began = Math.min(period.began, now);
       if (period.summary.calls() >= report.everyCalls()) {
         hurry(false, true);
@@ -320,8 +320,13 @@ final class Recorder {
     }
   }
 
+  /**
+   * Asks for a report, unless an equal request waits. So failures share no lock with other gates.
+   */
   private void hurry(boolean canWait, boolean regular) {
-    if (!gate.context.isAlone()) {
+    int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));
+    if ((requests & request) == 0 && !gate.context.isAlone()) {
+      requests |= request;
       gate.context.reporter.hurry(gate, canWait, regular);
     }
   }

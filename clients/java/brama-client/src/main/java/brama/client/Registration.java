@@ -9,13 +9,15 @@ import java.util.Map;
 import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
-/**
- * When a circuit is registered: "Register" in docs/reference/protocol.md. Needs the gate's lock.
- */
+/** When a circuit is registered: "Register" in protocol.md. Needs the gate's lock. */
 final class Registration {
   private static final long REFUSAL_PAUSE = 10 * SECOND;
   private static final Set<String> LOCAL_OPTIONS =
-      Set.of("max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes");
+      Set.of(
+          "max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "window", "classes");
+
+  private static final String ONLY_THE_FIRST =
+      " keeps the policy that this process declared first. The next process that starts can change it";
 
   private final Gate gate;
   private final Set<String> noted = new HashSet<>();
@@ -25,6 +27,9 @@ final class Registration {
 
   /** The cluster has answered a registration of this policy with {@code follow}. */
   private boolean hasFollowed;
+
+  /** The cluster takes only this policy from the client, and has no note for a later one. */
+  private @Nullable Json firstFollowed;
 
   /** The revision of the last view in which the circuit existed. */
   private long seen;
@@ -102,6 +107,7 @@ final class Registration {
   void onView(long revision, boolean removed) {
     boolean missing = gate.view.isMissing();
     hasFollowed &= !missing;
+    firstFollowed = missing ? null : firstFollowed;
     unregistered = missing && (unregistered || removed);
     if (!missing) {
       seen = revision;
@@ -122,6 +128,11 @@ final class Registration {
 
   void onFollowed(Json sent) {
     hasFollowed |= sent.equals(policy());
+    if (firstFollowed == null || noted.contains("refused")) {
+      firstFollowed = sent;
+    } else if (!sent.equals(firstFollowed)) {
+      gate.context.log.warnOnce("the circuit " + gate.name + ONLY_THE_FIRST);
+    }
   }
 
   /** Returns whether the log needs a note of this kind. */
@@ -138,26 +149,21 @@ final class Registration {
   void onNewCluster() {
     insist();
     hasFollowed = false;
+    firstFollowed = null;
     if (follows) {
       gate.context.requester.register(gate);
     }
   }
 
   private void warnOfIgnoredOptions() {
-    Json options = policy();
-    options
-        .map()
-        .forEach(
-            (option, value) -> {
-              boolean ofTime = option.equals("window") && options.object(option).has("ms");
-              if (!LOCAL_OPTIONS.contains(option)
-                  && !ofTime
-                  && !List.of(false, "fixed").contains(value)) {
-                String name =
-                    option.equals("window") ? "a window of calls" : option.replaceFirst("_ms$", "");
-                gate.context.log.warnOnce(
-                    "a standalone client ignores " + name + ", which needs a cluster");
-              }
-            });
+    for (var option : policy().map().entrySet()) {
+      String name = option.getKey().replaceFirst("_ms$", "");
+      name =
+          name.equals("window") && policy().object(name).has("calls") ? "a window of calls" : name;
+      if (!LOCAL_OPTIONS.contains(name) && !List.of(false, "fixed").contains(option.getValue())) {
+        gate.context.log.warnOnce(
+            "a standalone client ignores " + name + ", which needs a cluster");
+      }
+    }
   }
 }

@@ -14,7 +14,7 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 
-/** Reports outcomes exactly once: "When to report" and "Sessions" in docs/reference/protocol.md. */
+/** Reports outcomes exactly once: "When to report" and "Sessions" in protocol.md. */
 final class Reporter {
   private static final int BURST = 8;
   private static final long GAP = 15 * MILLI;
@@ -114,16 +114,11 @@ final class Reporter {
   long giveUp() {
     long count = sending.getAndSet(0);
     for (Gate gate : context.gates.values()) {
-      count +=
-          gate.get(
-              () -> {
-                long sum = 0;
-                while (!gate.recorder.outcomes.isEmpty()) {
-                  sum +=
-                      gate.recorder.take(true, Clock.read()).stream().mapToLong(Taken::size).sum();
-                }
-                return sum;
-              });
+      List<Taken> taken;
+      do {
+        taken = gate.get(() -> gate.recorder.take(true, Clock.read()));
+        count += taken.stream().mapToLong(Taken::size).sum();
+      } while (!taken.isEmpty());
     }
     return count;
   }
@@ -222,11 +217,8 @@ final class Reporter {
     for (long giveUpAt = NEVER; !context.closed; ) {
       long sentAt = Clock.read();
       try {
-        List<Json> results =
-            context
-                .cluster
-                .sync(connection, batch.keySet(), true, fields, NEVER)
-                .objects("results");
+        Json response = context.cluster.sync(connection, batch.keySet(), true, fields, NEVER);
+        List<Json> results = response.objects("results");
         sequence++;
         sending.set(0);
         for (int i = 0; i < results.size(); i++) {
@@ -239,14 +231,14 @@ final class Reporter {
         giveUpAt = error.maybeApplied() ? Math.min(giveUpAt, sentAt + RETRY_LIMIT) : giveUpAt;
         if (error.reason().equals("SESSION_EXPIRED") && giveUpAt == NEVER && sequence > 1) {
           beginSession();
-        } else if (error.isTemporary() && Clock.read() < giveUpAt) {
+          continue;
+        } else if (error.isTemporary()) {
           retryAfter(error, mayWait, giveUpAt);
-          if (Clock.read() >= giveUpAt) {
-            dropBatch(error);
-            return;
-          }
-        } else {
-          dropBatch(error);
+        }
+        if (!error.isTemporary() || Clock.read() >= giveUpAt) {
+          context.explain(error);
+          context.drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
+          beginSession();
           return;
         }
       }
@@ -260,12 +252,6 @@ final class Reporter {
     while (mayWait && Clock.read() < context.reconnectAt && !context.closed && !isUrgent()) {
       work.await(context.reconnectAt);
     }
-  }
-
-  private void dropBatch(ClusterException error) {
-    context.explain(error);
-    context.drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
-    beginSession();
   }
 
   /** A node ignores the content of a repeated batch, so that still counts once. */

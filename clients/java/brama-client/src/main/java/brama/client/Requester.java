@@ -6,8 +6,9 @@ import static brama.client.Clock.NEVER;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Consumer;
 
-/** Asks for what calls wait for: "Probes" and "Register" in docs/reference/protocol.md. */
+/** Asks for what calls wait for: "Probes" and "Register" in protocol.md. */
 final class Requester {
   private static final int PER_REQUEST = 16;
   private static final long MIN_PAUSE = 20 * MILLI;
@@ -53,7 +54,7 @@ final class Requester {
     // A declaration during the request then causes another one.
     gates.forEach(registrations::remove);
     try {
-      context.cluster.sync(connection, gates, true, request -> {}, NEVER);
+      context.cluster.views(connection, gates, true, NEVER);
     } catch (ClusterException error) {
       if (error.isTemporary()) {
         registrations.addAll(gates);
@@ -77,36 +78,27 @@ final class Requester {
         gates.stream()
             .map(gate -> Json.of("name", Json.of(gate.name), "permit_id", ThisProcess.randomId()))
             .toList();
+    Consumer<Json> fields = request -> request.put("acquire", asked);
     long deadline = Clock.read() + context.settings.acquireTimeout;
     List<Json> answers = List.of();
     boolean unsure = false;
     while (answers.isEmpty() && !context.closed && Clock.read() < deadline) {
       try {
-        answers =
-            context
-                .cluster
-                .sync(
-                    connection,
-                    gates,
-                    true,
-                    request -> request.put("acquire", asked),
-                    deadline - Clock.read())
-                .objects("permits");
+        Json response =
+            context.cluster.sync(connection, gates, true, fields, deadline - Clock.read());
+        answers = response.objects("permits");
       } catch (ClusterException error) {
         unsure |= error.maybeApplied();
         connection.failOver(error, deadline);
       }
     }
     if (context.patience > 0) {
-      connection.failures =
-          0; // That this short time has passed says nothing against a crowded node.
+      // That this short time has passed says nothing against a crowded node.
+      connection.failures = 0;
     }
     for (int i = 0; i < gates.size(); i++) {
-      answer(
-          gates.get(i),
-          asked.get(i).text("permit_id", ""),
-          answers.isEmpty() ? Json.EMPTY : answers.get(i),
-          unsure);
+      Json result = answers.isEmpty() ? Json.EMPTY : answers.get(i);
+      answer(gates.get(i), asked.get(i).text("permit_id", ""), result, unsure);
     }
   }
 

@@ -1,13 +1,14 @@
 package brama.client;
 
+import static java.time.format.DateTimeFormatter.RFC_1123_DATE_TIME;
+
 import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.time.Instant;
-import java.time.ZonedDateTime;
-import java.time.format.DateTimeFormatter;
 import java.time.format.DateTimeParseException;
-import java.util.Comparator;
+import java.util.List;
 import java.util.concurrent.CompletionStage;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
@@ -19,32 +20,37 @@ enum Results {
   PENDING,
   HTTP;
 
-  private static final ClassValue<Results> BY_TYPE =
+  /** By name, since a program can lack these libraries. */
+  private static final Pattern ENDS_LATER =
+      Pattern.compile(
+          "java\\.util\\.concurrent\\.(Future|Flow\\$Publisher)|org\\.reactivestreams\\.Publisher"
+              + "|io\\.reactivex\\..*(Observable|Single|Maybe|Completable)Source"
+              + "|(io\\.vertx\\.core|scala\\.concurrent)\\.Future|io\\.smallrye\\.mutiny\\.Uni"
+              + "|kotlinx\\.coroutines\\.(Job|flow\\.Flow)");
+
+  private static final List<Results> ALL = List.of(values());
+
+  // A value of a type of this library would keep its class loader alive after a redeployment.
+  private static final ClassValue<Integer> BY_TYPE =
       new ClassValue<>() {
         @Override
-        protected Results computeValue(Class<?> type) {
+        protected Integer computeValue(Class<?> type) {
           if (CompletionStage.class.isAssignableFrom(type)) {
-            return STAGE;
+            return ALL.indexOf(STAGE);
+          } else if (type.getName().equals("java.net.http.HttpResponse")) {
+            return ALL.indexOf(HTTP);
+          } else if (ENDS_LATER.matcher(type.getName()).matches()) {
+            return ALL.indexOf(PENDING);
           }
-          // By name, since a program can lack these modules.
-          return switch (type.getName()) {
-            case "java.net.http.HttpResponse" -> HTTP;
-            case "java.util.concurrent.Future",
-                "java.util.concurrent.Flow$Publisher",
-                "org.reactivestreams.Publisher" ->
-                PENDING;
-            default ->
-                Stream.concat(
-                        Stream.of(type.getInterfaces()), Stream.ofNullable(type.getSuperclass()))
-                    .map(this::get)
-                    .max(Comparator.naturalOrder())
-                    .orElse(PLAIN);
-          };
+          Stream<Class<?>> parents = Stream.ofNullable(type.getSuperclass());
+          return Stream.concat(parents, Stream.of(type.getInterfaces()))
+              .map(this::get)
+              .reduce(0, Math::max);
         }
       };
 
   static Results of(@Nullable Object result) {
-    return result == null ? PLAIN : BY_TYPE.get(result.getClass());
+    return result == null ? PLAIN : ALL.get(BY_TYPE.get(result.getClass()));
   }
 
   /** Judges a result of the kind {@link #HTTP}. */
@@ -59,14 +65,11 @@ enum Results {
   }
 
   private static @Nullable Duration retryAfter(String text) {
+    if (text.matches("\\d{0,9}")) {
+      return text.isEmpty() ? null : Duration.ofSeconds(Long.parseLong(text));
+    }
     try {
-      return text.isEmpty()
-          ? null
-          : text.matches("\\d{1,9}")
-              ? Duration.ofSeconds(Long.parseLong(text))
-              : Duration.between(
-                  Instant.now(),
-                  ZonedDateTime.parse(text, DateTimeFormatter.RFC_1123_DATE_TIME).toInstant());
+      return Duration.between(Instant.now(), RFC_1123_DATE_TIME.parse(text, Instant::from));
     } catch (DateTimeParseException invalid) {
       return null;
     }

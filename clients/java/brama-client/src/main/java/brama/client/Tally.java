@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** The summary, classes and order of a sequence of calls: "Items" in docs/reference/protocol.md. */
+/** The summary, classes and order of a sequence of calls: "Items" in protocol.md. */
 final class Tally {
   /** The counts of a summary. */
   enum Kind {
@@ -31,8 +31,10 @@ final class Tally {
   private long leadingFailures;
   private long longestFailures;
   private long trailingFailures;
-  private final Map<String, Long> classes = new HashMap<>();
-  private final List<Long> order = new ArrayList<>();
+  // Counting a call allocates nothing.
+  private final Map<String, long[]> classes = new HashMap<>();
+  private final List<Long> earlierRuns = new ArrayList<>();
+  private long run;
 
   long calls() {
     return successes + failures + slow;
@@ -58,10 +60,7 @@ final class Tally {
         trailingFailures += count;
         longestFailures = Math.max(longestFailures, trailingFailures);
         leadingFailures += successes == 0 ? count : 0;
-        if (!errorClass.isEmpty()
-            && (classes.size() < MAX_CLASSES || classes.containsKey(errorClass))) {
-          classes.merge(errorClass, count, Long::sum);
-        }
+        countClass(errorClass, count);
         extendOrder(1, count);
       }
       case SLOW -> {
@@ -84,17 +83,9 @@ final class Tally {
 
   Json summary() {
     return withoutZeros(
-        Json.of(
-                "successes",
-                successes,
-                "failures",
-                failures,
-                "slow",
-                slow,
-                "ignored",
-                ignored,
-                "rejected",
-                rejected)
+        Json.of("successes", successes, "failures", failures, "slow", slow)
+            .put("ignored", ignored)
+            .put("rejected", rejected)
             .put("leading_successes", leadingSuccesses)
             .put("leading_failures", leadingFailures)
             .put("longest_failures", longestFailures)
@@ -102,24 +93,38 @@ final class Tally {
   }
 
   Json encode(@Nullable Tally sample, boolean withOrder) {
-    Json json = Json.of("summary", summary(), "classes", classes.isEmpty() ? null : classes);
+    Json counts = Json.of();
+    classes.forEach((name, count) -> counts.put(name, count[0]));
+    Json json = Json.of("summary", summary(), "classes", classes.isEmpty() ? null : counts);
     if (sample != null) {
-      json.put(
-          "sample",
-          withoutZeros(
-              Json.of("calls", sample.calls(), "failures", sample.failures, "slow", sample.slow)));
+      Json calls = Json.of("calls", sample.calls(), "failures", sample.failures);
+      json.put("sample", withoutZeros(calls.put("slow", sample.slow)));
     }
-    List<Long> runs = requireNonNullElse(sample, this).order;
-    return json.put("order", withOrder && runs.size() <= MAX_RUNS ? runs : null);
+    return json.put("order", withOrder ? requireNonNullElse(sample, this).order() : null);
+  }
+
+  private @Nullable List<Long> order() {
+    var runs = new ArrayList<>(earlierRuns);
+    if (run != 0) {
+      runs.add(run);
+    }
+    return runs.size() <= MAX_RUNS ? runs : null;
+  }
+
+  private void countClass(String errorClass, long count) {
+    long[] known = classes.get(errorClass);
+    if (known != null) {
+      known[0] += count;
+    } else if (!errorClass.isEmpty() && classes.size() < MAX_CLASSES) {
+      classes.put(errorClass, new long[] {count});
+    }
   }
 
   private void extendOrder(int code, long count) {
-    int last = order.size() - 1;
-    if (last >= 0 && order.get(last) % 4 == code) {
-      order.set(last, order.get(last) + 4 * count);
-    } else if (order.size() <= MAX_RUNS) {
-      order.add(4 * count + code);
+    if (run % 4 != code && run != 0 && earlierRuns.size() < MAX_RUNS) {
+      earlierRuns.add(run);
     }
+    run = (run % 4 == code ? run : code) + 4 * count;
   }
 
   private static Json withoutZeros(Json counts) {

@@ -110,12 +110,13 @@ final class Ticket implements Call {
 
   @Override
   public Outcome fail(Throwable error) {
-    return end(Outcome.FAILURE, judge.describe(error));
+    Throwable cause = Blame.unwrap(error);
+    return end(Outcome.FAILURE, judge.describe(cause, Blame.of(cause)));
   }
 
   @Override
   public Outcome fail(Failure failure) {
-    return end(Outcome.FAILURE, judge.clean(failure));
+    return end(Outcome.FAILURE, judge.describe(failure));
   }
 
   @Override
@@ -130,7 +131,7 @@ final class Ticket implements Call {
 
   @Override
   public Outcome cancel() {
-    Failure failure = isRunning() ? judge.dropped(duration(Clock.read())) : null;
+    Cause failure = isRunning() ? judge.dropped(duration(Clock.read())) : null;
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
@@ -143,7 +144,7 @@ final class Ticket implements Call {
     }
   }
 
-  Outcome end(Outcome outcome, @Nullable Failure failure) {
+  Outcome end(Outcome outcome, @Nullable Cause failure) {
     Outcome counted = count(outcome, failure);
     tell(counted);
     return counted == null ? Outcome.IGNORED : counted;
@@ -157,7 +158,7 @@ final class Ticket implements Call {
   }
 
   /** Ends the call without running code of the program. Returns null if it had ended. */
-  @Nullable Outcome count(Outcome outcome, @Nullable Failure failure) {
+  @Nullable Outcome count(Outcome outcome, @Nullable Cause failure) {
     int was = PHASE.getAndSet(this, ENDED);
     if (was == ENDED) {
       return null;

@@ -17,7 +17,7 @@ final class View {
     MISSING
   }
 
-  /** The rules of the local breaker. */
+  /** The rules of the offline breaker. */
   record Rules(long failures, double rate, long minCalls, long window, long open) {}
 
   /** The rule of a class of failures. */
@@ -74,6 +74,7 @@ final class View {
   final Map<String, ClassRule> classes = new HashMap<>();
   final Rules offline;
   final Json json;
+  private final double shedShare;
   private final long rampFrom;
   private final long rampTime;
 
@@ -90,6 +91,7 @@ final class View {
         json.has("mode") ? now + Clock.millis(json.object("mode"), "remaining_ms", NEVER) : 0;
     slow = Clock.millis(json, "slow_ms", 0);
     holdAfter = limit(json, "hold_after");
+    shedShare = json.has("shedding") ? json.object("shedding").number("share", 0) : -1;
     rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
     // The views that a standalone client makes for a mode have no rules either.
@@ -113,8 +115,8 @@ final class View {
 
   /** Returns the share of calls that shedding or a ramp admits. */
   double admittedShare(long now) {
-    if (json.has("shedding")) {
-      return json.object("shedding").number("share", 0);
+    if (shedShare >= 0) {
+      return shedShare;
     }
     return now >= rampFrom + rampTime || rampTime == 0
         ? 1

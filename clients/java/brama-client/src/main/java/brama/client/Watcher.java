@@ -10,7 +10,7 @@ import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/** Gets views from a stream: "Watch" in docs/reference/protocol.md. */
+/** Gets views from a stream: "Watch" in protocol.md. */
 final class Watcher extends Feed {
   private static final long NO_QUORUM_LIMIT = 500 * MILLI;
 

@@ -12,13 +12,17 @@ import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.io.UncheckedIOException;
+import java.lang.ref.WeakReference;
 import java.net.ConnectException;
 import java.net.InetSocketAddress;
 import java.net.SocketTimeoutException;
 import java.net.URI;
+import java.net.URL;
+import java.net.URLClassLoader;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -39,6 +43,8 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledForJreRange;
+import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.extension.ExtendWith;
 
 /** How calls count, without a cluster. */
@@ -182,6 +188,48 @@ final class CallsTest {
       later.completeExceptionally(new IOException());
       circuit.call(() -> new FutureTask<>(() -> 1));
       assertEquals(List.of(Outcome.FAILURE, Outcome.IGNORED), outcomes);
+    }
+  }
+
+  @Test
+  void aReasonIsOneLineWithoutSecrets(BramaClient client) {
+    Circuit circuit = client.circuitBuilder("a").policy(ONE_FAILURE).build();
+    raise(circuit, new IOException("\n login: password=hunter2\nsecond line"));
+    assertEquals("IOException: login: password=***", ((Rejection) circuit.admit()).reason());
+  }
+
+  /** On Java 17, the JDK itself keeps the loader. */
+  @Test
+  @EnabledForJreRange(min = JRE.JAVA_21)
+  void aClosedClientLetsItsClassLoaderGo() throws Exception {
+    WeakReference<ClassLoader> loader = useAndUndeploy();
+    Waiting.until(
+        () -> {
+          System.gc();
+          return loader.get() == null;
+        });
+  }
+
+  private static WeakReference<ClassLoader> useAndUndeploy() throws Exception {
+    URL[] folders = {
+      Path.of("target/classes").toUri().toURL(), Path.of("target/test-classes").toUri().toURL()
+    };
+    try (var loader = new URLClassLoader(folders, ClassLoader.getPlatformClassLoader())) {
+      ((Runnable) loader.loadClass(Application.class.getName()).getConstructor().newInstance())
+          .run();
+      return new WeakReference<>(loader);
+    }
+  }
+
+  /** What a servlet container deploys. */
+  public static final class Application implements Runnable {
+    @Override
+    public void run() {
+      try (BramaClient client =
+          BramaClient.builder().variables(Map.of()).standalone(true).build()) {
+        client.circuit("a").call(() -> "a result of the JDK");
+        client.circuit("a").acquire().fail(new IOException());
+      }
     }
   }
 

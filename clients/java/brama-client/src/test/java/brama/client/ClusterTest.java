@@ -9,30 +9,37 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.net.Socket;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.Future;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
@@ -40,7 +47,9 @@ import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledForJreRange;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
+import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.io.TempDir;
 
 /** What the conformance suite cannot ask of a client, with a real cluster. */
@@ -65,6 +74,21 @@ final class ClusterTest {
     return circuit;
   }
 
+  private static BramaClient waitingFor(ServerSocket silent) {
+    return cluster
+        .client()
+        .endpoints("127.0.0.1:" + silent.getLocalPort())
+        .acquireTimeout(Duration.ofHours(1))
+        .unreachableAfter(Duration.ofHours(1))
+        .build();
+  }
+
+  /** These tests are compiled for Java 17. */
+  private static ExecutorService virtualThreads() throws ReflectiveOperationException {
+    return (ExecutorService)
+        Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+  }
+
   private static Json get(String path) throws IOException {
     try (InputStream body = URI.create("http://" + cluster.endpoint + path).toURL().openStream()) {
       return Json.parse(new String(body.readAllBytes(), UTF_8));
@@ -79,20 +103,26 @@ final class ClusterTest {
             .matcher(readme)
             .results()
             .map(block -> block.group(1))
-            .limit(2)
+            .limit(3)
             .toList();
     assertTrue(examples.get(0).lines().count() <= 5);
     String source =
-        "import brama.client.*; import java.time.*; import java.util.concurrent.*; class Example {"
+        "import brama.client.*; import io.opentelemetry.api.*; import io.opentelemetry.api.common.*;"
+            + " import java.time.*; import java.util.concurrent.*; class Example {"
             + " public static void main(String[] a) throws Exception {"
             + String.join("", examples)
             + "}}";
+    String classPath =
+        Stream.of(System.getProperty("java.class.path").split(File.pathSeparator))
+            .filter(entry -> entry.contains("opentelemetry"))
+            .reduce("target/classes", (all, jar) -> all + File.pathSeparator + jar);
     var command =
         new ProcessBuilder(
             Path.of(System.getProperty("java.home"), "bin", "java").toString(),
             "-XX:TieredStopAtLevel=1",
+            "-XX:+UseSerialGC",
             "-cp",
-            "target/classes",
+            classPath,
             Files.writeString(folder.resolve("Example.java"), source).toString());
     command.environment().keySet().removeIf(name -> name.startsWith("BRAMA_"));
     command
@@ -241,19 +271,76 @@ final class ClusterTest {
   @Test
   void noEventLoopWaitsForANodeThatHangs() throws Exception {
     try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
-      BramaClient client =
-          cluster
-              .client()
-              .endpoints("127.0.0.1:" + silent.getLocalPort())
-              .acquireTimeout(Duration.ofHours(1))
-              .unreachableAfter(Duration.ofHours(1))
-              .build();
+      BramaClient client = waitingFor(silent);
       Circuit circuit = client.circuit("silent");
       CompletableFuture<Admission> waiting = circuit.admitAsync();
       assertInstanceOf(Call.class, circuit.admitNow());
       assertFalse(circuit.snapshot().shared() || waiting.isDone() || circuit.reset().isDone());
       client.close(Duration.ZERO);
       assertInstanceOf(Call.class, waiting.get());
+    }
+  }
+
+  @Test
+  @EnabledForJreRange(min = JRE.JAVA_21)
+  void virtualThreadsWaitWithoutTheirCarriers() throws Exception {
+    ExecutorService threads = virtualThreads();
+    try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
+      BramaClient client = waitingFor(silent);
+      var waiting = new CopyOnWriteArrayList<Thread>();
+      Callable<String> call =
+          () -> {
+            waiting.add(Thread.currentThread());
+            return client.circuit("silent").call(() -> "late");
+          };
+      // More than the 256 carriers that a JVM has at most.
+      var results = Stream.generate(() -> threads.submit(call)).limit(1000).toList();
+      Waiting.until(() -> waiting.size() == results.size());
+      assertFalse(results.stream().anyMatch(Future::isDone));
+      client.close(Duration.ZERO);
+      for (Future<String> result : results) {
+        assertEquals("late", result.get());
+      }
+    }
+  }
+
+  @Test
+  @EnabledForJreRange(min = JRE.JAVA_21)
+  void aTimeoutEndsTheReadOfAVirtualThread() throws Exception {
+    ExecutorService threads = virtualThreads();
+    try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
+        var socket = new Socket(silent.getInetAddress(), silent.getLocalPort());
+        BramaClient client = cluster.client().build()) {
+      Circuit circuit = client.circuit("virtual");
+      threads.invokeAll(Collections.<Callable<Integer>>nCopies(5000, () -> circuit.call(() -> 1)));
+      assertEquals(5000, circuit.status().join().successes());
+      Circuit limited = circuit.withTimeout(Duration.ofMillis(30));
+      Future<Integer> read =
+          threads.submit(() -> limited.call(() -> socket.getInputStream().read()));
+      assertInstanceOf(
+          CallTimeoutException.class, assertThrows(ExecutionException.class, read::get).getCause());
+    }
+  }
+
+  @Test
+  void aSecondPolicyOfOneClientCausesAWarning() throws Exception {
+    var warning = new CompletableFuture<String>();
+    Logger logger = Logger.getLogger("brama");
+    logger.setFilter(
+        line ->
+            !(line.getMessage().contains("declared first") && warning.complete(line.getMessage())));
+    try (BramaClient client = cluster.client().followDeployment(true).build()) {
+      for (int attempts : List.of(3, 7)) {
+        client
+            .circuitBuilder("twice")
+            .policy(Policy.empty().maxAttempts(attempts))
+            .build()
+            .register()
+            .join();
+      }
+      assertTrue(warning.get().contains("twice"));
+    } finally {
+      logger.setFilter(null);
     }
   }
 

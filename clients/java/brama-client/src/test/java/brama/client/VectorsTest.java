@@ -82,9 +82,9 @@ final class VectorsTest {
               step.has("retry_after_ms")
                   ? Duration.ofMillis(step.integer("retry_after_ms", 0))
                   : null;
-          Failure failure =
+          Cause failure =
               outcome == Outcome.FAILURE
-                  ? new Failure(step.text("reason", "boom"), step.text("class", ""), wait)
+                  ? new Cause("", step.text("reason", "boom"), step.text("class", ""), wait)
                   : null;
           gate.recorder.end(
               ticket, step.is("was_slow"), outcome, failure, step.number("draw", 0), now);

@@ -4,8 +4,8 @@ import static brama.client.Clock.NEVER;
 
 import org.jspecify.annotations.Nullable;
 
-/** Decides while the cluster cannot: "Offline" in docs/reference/protocol.md. */
-final class LocalBreaker {
+/** Decides while the cluster cannot: "Offline" in protocol.md. */
+final class OfflineBreaker {
   final RateWindow window = new RateWindow();
   State state = State.CLOSED;
   @Nullable String reason;

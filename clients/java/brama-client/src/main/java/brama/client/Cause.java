@@ -1,0 +1,19 @@
+package brama.client;
+
+import java.time.Duration;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A failure as it counts. Few reasons are ever sent, so a failing call does not pay for making one.
+ *
+ * @param type the type of the error, which goes before the text; or empty
+ * @param text can have secrets, so only {@link #reason} leaves the process
+ * @param errorClass fits into a report; empty for none
+ * @param retryAfter positive
+ */
+record Cause(String type, String text, String errorClass, @Nullable Duration retryAfter) {
+  String reason() {
+    String separator = type.isEmpty() || text.isEmpty() ? "" : ": ";
+    return Reasons.clean(type + separator + Reasons.firstLine(text));
+  }
+}
