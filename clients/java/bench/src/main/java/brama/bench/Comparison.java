@@ -18,7 +18,7 @@ import org.openjdk.jmh.runner.options.VerboseMode;
 
 /** Runs {@link Calls} with a real cluster, in short turns, so that other load hits all alike. */
 public final class Comparison {
-  private static final int ROUNDS = 3;
+  private static final int ROUNDS = Integer.getInteger("rounds", 3);
 
   private Comparison() {}
 
@@ -48,11 +48,11 @@ public final class Comparison {
             .param("endpoint", endpoint)
             .threads(threads)
             .forks(1)
-            .warmupIterations(3)
+            .warmupIterations(2)
             .warmupTime(TimeValue.seconds(1))
-            .measurementIterations(2)
+            .measurementIterations(1)
             .measurementTime(TimeValue.seconds(1))
-            .timeUnit(TimeUnit.MICROSECONDS)
+            .timeUnit(TimeUnit.NANOSECONDS)
             .shouldFailOnError(true)
             .verbosity(VerboseMode.SILENT)
             .build();
@@ -62,12 +62,13 @@ public final class Comparison {
         var result = run.getPrimaryResult();
         scores
             .computeIfAbsent(result.getLabel(), label -> new ArrayList<>())
-            .add(String.format("%6.2f", result.getScore()));
+            .add(String.format("%6.0f", 1 / result.getScore()));
       }
     }
     scores.forEach(
         (label, rounds) ->
             System.out.printf(
-                "%d threads  %-13s %s  calls/us%n", threads, label, String.join(" ", rounds)));
+                "%d threads  %-20s %s  ns for each call%n",
+                threads, label, String.join(" ", rounds)));
   }
 }
