@@ -48,6 +48,8 @@ public final class Comparison {
             .param("endpoint", endpoint)
             .threads(threads)
             .forks(1)
+            // Otherwise a busy machine would measure code that is not compiled yet.
+            .jvmArgsAppend("-Xbatch")
             .warmupIterations(2)
             .warmupTime(TimeValue.seconds(1))
             .measurementIterations(1)
