@@ -136,7 +136,9 @@ func (c *Call) Done(err error) {
 }
 
 func (c *Call) judge(err error) outcome {
-	circuit, found := c.circuit, inspect(err)
+	var found findings
+	circuit := c.circuit
+	found.inspect(err)
 	switch {
 	case err != nil && !found.deadline && (isCancelled(c.ctx) || (found.cancelled && c.ctx.Err() == nil)):
 		if limit := circuit.dropLimit; limit > 0 && clock().since(c.ticket.admittedAt) >= limit {

@@ -199,3 +199,12 @@ func BenchmarkExecute(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkFailure is for the profiler. integration/compare has the figures beside gobreaker.
+func BenchmarkFailure(b *testing.B) {
+	circuit := connected(b, Settings{Policy: Policy{MaxAttempts: 1 << 30}})
+	b.ResetTimer()
+	for range b.N {
+		circuit.Do(background, fail)
+	}
+}

@@ -37,10 +37,20 @@ func (f *Failure) Error() string {
 func (f *Failure) Unwrap() error { return f.Err }
 
 // A failure describes a failed call to the fleet. Few reasons are ever sent, so each keeps its
-// secrets until publicReason.
+// secrets and its length until publicReason. It is a text, because an error can change, and its
+// methods must not run in another goroutine.
 type failure struct {
 	reason, class string
+	frozen        *frozenError // It takes the place of reason.
 	retryAfter    time.Duration
+}
+
+// text still has its secrets.
+func (f *failure) text() string {
+	if f.frozen != nil {
+		return f.frozen.request.Error()
+	}
+	return f.reason
 }
 
 // statusClasses has the class of each HTTP status.
@@ -51,7 +61,7 @@ var statusClasses = func() (classes [600]string) {
 	return classes
 }()
 
-// describe allocates only for the functions of the program, and to shorten a very long text.
+// describe allocates only for the functions of the program.
 func (c *Circuit) describe(ctx context.Context, err error, found *findings) failure {
 	if err == nil {
 		return failure{reason: "the call was not successful"}
@@ -64,15 +74,16 @@ func (c *Circuit) describe(ctx context.Context, err error, found *findings) fail
 	if f.class == "" {
 		f.class = found.derivedClass(ctx)
 	}
-	f.class = cut(f.class, maxClassBytes)
+	if f.class != "" {
+		f.class = cut(f.class, maxClassBytes)
+	}
 	switch f.reason = client.choose(err, c.reason, client.config.Reason); {
 	case f.reason != "":
 	case client.config.Reasons == ReasonsType:
 		f.reason = cmp.Or(found.typeName, f.class, "error")
 	default:
-		f.reason = found.text
+		f.reason, f.frozen = found.text, found.frozen
 	}
-	f.reason = firstLine(f.reason)
 	return f
 }
 
@@ -113,7 +124,12 @@ func withoutControls(text string) string {
 
 // cut makes valid UTF-8 of at most size bytes, without control characters.
 func cut(text string, size int) string {
-	text = withoutControls(text)
+	for index := range len(text) {
+		if text[index] < ' ' || text[index] > '~' {
+			text = withoutControls(text)
+			break
+		}
+	}
 	if len(text) <= size {
 		return text
 	}

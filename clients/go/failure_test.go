@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"unicode/utf8"
 )
@@ -37,7 +38,7 @@ func TestTheProgramChoosesReasonAndClass(t *testing.T) {
 	says := func(text string) func(error) string { return func(error) string { return text } }
 	panics := func(error) string { panic("bang") }
 	ofClient, refused := Config{Classify: says("client"), Reason: says("of the client\nmore")}, &net.OpError{Op: "dial", Err: errBoom}
-	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), failure{reason: "of the client", class: "client"})
+	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), failure{reason: "of the client\nmore", class: "client"})
 	equal(t, described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), failure{reason: "b", class: "a"})
 	equal(t, described(t, ofClient, Settings{}, &Failure{Class: "own"}).class, "own")
 	equal(t, described(t, Config{Classify: panics, Reason: panics}, Settings{}, refused), failure{reason: "dial: boom", class: "net.OpError"})
@@ -68,7 +69,7 @@ func TestBrokenErrorsFailNoGuard(t *testing.T) {
 func TestALongReasonIsCutBetweenCharactersAndBeforeASecret(t *testing.T) {
 	reason := publicReason(described(t, Config{}, Settings{}, errors.New(strings.Repeat("żółw 🐢 ", 1000))).reason)
 	equal(t, utf8.ValidString(reason) && len(reason) > 1015 && len(reason) <= 1024, true)
-	equal(t, described(t, Config{}, Settings{}, errors.New("to http://me:"+strings.Repeat("1", 3000)+"@bank")).reason, "to")
+	equal(t, publicReason("to http://me:"+strings.Repeat("1", 3000)+"@bank"), "to")
 }
 
 func TestClasses(t *testing.T) {
@@ -81,4 +82,73 @@ func TestClasses(t *testing.T) {
 	} {
 		equal(t, described(t, Config{}, Settings{}, err).class, expected)
 	}
+}
+
+// The text of a changing error is gone after its call.
+type changing struct{ text *string }
+
+func (c changing) Error() string { return *c.text }
+
+func TestAReportHasTheTextThatAnErrorHadInItsCall(t *testing.T) {
+	circuit := connected(t, Settings{Policy: Policy{MaxAttempts: Off}})
+	text := "to http://me:SECRET@bank " + strings.Repeat("x", 100_000)
+	err := &changing{&text}
+	circuit.Do(background, func(context.Context) error { return err })
+	err.text = nil
+	must(t, circuit.gate.client.Flush(background))
+	var found struct {
+		Reason string `json:"last_reason"`
+	}
+	must(t, json.Unmarshal(status(t, circuit).Data, &found))
+	equal(t, found.Reason, "to http://bank")
+}
+
+func TestAFrozenErrorSaysWhatTheErrorSaid(t *testing.T) {
+	bank := &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1), Port: 443}
+	for _, inner := range []error{
+		errBoom, context.Canceled, context.DeadlineExceeded, errors.New("unsupported protocol scheme \"\""),
+		&net.OpError{Op: "read", Net: "tcp", Source: bank, Addr: bank, Err: os.ErrDeadlineExceeded},
+		&net.OpError{Op: "dial", Net: "tcp", Addr: bank, Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)},
+		os.NewSyscallError("connect", syscall.ETIMEDOUT),
+	} {
+		err := &url.Error{Op: "Get", URL: "https://bank", Err: inner}
+		expected := findings{text: err.Error()}
+		expected.visit(err)
+		found := inspect(err)
+		if err.URL = "changed"; errors.As(inner, new(*net.OpError)) {
+			inner.(*net.OpError).Op = "changed"
+		}
+		found.text, found.frozen, found.inspected = found.frozen.request.Error(), nil, expected.inspected
+		equal(t, found, expected)
+	}
+}
+
+func TestAFailingCallCopiesNoText(t *testing.T) {
+	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: Off}})
+	err := fmt.Errorf("a: %w", errors.New(strings.Repeat("token=SECRET ", 1000)))
+	work := func(context.Context) error { return err }
+	equal(t, testing.AllocsPerRun(1000, func() { circuit.Do(background, work) }), 0)
+	equal(t, circuit.gate.outcomes.old.lastFailure.reason, "")
+}
+
+func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
+	var waiting outcomes
+	long := strings.Repeat("a ", 10_000)
+	for generation := range int64(3) {
+		i := waiting.itemFor(&grant{generation: generation + 1}, failed, "", 1)
+		i.count(&outcome{kind: failed}, 1, false)
+		i.lastFailure.reason = long
+	}
+	for index, i := range waiting.items {
+		equal(t, len(i.lastFailure.reason) > maxTextBytes, index == 2)
+	}
+	waiting.expire(never)
+	equal(t, len(waiting.old.lastFailure.reason) <= maxTextBytes, true)
+	equal(t, publicReason(waiting.old.lastFailure.reason), publicReason(long))
+}
+
+func TestAStatusOfGRPCIsFoundBehindWrappers(t *testing.T) {
+	unavailable := errors.New("rpc error: code = Unavailable desc = down")
+	equal(t, inspect(fmt.Errorf("%s: %w", strings.Repeat("a", 5000), unavailable)).grpcClass, "UNAVAILABLE")
+	equal(t, inspect(fmt.Errorf("hidden: %v", unavailable)).grpcClass, "UNAVAILABLE")
 }

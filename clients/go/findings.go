@@ -2,22 +2,33 @@ package brama
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/url"
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 	"unicode"
 	"unicode/utf8"
 )
 
-// A tree of errors can have a cycle.
-const maxInspected = 1000
+const (
+	// A tree of errors can have a cycle.
+	maxInspected = 1000
+
+	grpcPrefix = "rpc error: code = "
+	// A status of gRPC that a wrapper hides is found if it begins in so much of the text.
+	maxWrapperBytes = 256
+)
 
 // findings are the first values of each kind in a tree of errors. errors.Is and errors.As would
 // allocate, or panic for a nil pointer.
 type findings struct {
 	text, typeName string
+	// It takes the place of text.
+	frozen *frozenError
 	// Those of a Failure.
 	class      string
 	retryAfter time.Duration
@@ -43,6 +54,17 @@ var mistakes = []string{
 	"rpc error: code = ResourceExhausted desc = trying to send message larger than max",
 }
 
+// beginsMistake has the first bytes of the mistakes, so that most texts need no comparison.
+var beginsMistake = func() (first [256]bool) {
+	for _, mistake := range mistakes {
+		first[mistake[0]] = true
+	}
+	return first
+}()
+
+// The types of errors.New and fmt.Errorf have no name, and say nothing but their texts.
+var plainType, wrapperType = reflect.TypeOf(errors.New("")), reflect.TypeOf(fmt.Errorf("%w", ErrRejected))
+
 // grpcClasses has the class for each name that grpc-go gives a code.
 var grpcClasses = map[string]string{
 	"Canceled": "CANCELLED", "Unknown": "UNKNOWN", "InvalidArgument": "INVALID_ARGUMENT",
@@ -53,21 +75,55 @@ var grpcClasses = map[string]string{
 	"DataLoss": "DATA_LOSS", "Unauthenticated": "UNAUTHENTICATED",
 }
 
-// inspect allocates only for the methods of err, and survives their panics.
-func inspect(err error) (found findings) {
+// inspect fills empty findings. It allocates only for the methods of err or for a frozenError, and
+// survives their panics.
+func (f *findings) inspect(err error) {
 	if err == nil {
-		return found
+		return
 	}
-	found.text = textOf(err)
-	found.visit(err)
-	// The text also survives a wrapper that hides the status, and needs no import of grpc-go.
-	if _, status, ok := strings.Cut(found.text, "rpc error: code = "); ok {
-		code, description, _ := strings.Cut(status, " desc = ")
-		found.grpcClass = grpcClasses[code]
-		found.cancelled = found.cancelled || (code == "Canceled" && (strings.HasPrefix(description, "context canceled") ||
-			strings.HasPrefix(description, "grpc: the client connection is closing")))
+	if frozen, leaf := freeze(err); frozen != nil {
+		f.frozen, f.typeName, f.mistake = frozen, "url.Error", frozen.request.Op == "parse"
+		if number, ok := leaf.(syscall.Errno); ok {
+			f.timeout = number.Timeout()
+		} else {
+			f.visit(leaf)
+		}
+		return
 	}
+	f.text = textOf(err)
+	f.visit(err)
+	// The text also survives a wrapper that hides the status.
+	if start := indexOfStatus(f.text[:min(len(f.text), maxWrapperBytes)]); start >= 0 && f.grpcClass == "" {
+		f.readStatus(f.text[start:])
+	}
+}
+
+// indexOfStatus looks for the rare byte of grpcPrefix, which is much faster than strings.Index.
+func indexOfStatus(text string) int {
+	for end := len(grpcPrefix) - 2; end < len(text); end++ {
+		skipped := strings.IndexByte(text[end:], '=')
+		if skipped < 0 {
+			break
+		}
+		end += skipped
+		if start := end + 2 - len(grpcPrefix); text[start] == grpcPrefix[0] && strings.HasPrefix(text[start:], grpcPrefix) {
+			return start
+		}
+	}
+	return -1
+}
+
+func inspect(err error) (found findings) {
+	found.inspect(err)
 	return found
+}
+
+// readStatus takes the text of a status, so it needs no import of grpc-go.
+func (f *findings) readStatus(text string) {
+	code, description, _ := strings.Cut(text[len(grpcPrefix):min(len(text), maxWrapperBytes)], " desc = ")
+	f.grpcClass = grpcClasses[code]
+	f.cancelled = f.cancelled || (code == "Canceled" && (strings.HasPrefix(description, "context canceled") ||
+		strings.HasPrefix(description, "grpc: the client connection is closing")))
 }
 
 // textOf is the name of the type if Error panics.
@@ -85,6 +141,19 @@ func (f *findings) visit(err error) {
 		return
 	}
 	f.inspected++
+	switch reflect.TypeOf(err) {
+	case plainType:
+		f.cancelled = f.cancelled || err == context.Canceled
+		f.rejection = f.rejection || err == ErrRejected
+		f.readLeaf(err.Error())
+	case wrapperType:
+		f.visit(errors.Unwrap(err))
+	default:
+		f.visitForeign(err)
+	}
+}
+
+func (f *findings) visitForeign(err error) {
 	defer func() { _ = recover() }() // A method of err has panicked. The others still count.
 	switch known := err.(type) {
 	case *Failure:
@@ -124,10 +193,21 @@ func (f *findings) visit(err error) {
 		}
 	default:
 		text := f.text
-		if f.inspected > 1 {
+		if f.inspected > 1 || f.frozen != nil {
 			text = err.Error()
 		}
-		f.mistake = f.mistake || slices.ContainsFunc(mistakes, func(start string) bool { return strings.HasPrefix(text, start) })
+		f.readLeaf(text)
+	}
+}
+
+// readLeaf takes the text of an error that wraps no other.
+func (f *findings) readLeaf(text string) {
+	if text == "" || !beginsMistake[text[0]] {
+		return
+	}
+	f.mistake = f.mistake || slices.ContainsFunc(mistakes, func(start string) bool { return strings.HasPrefix(text, start) })
+	if f.grpcClass == "" && strings.HasPrefix(text, grpcPrefix) {
+		f.readStatus(text)
 	}
 }
 

@@ -39,6 +39,9 @@ type gate struct {
 	// How many of them can wait, and the probability that one is picked.
 	room  uint64
 	share float64
+	// Whether calls need no decision, and the fast path of their ends after a failure.
+	steady bool
+	streak streak
 
 	view      view
 	report    reporting
@@ -49,6 +52,7 @@ type gate struct {
 	settledPause *pause
 	breaker      *breaker
 	outcomes     outcomes
+	hurried      urgency // What the reporter was told since it took the outcomes.
 	timed        timedCalls
 	runs         []run
 	// With report.Rates: the calls of this generation, and when their rate causes the next report.
@@ -242,7 +246,7 @@ func (g *gate) refresh(now instant) {
 	if g.lastPause.Load() != g.settledPause {
 		g.lastPause.Store(g.settledPause)
 	}
-	g.quiet = nil
+	g.quiet, g.steady, g.streak.grant = nil, steady, nil
 	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.rate == 0) && !g.isFailing(now) {
 		g.quiet = g.current
 	}

@@ -48,7 +48,11 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		}
 		return succeeded
 	}
+	if g.extendStreak(t.grant, &o, draw) {
+		return o.kind
+	}
 
+	var counted *item
 	now = clock()
 	g.settle(now)
 	g.refreshBreaker(now)
@@ -64,9 +68,11 @@ func (g *gate) end(t *ticket, o outcome) kind {
 			g.record(t.grant, &outcome{kind: ignored}, 1, now)
 		}
 	case !o.wasSlow || t.permit == "":
-		g.countResult(t.grant, &o, draw, now)
+		counted = g.countResult(t.grant, &o, draw, now)
 	}
-	g.refresh(now)
+	if g.refresh(now); o.kind == failed && counted != nil {
+		g.beginStreak(t.grant, counted, &o)
+	}
 	return o.kind
 }
 
@@ -115,38 +121,43 @@ func (g *gate) checkSlowCallsAt(at instant) {
 func (g *gate) countSlow(granted *grant, now instant) {
 	g.record(granted, &outcome{kind: slow}, 1, now)
 	if g.report.SlowCalls {
-		g.client.reporter.hurry(g, urgent)
+		g.hurry(urgent)
 	}
 }
 
-// countResult counts a success or a failure. It is picked if the random draw is below the share.
-func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant) {
-	report, reporter, isFailure := &g.report, g.client.reporter, o.kind == failed
-	share := g.share
-	if isFailure {
-		share *= max(report.FailureFactor, 1)
+// shareOf is the probability that a call which ends so is picked, if the node asks for a share.
+func (g *gate) shareOf(k kind) float64 {
+	if k == failed && g.report.FailureFactor > 1 {
+		return g.share * g.report.FailureFactor
 	}
-	picked := report.Share == nil || draw < share || granted.permit != ""
+	return g.share
+}
+
+// countResult counts a success or a failure, which is picked if the random draw is below its share.
+// It returns the item of an ordinary call.
+func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant) *item {
+	report, reporter, isFailure := &g.report, g.client.reporter, o.kind == failed
+	picked := report.Share == nil || draw < g.shareOf(o.kind) || granted.permit != ""
 	i := g.record(granted, o, 1, now)
 	if picked {
 		i.picked.add(o.kind, 1)
 	}
 	if o.retryAfter > 0 && report.RetryAfter {
 		i.complete = true
-		reporter.hurry(g, urgent)
+		g.hurry(urgent)
 	}
 	b := g.breaker
 	if b != nil && b.probe == granted {
 		g.endLocalProbe(o, now)
-		return
+		return nil
 	}
 	if !g.isOrdinary(granted) {
-		return
+		return nil
 	}
 	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
-		reporter.hurry(g, urgent)
+		g.hurry(urgent)
 	} else if picked && report.Share != nil {
-		reporter.hurry(g, early)
+		g.hurry(early)
 	}
 	if isFailure {
 		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
@@ -164,6 +175,15 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 	if g.watchesRate() && now >= g.rateReportAt && g.recent.reachesRate(rules, now) {
 		g.rateReportAt = max(now, g.rateReportAt.add(rateReportGap))
 		reporter.reportRateAt(g, g.rateReportAt)
+	}
+	return i
+}
+
+// hurry tells the reporter of each urgency once between two reports.
+func (g *gate) hurry(why urgency) {
+	if g.hurried&why == 0 {
+		g.hurried |= why
+		g.client.reporter.hurry(g, why)
 	}
 }
 
@@ -196,6 +216,16 @@ func (g *gate) ruleOf(o *outcome) string {
 	return ""
 }
 
+// limitOf is the consecutive failures that begin a hold or open the breaker, or 0.
+func (g *gate) limitOf(rule string) int {
+	if rule != "" {
+		return toInt(g.view.classes[rule].HoldAfter)
+	} else if g.breaker != nil {
+		return g.view.offline.failures
+	}
+	return g.view.holdAfter
+}
+
 func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 	v, b := &g.view, g.breaker
 	rule, index := g.ruleOf(o), 0
@@ -209,25 +239,19 @@ func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 	if r.failures++; !picked {
 		r.unpicked++
 	}
-	limit := v.holdAfter
-	if rule != "" {
-		limit = toInt(v.classes[rule].HoldAfter)
-	} else if b != nil {
-		limit = v.offline.failures
-	}
-	switch {
+	switch limit := g.limitOf(rule); {
 	case limit == 0 || r.failures < limit:
 	case b != nil && b.state == StateClosed:
-		b.open(publicReason(o.reason), now.add(v.offline.open))
+		b.open(publicReason(o.text()), now.add(v.offline.open))
 	case b == nil && g.holdUntil == never:
 		if now.since(r.began)/time.Duration(limit) <= g.report.Burst.duration() {
 			i.picked.add(failed, r.unpicked)
 		}
-		g.client.reporter.hurry(g, urgent)
+		g.hurry(urgent)
 		if config := &g.client.config; config.OnUnreachable == UnreachableAllow {
 			g.runs = g.runs[:0]
 		} else {
-			g.holdUntil, g.holdReason = now.add(config.AcquireTimeout), publicReason(o.reason)
+			g.holdUntil, g.holdReason = now.add(config.AcquireTimeout), publicReason(o.text())
 		}
 	}
 }
@@ -238,7 +262,7 @@ func (g *gate) endHold() {
 
 func (g *gate) endLocalProbe(o *outcome, now instant) {
 	if o.kind == failed {
-		g.breaker.open(publicReason(o.reason), now.add(g.view.offline.open))
+		g.breaker.open(publicReason(o.text()), now.add(g.view.offline.open))
 		return
 	}
 	g.breaker.close()
@@ -258,7 +282,8 @@ func (g *gate) beginEpoch(now instant) {
 
 // record adds outcomes to their item, and returns it.
 func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *item {
-	w, reporter := &g.outcomes, g.client.reporter
+	w := &g.outcomes
+	g.streak.grant = nil
 	if g.isOldProbe(granted) {
 		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome{kind: ignored}
 	}
@@ -271,10 +296,11 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 	i.count(o, count, g.report.Order && i != &w.old)
 	if o.kind == failed {
 		i.rule = rule
+		g.keepFailure(i, o)
 	}
 	if granted.permit != "" {
-		reporter.hurry(g, urgent)
-	} else if granted.generation > 0 && g.isOrdinary(granted) && (g.report.Rates || g.report.EveryCalls > 0) {
+		g.hurry(urgent)
+	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
 		if w.period.began == 0 {
 			w.period.began = now
 		}
@@ -283,14 +309,26 @@ func (g *gate) record(granted *grant, o *outcome, count uint64, now instant) *it
 			g.recent.add(o.kind, count, &g.view.offline, now)
 		}
 		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.calls() >= limit {
-			reporter.hurry(g, regular)
+			g.hurry(regular)
 		}
 	}
 	return i
 }
 
+// keepFailure needs a cluster. Without one, no report would ever take the text away.
+func (g *gate) keepFailure(i *item, o *outcome) {
+	if !g.client.config.Standalone {
+		i.lastFailure = o.failure
+	}
+}
+
+func (g *gate) hasPeriod(granted *grant) bool {
+	return granted.generation > 0 && (g.report.Rates || g.report.EveryCalls > 0)
+}
+
 // settle must precede each use of the outcomes, and each change of the current grant.
 func (g *gate) settle(now instant) {
+	g.streak.grant = nil
 	g.settleSuccesses()
 	if g.rejections.Load() > 0 {
 		g.outcomes.old.calls.add(rejected, g.rejections.Swap(0))

@@ -64,7 +64,7 @@ func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
 	defer g.mu.Unlock()
 	now := clock()
 	g.settle(now)
-	g.holdSent = g.holdUntil != never
+	g.holdSent, g.hurried = g.holdUntil != never, 0
 	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
 	g.refresh(now)
 	return items, g.report.limit(forever)

@@ -83,7 +83,7 @@ type tally struct {
 
 func (t *tally) count(o *outcome, count uint64, withOrder bool) {
 	t.add(o.kind, count)
-	if _, known := t.classes[o.class]; o.class != "" && (known || len(t.classes) < maxClasses) {
+	if o.class != "" && (len(t.classes) < maxClasses || t.classes[o.class] > 0) {
 		if t.classes == nil {
 			t.classes = map[string]uint64{}
 		}
@@ -145,10 +145,12 @@ func (i *item) count(o *outcome, count uint64, withOrder bool) {
 	if o.kind <= failed {
 		i.results.count(o, count, withOrder)
 	}
-	if o.kind == failed {
-		i.lastFailure = o.failure
-	}
 	i.hasSlow = i.hasSlow || o.wasSlow || o.kind == slow
+}
+
+// shorten lets go of a long text. Only the items that still get outcomes keep theirs.
+func (i *item) shorten() {
+	i.lastFailure.reason, i.lastFailure.frozen = firstLine(i.lastFailure.text()), nil
 }
 
 func (i *item) isEmpty() bool { return i.calls.total() == 0 && !i.hasSlow }
@@ -161,7 +163,7 @@ func (i *item) encode(circuit name, report *reporting, period *item) *reportItem
 	}
 	encoded := &reportItem{
 		Name: circuit, callResults: i.calls.encode(calls), PermitID: i.permit,
-		Reason: i.lastFailure.reason, RetryAfterMs: i.lastFailure.retryAfter.Milliseconds(),
+		Reason: i.lastFailure.text(), RetryAfterMs: i.lastFailure.retryAfter.Milliseconds(),
 	}
 	if i.generation != noGeneration {
 		encoded.Generation = &i.generation
@@ -197,6 +199,9 @@ func (w *outcomes) itemFor(g *grant, k kind, rule string, now instant) *item {
 	if len(w.items) >= maxItems {
 		return &w.old
 	}
+	if count := len(w.items); count > 0 {
+		w.items[count-1].shorten()
+	}
 	w.items = append(w.items, item{generation: g.generation, began: now, permit: g.permit, complete: g.permit != ""})
 	return &w.items[len(w.items)-1]
 }
@@ -217,6 +222,7 @@ func (w *outcomes) expire(before instant) {
 		w.old.hasSlow = w.old.hasSlow || i.hasSlow
 		if i.results.Failures > 0 {
 			w.old.lastFailure = i.lastFailure
+			w.old.shorten()
 		}
 		w.items = slices.Delete(w.items, index, index+1)
 	}
@@ -230,6 +236,9 @@ type takenItem struct {
 
 // take removes all items. Only a regular report has the sample of the current generation.
 func (w *outcomes) take(circuit name, report *reporting, generation int64, regular bool) []takenItem {
+	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
+		return nil
+	}
 	items := append(w.takeOld(), w.items...)
 	clear(w.items)
 	w.items = w.items[:0]
@@ -262,7 +271,7 @@ func (w *outcomes) take(circuit name, report *reporting, generation int64, regul
 
 func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < maxOldItems; {
-		part := item{hasSlow: old.hasSlow, lastFailure: failure{reason: old.lastFailure.reason}}
+		part := item{hasSlow: old.hasSlow, lastFailure: failure{reason: old.lastFailure.text()}}
 		part.calls, part.results = tally{summary: old.calls.takeTotals()}, tally{summary: old.results.takeTotals()}
 		if old.calls.total() == 0 {
 			*old = item{}

@@ -4,6 +4,7 @@ go 1.23.0
 
 require (
 	brama.example/brama.git/clients/go v0.0.0
+	github.com/sony/gobreaker/v2 v2.4.0
 	go.opentelemetry.io/otel v1.38.0
 	go.opentelemetry.io/otel/metric v1.38.0
 	go.opentelemetry.io/otel/sdk/metric v1.38.0
