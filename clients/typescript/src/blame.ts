@@ -3,6 +3,8 @@
  * the modules of Node.js put into theirs. All functions here can throw, since getters can.
  */
 
+import { runInThisContext } from "node:vm";
+
 import { messageOf, RejectedError } from "./errors.js";
 
 /** `caller`: a mistake of the program, or the rejection of another circuit. */
@@ -44,17 +46,24 @@ const MISTAKE_CODES = new Set<unknown>([
 /** The mistakes that have no code. */
 const MISTAKE_TEXT = new RegExp(
   [
-    ...["^Headers\\.\\w+: ", "is not a legal HTTP header", "^Cannot convert argument to a ByteString"],
+    ...["^Headers\\.\\w+: ", "^Cannot convert argument to a ByteString"],
     ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
     ...["^Only HTTP\\(S\\) protocols are supported", "^Unsupported protocol "],
     ...["^Metadata (?:key|string value) ", "^13 INTERNAL: Request message serialization failure"],
   ].join("|"),
 );
+/** How node-fetch ends the text for a header, which begins with the header itself. */
+const ILLEGAL_HEADER = "is not a legal HTTP header";
 /** The error of node-fetch lacks the reason of its signal, but it is made in the signal's timer. */
 const SIGNAL_TIMER = "_onTimeout (node:internal/abort_controller";
 /** `fetch` gives all that it rejects with a new stack, which begins with this frame. */
 const FETCH_FRAME =
   /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|[\w.]*fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
+
+/** Each copy of undici, and so `fetch`, sets one of these when it is loaded. */
+const DISPATCHERS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`));
+/** In Jest, the modules of Node.js have another global object than this one. */
+const GLOBALS = [globalThis, runInThisContext("globalThis") as object];
 
 /** `signal` is the caller's, if the client knows it. */
 export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
@@ -141,10 +150,17 @@ function meansTimeout(reason: unknown): boolean {
 }
 
 function isMistake(error: Thrown): boolean {
-  return MISTAKE_CODES.has(error.code) || MISTAKE_TEXT.test(messageOf(error));
+  if (MISTAKE_CODES.has(error.code)) return true;
+  // Only the ends of a long text are read.
+  const text = messageOf(error);
+  return MISTAKE_TEXT.test(text.slice(0, 100)) || text.includes(ILLEGAL_HEADER, text.length - 100);
 }
 
-function isFromFetch({ stack }: Thrown): boolean {
+function isFromFetch(error: Thrown): boolean {
+  // The first read of a stack formats it, which costs more than all the rest of a call.
+  const isLoaded = GLOBALS.some((global) => DISPATCHERS.some((key) => key in global));
+  if (!isLoaded && error.name !== "TypeError") return false;
+  const { stack } = error;
   if (!isText(stack)) return false;
   const start = stack.indexOf("\n    at ") + 1;
   return start > 0 && FETCH_FRAME.test(stack.slice(start, start + 500));

@@ -86,9 +86,8 @@ export function asClusterError(error: unknown): ClusterError {
 export function messageOf(error: unknown): string {
   try {
     const { message, code } = Object(error) as { message?: unknown; code?: unknown };
-    return (
-      [message, code].find((text): text is string => typeof text === "string" && !!text) ?? String(error)
-    );
+    if (typeof message === "string" && message) return message;
+    return typeof code === "string" && code ? code : String(error);
   } catch {
     return "an error without a text";
   }

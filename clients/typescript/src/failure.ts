@@ -7,10 +7,37 @@ import { cut, NO_TEXT, reasonOf } from "./reason.js";
 /** The class of a call that has passed a deadline. */
 export const TIMEOUT = "timeout";
 
-export interface Failure {
-  readonly reason: string;
-  readonly errorClass: string;
-  readonly retryAfter: number | undefined;
+/**
+ * Of many failures, only the last is reported, so a text keeps its secrets until `reason` is read.
+ * This holds no error: that can change, refers to other objects, and its getters can throw.
+ */
+export class Failure {
+  #text: string;
+  #isPublic = false;
+
+  constructor(
+    text: string,
+    readonly errorClass: string,
+    readonly retryAfter?: number,
+  ) {
+    this.#text = text;
+  }
+
+  get reason(): string {
+    this.prepare();
+    return this.#text;
+  }
+
+  /** Makes the reason now, and so lets go of a long text. */
+  prepare(): void {
+    if (!this.#isPublic) this.#text = reasonOf(this.#text);
+    this.#isPublic = true;
+  }
+
+  /** Whether the text is too long to wait for more than one report. */
+  get isLarge(): boolean {
+    return this.#text.length > LARGE_TEXT;
+  }
 }
 
 /** What precedes the findings in an error. */
@@ -23,19 +50,21 @@ export interface Choices {
 }
 
 const MAX_CLASS = 64;
+const LARGE_TEXT = 16_384;
 const MAX_RETRY_AFTER = 30 * 86_400_000;
 
 /** Works for all that can be thrown. */
 export function describeError(error: unknown, choices: Choices = {}): Failure {
   const found = examine(error);
-  const errorClass = cut(choices.errorClass ?? found.errorClass ?? "", MAX_CLASS).replace(NO_TEXT, " ");
+  const errorClass = className(choices.errorClass ?? found.errorClass ?? "");
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
   const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
-  return {
-    reason: reasonOf(choices.reason ?? text),
-    errorClass,
-    retryAfter: retryAfter > 0 ? Math.ceil(Math.min(retryAfter, MAX_RETRY_AFTER)) : undefined,
-  };
+  const wait = retryAfter > 0 ? Math.ceil(Math.min(retryAfter, MAX_RETRY_AFTER)) : undefined;
+  return new Failure(choices.reason ?? text, errorClass, wait);
+}
+
+function className(text: string): string {
+  return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
 }
 
 /** The milliseconds of a `Retry-After` header. */
@@ -52,9 +81,14 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     const [thrown = {}, cause] = chain;
     // The message of fetch is only "fetch failed".
     const texts = [thrown.name, messageOf(error).trimStart(), cause && messageOf(thrown.cause)];
+    // Unlike `join`, a template copies no text.
+    let text = "";
+    for (const [index, part] of texts.entries()) {
+      if (isText(part) && texts.indexOf(part) === index) text = text ? `${text}: ${part}` : part;
+    }
     const { headers } = inspect(thrown.response ?? error);
     return {
-      text: [...new Set(texts.filter(isText))].join(": "),
+      text,
       type: typeOf(thrown),
       errorClass: [...chain.map(statusOf), thrown.code, cause?.code, thrown.name].find(isText),
       retryAfter: parseRetryAfter(headers?.get?.("retry-after") ?? headers?.["retry-after"]),

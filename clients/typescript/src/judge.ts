@@ -4,7 +4,7 @@ import { isPromise } from "node:util/types";
 
 import { blame, type Blame, inspect, isFromBlockingCall } from "./blame.js";
 import { messageOf, RejectedError } from "./errors.js";
-import { describeError, type Failure, TIMEOUT } from "./failure.js";
+import { describeError, Failure, TIMEOUT } from "./failure.js";
 import type { Gate } from "./gate/gate.js";
 import type { Ticket } from "./gate/ticket.js";
 import {
@@ -79,7 +79,7 @@ export class Judge {
     const limit = this.options.dropLimit ?? settings.failures.dropLimit ?? Infinity;
     if (clock.now() - ticket.began < limit) return this.end(gate, ticket, "ignored");
     const reason = `cancelled after the drop limit of ${limit} ms`;
-    return this.end(gate, ticket, { reason, errorClass: TIMEOUT, retryAfter: undefined });
+    return this.end(gate, ticket, new Failure(reason, TIMEOUT));
   }
 
   /** Counts a call whose function has thrown. */

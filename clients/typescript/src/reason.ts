@@ -1,5 +1,6 @@
 /** Makes a text fit for the whole fleet to read: "Reasons" in docs/reference/protocol.md. */
 
+import { Buffer } from "node:buffer";
 import { TextEncoder } from "node:util";
 
 /** Control characters, and halves of surrogate pairs. */
@@ -38,7 +39,8 @@ let last = { line: "", reason: "" };
 
 /** The first line of `text` without secrets, in at most 1 KiB. In doubt, it removes more. */
 export function reasonOf(text: string): string {
-  const line = firstLine(text);
+  // A slice of a string keeps all of it alive.
+  const line = Buffer.from(firstLine(text)).toString();
   if (line !== last.line) {
     let reason = line.replace(/[^ ]+/g, (word) => cleanWord(word, MAX_DECODINGS));
     for (const label of LABELS) reason = reason.replace(label, mask);

@@ -133,7 +133,7 @@ export class Reporter {
     if (flushing || now >= this.regularAt) {
       let interval = this.context.reportInterval;
       for (const gate of this.cluster.gates.values()) {
-        this.due.set(gate, true);
+        if (this.due.has(gate) || !gate.recorder.outcomes.isIdle) this.due.set(gate, true);
         interval = Math.min(interval, gate.state.report.every);
       }
       this.regularAt = now + interval * between(0.75, 1);

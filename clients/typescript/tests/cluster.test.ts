@@ -54,6 +54,14 @@ describe("with a cluster", { concurrency: 3 }, () => {
     assert.deepEqual(events, ["open", "halfOpen", "close"]);
   });
 
+  test("a report has the text that an error had in its call", async (t) => {
+    const circuit = connected(t).circuit("changing", { policy: { maxAttempts: "off" } });
+    const error = new Error(`to http://me:SECRET@bank ${"x".repeat(100_000)}`);
+    await assert.rejects(circuit.call(() => Promise.reject(error)));
+    Object.defineProperty(error, "message", { get: () => assert.fail("read after the call") });
+    assert.equal((await circuit.status()).data.last_reason, "Error: to http://bank");
+  });
+
   test("of many calls at once, one is the probe", async (t) => {
     const circuit = connected(t).circuit("probe", { policy: { probeTimeout: 600_000 } });
     await circuit.open({ expiry: 1 });

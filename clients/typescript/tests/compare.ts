@@ -7,7 +7,7 @@ import Opossum from "opossum";
 
 import { CircuitBreaker, Client } from "../src/index.js";
 
-const [ROUNDS, CALLS] = [15, 20_000];
+const [ROUNDS, CALLS] = [11, 3000];
 const work = (number: number): Promise<number> => Promise.resolve(number);
 
 async function microseconds(call: () => Promise<unknown>): Promise<number> {
@@ -30,8 +30,29 @@ async function compare(
     own.push(await microseconds(ours));
     other.push(await microseconds(theirs));
   }
-  const median = (times: number[]): string => `${times.sort((a, b) => a - b)[ROUNDS >> 1]?.toFixed(2)} µs`;
-  console.log(`${label}: Brama ${median(own)}, opossum ${median(other)}`);
+  const median = (values: number[]): string => String(values.sort((a, b) => a - b)[ROUNDS >> 1]?.toFixed(2));
+  const ratio = median(own.map((time, round) => time / (other[round] ?? NaN)));
+  console.log(`${label}: Brama ${median(own)} µs, opossum ${median(other)} µs, ratio ${ratio}`);
+}
+
+/** The texts differ, as those of real errors do. */
+async function compareFailures(
+  client: Client,
+  label: string,
+  make: (number: number) => unknown,
+): Promise<void> {
+  let next = 0;
+  const fail = (): Promise<number> => Promise.reject(make(next++));
+  const ours = new CircuitBreaker(fail, { client, name: label, policy: { maxAttempts: 1e9 } });
+  // With percentiles, opossum sorts the times of all recent calls at each failure.
+  const theirs = new Opossum(fail, { volumeThreshold: 1e9, rollingPercentilesEnabled: false });
+  await compare(
+    label,
+    () => ours.fire().catch(() => 0),
+    () => theirs.fire().catch(() => 0),
+  );
+  theirs.shutdown();
+  assert.equal((await ours.circuit.status()).failures, ROUNDS * CALLS);
 }
 
 async function main(): Promise<void> {
@@ -57,6 +78,19 @@ async function main(): Promise<void> {
     const { successes, rejected } = await ours.circuit.status();
     assert.equal(open ? rejected : successes, ROUNDS * CALLS);
   }
+  const long = "GET https://me:pw@bank/pay?id=1 token=abc failed; ".repeat(200);
+  const short = (number: number): Error => new Error(`order ${number}: connection refused`);
+  // Errors that exist before the call leave only the time of the breakers.
+  const made = Array.from({ length: 64 }, (_, number) => [short(number), new Error(`${number} ${long}`)]);
+  await compareFailures(client, "failure, new error", short);
+  await compareFailures(client, "failure, existing error", (number) => made[number % 64]?.[0]);
+  await compareFailures(client, "failure, text of 10 KB", (number) => made[number % 64]?.[1]);
+  await compareFailures(client, "failure of fetch", (number) => {
+    const cause = Object.assign(new Error(`connect ECONNREFUSED 10.0.0.${number % 256}:443`), {
+      code: "ECONNREFUSED",
+    });
+    return new TypeError("fetch failed", { cause });
+  });
   await client.close();
 }
 

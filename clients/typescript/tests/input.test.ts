@@ -7,6 +7,7 @@ import { test } from "node:test";
 import { inspect } from "node:util";
 
 import { describeError, parseRetryAfter } from "../src/failure.js";
+import { Outcomes } from "../src/gate/outcomes.js";
 import { CircuitBreaker, Client, type Policy } from "../src/index.js";
 import { reasonOf } from "../src/reason.js";
 import { Settings } from "../src/settings.js";
@@ -84,13 +85,33 @@ test("secrets are removed, and other text stays", () => {
 
 test("an error gives the reason, the class and the time to retry", () => {
   const refused = Object.assign(new Error("connect failed"), { code: "ECONNREFUSED" });
-  assert.deepEqual(describeError(new TypeError("fetch failed", { cause: refused })), {
+  const described = (error: unknown): object => {
+    const { reason, errorClass, retryAfter } = describeError(error);
+    return { reason, errorClass, retryAfter };
+  };
+  assert.deepEqual(described(new TypeError("fetch failed", { cause: refused })), {
     reason: "TypeError: fetch failed: connect failed",
     errorClass: "ECONNREFUSED",
     retryAfter: undefined,
   });
-  const busy = describeError({ message: "busy", response: { status: 429, headers: { "retry-after": "2" } } });
+  const busy = described({ message: "busy", response: { status: 429, headers: { "retry-after": "2" } } });
   assert.deepEqual(busy, { reason: "busy", errorClass: "429", retryAfter: 2000 });
   assert.equal(describeError("a🐢".repeat(300)).reason, `${"a🐢".repeat(204)}a`);
   assert((parseRetryAfter(new Date(Date.now() + 3_600_000).toUTCString()) ?? 0) > 3_000_000);
+});
+
+test("a failure prepares its reason only when that is read, or its large text has to wait", () => {
+  const outcomes = new Outcomes();
+  const failures = [1, 1, 2].map((generation) => {
+    const failure = describeError(new Error(`token=SECRET ${"x ".repeat(100_000)}`));
+    outcomes.itemFor(generation, "", undefined, 0).add("failures", failure, false);
+    return failure;
+  });
+  // The first is replaced, and the last is in the item that still gets outcomes.
+  assert.deepEqual(
+    failures.map(({ isLarge }) => isLarge),
+    [true, false, true],
+  );
+  for (const { reason } of failures) assert.match(reason, /^Error: token=\*\*\* x/);
+  assert(!outcomes.isIdle && new Outcomes().isIdle);
 });

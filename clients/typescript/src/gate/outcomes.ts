@@ -123,6 +123,11 @@ export class Item {
     if (failure) this.failure = failure;
   }
 
+  /** Lets go of a large text. Only the items that still get outcomes keep theirs. */
+  shorten(): void {
+    if (this.failure?.isLarge) this.failure.prepare();
+  }
+
   encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
@@ -160,6 +165,11 @@ export class Outcomes {
     return this.items.length + this.full.length === 0 && this.totals.isEmpty;
   }
 
+  /** Whether a regular report would find nothing. */
+  get isIdle(): boolean {
+    return this.isEmpty && this.period.began === Infinity;
+  }
+
   /** The counts of all that waits, by kind. */
   get counts(): wire.Counts {
     const all = [...this.full, this.totals, ...this.items];
@@ -176,6 +186,7 @@ export class Outcomes {
       if (rule === undefined || (last.rule ?? rule) === rule || items.length >= MAX_ITEMS / 2) return last;
     }
     if (items.length >= MAX_ITEMS) return this.old;
+    last?.shorten();
     const item = new Item(generation, now, permit);
     items.push(item);
     return item;
@@ -192,6 +203,7 @@ export class Outcomes {
         this.old.results.add(kind, item.results[kind]);
       }
       this.old.hasSlow ||= item.hasSlow;
+      item.shorten();
       this.old.failure = item.failure ?? this.old.failure;
     }
     this.items = this.items.filter((item) => !isOld(item));

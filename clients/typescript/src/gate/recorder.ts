@@ -199,6 +199,8 @@ export class Recorder {
         ? outcomes.old
         : outcomes.itemFor(generation, permit, failure && this.ruleOf(failure), now);
     item.add(kind, failure, wasSlow);
+    // Without a cluster, no report would ever take the text away.
+    if (context.alone) item.failure = undefined;
     if (permit) {
       this.hurry();
     } else if (report.needsPeriod && generation && generation === view.generation) {
