@@ -61,7 +61,12 @@ def test_calls_give_their_items(vector: Json) -> None:
 
 def test_the_protocol_and_the_suite_have_the_same_optional_features() -> None:
     optional = json.loads((SUITE / "optional.json").read_bytes())
-    section = (ROOT / "docs/reference/protocol.md").read_text().split("\n## Optional features\n")[1].split("\n## ")[0]
+    section = (
+        (ROOT / "docs/reference/protocol.md")
+        .read_text()
+        .split("\n## Optional features\n")[1]
+        .split("\n## ")[0]
+    )
     assert re.findall(r"^\| `(\w+)` ", section, re.MULTILINE) == list(optional)
     scenarios = [
         f"{file.stem}/{name}"

@@ -87,6 +87,11 @@ class Attempt(Running):
         self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
         return self._decide(first=True) is None
 
+    def resume(self, ticket: Ticket, began: float) -> "Attempt":
+        """Takes over a call that the fast path of a decorator has admitted."""
+        self.ticket, self.began = ticket, began
+        return self
+
     def wait(self) -> None:
         """Admits a call that `admit_at_once` has not."""
         with waiting(self.gate, wakeup := Wakeup()):

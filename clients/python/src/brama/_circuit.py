@@ -56,8 +56,8 @@ class Circuit:
         runtime: Callable[[], Runtime],
         name: Json,
         registration: Json,
-        exclude: Matcher,
-        ignore: Matcher,
+        exclude: Matcher | None,
+        ignore: Matcher | None,
         rules: Rules | None = None,
     ) -> None:
         self.name: str = name["identifier"]
@@ -76,11 +76,11 @@ class Circuit:
         return self  # It stands for a state that the whole fleet shares.
 
     def __call__(self, function: Function) -> Function:
-        return cast(Function, decorate(self._begin, function, None))
+        return cast(Function, decorate(self, function, None))
 
     def with_fallback(self, fallback: Callable[..., object]) -> Callable[[Function], Function]:
         """A decorator. A rejected call returns `fallback(rejected, *args, **kwargs)`."""
-        return lambda function: decorate(self._begin, function, fallback)
+        return lambda function: decorate(self, function, fallback)
 
     def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Guards one call."""

@@ -255,13 +255,13 @@ def _check_functions(**functions: object) -> None:
             raise ConfigError(f"{name} must be a function that is not `async`, not {function!r}")
 
 
-def _matcher(exceptions: Exceptions) -> Matcher:
+def _matcher(exceptions: Exceptions) -> Matcher | None:
     if not isinstance(exceptions, type | Iterable):
         return exceptions
     types = (exceptions,) if isinstance(exceptions, type) else tuple(exceptions)
     if not all(isinstance(kind, type) for kind in types):
         raise ConfigError("exclude and ignore take exception types, or one predicate")
-    return partial(_is_one_of, types)
+    return partial(_is_one_of, types) if types else None
 
 
 def _is_one_of(types: tuple[type, ...], error: Exception) -> bool:

@@ -4,14 +4,28 @@ import inspect
 from collections.abc import Callable
 from functools import partial, wraps
 from types import CoroutineType
-from typing import Any
+from typing import Any, Protocol
 
 from ._attempt import Attempt
 from ._errors import Rejected
+from ._gate import Gate
 from ._later import FINISHED, Deferred, Followed, follow, is_awaitable, resolved, run_async
 from ._loops import asyncio_loop, trio_token
+from ._rules import Rules
+from ._runtime import Runtime
 
 Function = Callable[..., Any]
+
+
+class Guard(Protocol):
+    """A circuit."""
+
+    _runtime: Callable[[], Runtime]
+    _rules: Rules
+    # The gate of its last call.
+    _cached: Gate | None
+
+    def _begin(self) -> Attempt: ...
 
 
 def run(attempt: Attempt, function: Function, args: Any, kwargs: Any) -> Any:
@@ -43,18 +57,18 @@ def run_part(attempt: Attempt, work: Callable[[], Any]) -> Any:
         attempt.leave()
 
 
-def decorate(begin: Callable[[], Attempt], function: Any, fallback: Function | None) -> Any:
+def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
     if isinstance(function, classmethod | staticmethod):
-        return type(function)(decorate(begin, function.__func__, fallback))
+        return type(function)(decorate(circuit, function.__func__, fallback))
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError("a generator runs after its call: use `with circuit.guard()` inside it")
     is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
-    return wraps(function)((_guard_async if is_async else _guard)(begin, function, fallback))
+    return wraps(function)((_guard_async if is_async else _guard)(circuit, function, fallback))
 
 
-def _guard_async(begin: Callable[[], Attempt], function: Function, fallback: Function | None) -> Function:
+def _guard_async(circuit: Guard, function: Function, fallback: Function | None) -> Function:
     async def guarded(*args: Any, **kwargs: Any) -> Any:
-        attempt = begin()
+        attempt = circuit._begin()
         attempt.join_task()
         try:
             if not attempt.admit_at_once():
@@ -68,7 +82,7 @@ def _guard_async(begin: Callable[[], Attempt], function: Function, fallback: Fun
     return guarded
 
 
-def _guard(begin: Callable[[], Attempt], function: Function, fallback: Function | None) -> Function:
+def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Function:
     """A `def` can return an awaitable. Then it must wait and fall back as an `async def` does."""
     hides_async = inspect.iscoroutinefunction(inspect.unwrap(function))
     # The type of its last result.
@@ -84,8 +98,40 @@ def _guard(begin: Callable[[], Attempt], function: Function, fallback: Function 
         return run(attempt, function, args, kwargs)
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
+        # A call of a steady circuit gets an `Attempt` only if its end needs one.
         nonlocal returned
-        attempt = begin()
+        runtime, gate, rules = circuit._runtime(), circuit._cached, circuit._rules
+        shared = runtime.shared
+        if (
+            gate is None
+            or gate.shared is not shared
+            or (ticket := gate.fast) is None
+            or (began := shared.now()) >= shared.ticker.trusted_until
+            or gate.standing.view.slow
+            or rules.timeout
+            or rules.on_call
+            or runtime.needs_caller
+        ):
+            return admit_and_run(args, kwargs)
+        try:
+            result = function(*args, **kwargs)
+        except BaseException as error:
+            kind, failure = rules.judge(error, shared.now() - began)
+            if not (failure and gate.fail_quietly(ticket, began, failure)):
+                Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure)
+            raise
+        if (returned := type(result)) in FINISHED:
+            draw = shared.random()
+            with shared.lock:
+                if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
+                    return result
+        result = follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result)
+        returned = type(result)
+        return result
+
+    def admit_and_run(args: Any, kwargs: Any) -> Any:
+        nonlocal returned
+        attempt = circuit._begin()
         try:
             if not attempt.admit_at_once():
                 if returned is CoroutineType or (returned is None and hides_async and _in_task()):

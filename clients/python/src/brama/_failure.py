@@ -8,9 +8,10 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from email.utils import mktime_tz, parsedate_tz
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._errors import Rejected
+from ._reason import READ_CHARACTERS, Failure, class_name
 
 TIMEOUT = "timeout"
 _MAX_CAUSES = 8
@@ -36,6 +37,40 @@ _INVALID_HEADER = ("Invalid header ", "Newline or carriage return", "Forbidden c
 _TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
 _WRAPPING_PACKAGES = ("requests", "urllib", "urllib3", "aiohttp", "botocore")
 _RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
+# An exception with one of these can wrap another one, or have a response.
+_TELLING = frozenset({"reason", "response", "status", "status_code"})
+_MAX_TYPES = 512
+
+
+class _Traits(NamedTuple):
+    """What the type of an exception says."""
+
+    # This keeps the id of the type in use.
+    kind: type
+    # Those of the type and its bases.
+    names: frozenset[str]
+    is_timeout: bool
+    # The class of an exception that wraps no other. Empty if the type leaves that open.
+    plain_class: str
+
+
+_traits: dict[int, _Traits] = {}
+
+
+def plain_failure(error: BaseException) -> Failure | None:
+    """The failure for an exception that has only a type and a text. A shortcut for most of them."""
+    kind = type(error)
+    error_class = (_traits.get(id(kind)) or _traits_of(kind)).plain_class
+    if not error_class or error.__cause__ is not None or not _TELLING.isdisjoint(error.__dict__):
+        return None
+    for argument in error.args[:2]:
+        if isinstance(argument, BaseException):
+            return None
+    text = str(error)
+    if kind is ValueError and text.startswith(_INVALID_HEADER):
+        return None
+    text = text.lstrip()[:READ_CHARACTERS]
+    return Failure(f"{kind.__name__}: {text}".removesuffix(": "), error_class, None)
 
 
 def is_interruption(error: BaseException) -> bool:
@@ -69,7 +104,7 @@ def members(error: BaseException) -> list[BaseException]:
 
 def text_of(error: BaseException) -> str:
     code = _grpc_code(error)
-    text = f"{code}: {_details(error)}" if code else str(error).lstrip()
+    text = f"{code}: {_details(error)}" if code else str(error).lstrip()[:READ_CHARACTERS]
     return f"{type(error).__name__}: {text}".removesuffix(": ")
 
 
@@ -81,7 +116,7 @@ def class_of(error: BaseException) -> tuple[str, float | None]:
         # In urllib3, a refused connection inherits from a timeout.
         if _is_a(cause, "NewConnectionError"):
             break
-        if any(_TIMEOUT_NAME.search(kind.__name__) for kind in type(cause).__mro__):
+        if _traits_of(type(cause)).is_timeout:
             return TIMEOUT, None
         status, retry_after = _http_response(cause)
         if isinstance(status, int) and 100 <= status < 600:
@@ -133,8 +168,28 @@ def _details(error: Any) -> str:
 
 
 def _is_a(error: object, name: str) -> bool:
-    return any(kind.__name__ == name for kind in type(error).__mro__)
+    return name in _traits_of(type(error)).names
+
+
+def _traits_of(kind: type) -> _Traits:
+    if traits := _traits.get(id(kind)):
+        return traits
+    names, package = frozenset(base.__name__ for base in kind.__mro__), _package(kind)
+    is_timeout = any(map(_TIMEOUT_NAME.search, names))
+    is_plain = (
+        issubclass(kind, Exception)
+        and not issubclass(kind, Rejected)
+        and package not in _MISTAKES
+        and names.isdisjoint(("BaseExceptionGroup", "RpcError", "NewConnectionError"))
+        and all(_TELLING.isdisjoint(vars(base)) and "__getattr__" not in vars(base) for base in kind.__mro__)
+    )
+    plain_class = TIMEOUT if is_timeout else class_name(kind.__name__)
+    # Some libraries make types while they run.
+    if len(_traits) >= _MAX_TYPES:
+        _traits.clear()
+    traits = _traits[id(kind)] = _Traits(kind, names, is_timeout, plain_class if is_plain else "")
+    return traits
 
 
 def _package(kind: type) -> str:
-    return kind.__module__.partition(".")[0]
+    return str(kind.__module__).partition(".")[0]

@@ -1,6 +1,6 @@
 """Decides about the calls of one circuit in one process: "Decide" in docs/reference/protocol.md.
 
-`decide`, `end` and `succeed` take the lock of the client. All else needs it held.
+`decide`, `end`, `fail_quietly` and `succeed` take the lock of the client. All else needs it held.
 """
 
 import os
@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from ._breaker import Breaker
 from ._errors import Rejected
+from ._failure import TIMEOUT
 from ._json import Json, key_of
 from ._outcomes import Kind
 from ._permits import Permits
@@ -138,10 +139,33 @@ class Gate:
             else:
                 self.end(call, "successes", None, draw)
 
+    def fail_quietly(self, ticket: Ticket, began: float, failure: Failure) -> bool:
+        """Counts the failure of a call that is not timed, if it changes nothing."""
+        shared = self.shared
+        ticker, draw = shared.ticker, shared.random()
+        if shared.pid != os.getpid():
+            return False
+        with shared.lock:
+            streak, now = self.recorder.streak, shared.now()
+            return (
+                streak is not None
+                and ticket is streak.ticket
+                and ticker.resumed_at <= began
+                and now < ticker.trusted_until
+                and not (failure.error_class == TIMEOUT and ticker.stalled(began, now, None, 0))
+                and streak.add_failure(failure, draw, now)
+            )
+
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
         """Counts the end of a call, unless it has counted. `draw` is random, and picks the call."""
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
+        if failure and not (call.timed or call.counted):
+            # Only the general path knows the waits of a call, and the stalls of its event loop.
+            excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
+            if not excusable and self.fail_quietly(call.ticket, call.began, failure):
+                call.counted = kind
+                return
         with self.shared.lock:
             now = self.shared.wake_time()
             self.recorder.settle(now)
@@ -153,6 +177,8 @@ class Gate:
                 self.recorder.count_end(call, kind, failure, draw, now)
             self.timers.remove(call)
             self.refresh(now)
+            if failure and self.fast:
+                self.recorder.begin_streak(call, failure)
 
     def check(self, now: float) -> float:
         """Does what has become due without a call. Returns when to check again."""

@@ -1,6 +1,8 @@
 """The outcomes of one circuit that wait for their report: "Items" in docs/reference/protocol.md."""
 
+import re
 from collections import Counter
+from itertools import islice
 from math import inf
 from typing import Literal
 
@@ -14,7 +16,9 @@ MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000
 _MAX_CLASSES = 16
 _MAX_RUNS = 256
-_RUN_CODES = {"successes": 0, "failures": 1, "slow": 2}
+SUCCEEDED, FAILED = 0, 1
+_RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
+_RUN = re.compile(b"\0+|\1+")
 
 
 class Tally:
@@ -24,6 +28,7 @@ class Tally:
         self.counts: Counter[str] = Counter()
         self.classes: Counter[str] = Counter()
         self.order: list[int] = []
+        self.lacks_order = False
         self.calls = 0
 
     def add(self, kind: Kind, count: int = 1, error_class: str = "") -> None:
@@ -42,10 +47,34 @@ class Tally:
                 self.classes[error_class] += count
         if (code := _RUN_CODES.get(kind)) is not None:
             self.calls += count
-            if self.order and self.order[-1] % 4 == code:
-                self.order[-1] += 4 * count
-            elif len(self.order) <= _MAX_RUNS:
-                self.order.append(4 * count + code)
+            self._extend_order(code, count)
+
+    def extend(self, calls: bytes, error_class: str, with_order: bool) -> None:
+        """Adds calls, of which each is `SUCCEEDED` or `FAILED`. Their order can be given up."""
+        counts, size, failures = self.counts, len(calls), calls.count(FAILED)
+        runs = calls.split(b"\0")
+        if not counts["failures"]:
+            counts["leading_successes"] += size - len(calls.lstrip(b"\0"))
+        if not counts["successes"]:
+            counts["leading_failures"] += len(runs[0])
+        first = counts["trailing_failures"] + len(runs[0])
+        counts["longest_failures"] = max(counts["longest_failures"], first, *map(len, runs))
+        counts["trailing_failures"] = len(runs[-1]) if failures < size else first
+        counts["failures"] += failures
+        counts["successes"] += size - failures
+        self.calls += size
+        if failures and error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
+            self.classes[error_class] += failures
+        self.lacks_order |= not with_order or len(self.order) > _MAX_RUNS
+        if not self.lacks_order:
+            for run in islice(_RUN.finditer(calls), _MAX_RUNS + 1):
+                self._extend_order(calls[run.start()], run.end() - run.start())
+
+    def _extend_order(self, code: int, count: int) -> None:
+        if self.order and self.order[-1] % 4 == code:
+            self.order[-1] += 4 * count
+        elif len(self.order) <= _MAX_RUNS:
+            self.order.append(4 * count + code)
 
     def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
         summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
@@ -54,7 +83,12 @@ class Tally:
             counts = sample.counts
             fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])
         ordered = sample or self
-        if with_order and len(ordered.order) <= _MAX_RUNS and ordered.calls < 2**30:
+        if (
+            with_order
+            and not ordered.lacks_order
+            and len(ordered.order) <= _MAX_RUNS
+            and ordered.calls < 2**30
+        ):
             fields["order"] = ordered.order
         return fields
 
@@ -100,6 +134,9 @@ class Outcomes:
         self.period = Item()
         # What counts in the totals only. It has a fixed size, however long an outage lasts.
         self.old = Item()
+
+    def is_empty(self) -> bool:
+        return not (self.items or self.old.summary.counts or self.old.has_slow or self.period.began < inf)
 
     def item_for(self, generation: int | None, permit: str, rule: str | None, now: float) -> Item:
         """The item that takes the next outcome. At the limit, it counts in the totals only."""

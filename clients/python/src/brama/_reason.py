@@ -3,10 +3,11 @@
 import re
 from functools import cache
 from string import ascii_letters, digits
-from typing import NamedTuple
 
 CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 _MAX_LINE, _MAX_REASON, _MAX_CLASS = 2048, 1024, 64
+# A reason depends on only so much of a text, after its leading blanks.
+READ_CHARACTERS = _MAX_LINE + 1
 _MAX_RETRY_SECONDS = 30 * 86_400
 _AUTHORITY = re.compile(r"[^/?#]*")
 _HOST = re.compile(r"(\[[^\]]*\]|[^:]*)(:[0-9]*)?")
@@ -30,26 +31,41 @@ _LABELS = (
 )
 
 
-class Failure(NamedTuple):
-    """A failed call, as the fleet sees it."""
+class Failure:
+    """A failed call, as the fleet sees it.
 
-    reason: str
-    error_class: str
-    retry_after_ms: int | None
+    Of many failures, only the last is reported. So `text` keeps its secrets until `reason` is read.
+    It is a short copy: an exception can change, and its traceback keeps frames alive.
+    """
+
+    __slots__ = ("error_class", "retry_after_ms", "text")
+
+    def __init__(self, text: str, error_class: str, retry_after_ms: int | None) -> None:
+        self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
+
+    @property
+    def reason(self) -> str:
+        return reason_of(self.text)
 
 
 def describe(text: str, error_class: str = "", retry_after: float | None = None) -> Failure:
     ms = round(min(retry_after, _MAX_RETRY_SECONDS) * 1000) if retry_after and retry_after > 0 else None
-    return Failure(reason_of(text), _cut(error_class, _MAX_CLASS), ms)
+    return Failure(text.lstrip(" \t\r\n")[:READ_CHARACTERS], class_name(error_class), ms)
+
+
+def class_name(text: str) -> str:
+    fits = type(text) is str and len(text) <= _MAX_CLASS and text.isascii() and text.isprintable()
+    return text if fits else _cut(text, _MAX_CLASS)
 
 
 def reason_of(text: str) -> str:
-    whole = text.lstrip(" \t\r\n")[: _MAX_LINE + 1].partition("\n")[0].partition("\r")[0]
+    whole = text.lstrip(" \t\r\n")[:READ_CHARACTERS].partition("\n")[0].partition("\r")[0]
     line = _cut(whole, _MAX_LINE)
     if len(line) < len(whole):
         # Only the missing end of the last word could show that it is a password.
         line = line[: line.rfind(" ") + 1]
-    line = " ".join(map(_clean_word, line.split(" ")))
+    if "/" in line or "%" in line or "@" in line:
+        line = " ".join(map(_clean_word, line.split(" ")))
     for label in _labels():
         line = label.sub(_mask, line)
     return _cut(line, _MAX_REASON).rstrip(" ")

@@ -10,13 +10,15 @@ from math import inf
 from ._breaker import Breaker, Window
 from ._failure import TIMEOUT
 from ._json import Json, Key
-from ._outcomes import Item, Kind, Outcomes
+from ._outcomes import FAILED, SUCCEEDED, Item, Kind, Outcomes
 from ._reason import Failure
 from ._shared import Shared
 from ._standing import Hold, Run, Standing
+from ._streak import Streak
 from ._ticket import UNCOUNTED, Running, Ticket
 
 _RATE_REPORT_GAP = 0.1
+_MAX_STREAK = 4096
 
 
 class Recorder:
@@ -33,15 +35,22 @@ class Recorder:
         self._quiet: Ticket | None = None
         self._successes = 0
         self._room = self._share = 0.0
+        # The fast path after a failure; see `begin_streak`.
+        self.streak: Streak | None = None
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
         """Counts a success if it changes nothing. It is picked if `draw` is below the share."""
         if ticket is self._quiet and draw >= self._share and self._successes < self._room:
             self._successes += 1
             return True
-        return False
+        return (streak := self.streak) is not None and ticket is streak.ticket and streak.add_success(draw)
+
+    def is_idle(self) -> bool:
+        """Whether a regular report would find nothing."""
+        return not (self._successes or self.streak) and self.outcomes.is_empty()
 
     def allow_quiet(self, steady: bool) -> None:
+        self._end_streak()
         standing, rules = self._standing, self._standing.view.offline
         matters = standing.runs or self.report_next_success or (standing.breaker and rules.rate)
         self._quiet = None
@@ -52,8 +61,39 @@ class Recorder:
         room = standing.report.every_calls - self.outcomes.period.summary.calls
         self._room = room - 1 if room > 0 else inf
 
+    def begin_streak(self, call: Running, failure: Failure) -> None:
+        """Opens the fast path of a steady circuit, after `count_end` has counted a failure."""
+        standing, view, report = self._standing, self._standing.view, self._standing.report
+        # That failure has asked for a report, unless the node only wants the next success.
+        waits = self.report_next_success and not report.failures
+        if call.ticket is not standing.ticket or call.was_slow or view.offline.rate or waits:
+            return
+        items = self.outcomes.items
+        item = items[-1] if items and not self._shared.alone else self.outcomes.old
+        if item.failure is failure and not item.complete:
+            limit = self._limit(self._rule(failure))
+            room = min(self._room, _MAX_STREAK)
+            shares = self._share, self._share_of(failure)
+            self.streak, self._quiet = Streak(standing, item, failure, limit, room, shares), None
+
+    def _end_streak(self) -> None:
+        """Moves the calls of the streak into its item."""
+        streak, self.streak = self.streak, None
+        if not (streak and streak.calls):
+            return
+        calls, item, report = bytes(streak.calls), streak.item, streak.report
+        tallies = [item.summary, item.results, *([item.picked] if report.share is None else [])]
+        if streak.ticket.generation:
+            tallies += [self.outcomes.period.summary, self.outcomes.period.results]
+        for tally in tallies:
+            tally.extend(calls, streak.failure.error_class, report.order)
+        item.failure = streak.failure
+        self.report_next_success &= SUCCEEDED not in calls
+        self.report_next_success |= calls[-1] == FAILED and report.failures and report.share is None
+
     def settle(self, now: float) -> None:
-        """Moves the successes of the fast path into an item."""
+        """Moves the calls of the fast paths into an item."""
+        self._end_streak()
         self.outcomes.expire(self.old_before(now))
         if count := self._successes:
             standing, self._successes = self._standing, 0
@@ -113,8 +153,7 @@ class Recorder:
         standing, agenda, ticket = self._standing, self._shared.agenda, call.ticket
         report = standing.report
         kind: Kind = "failures" if failure else "successes"
-        share = self._share * (report.failure_factor if failure else 1)
-        picked = report.share is None or draw < share or bool(ticket.permit)
+        picked = report.share is None or draw < self._share_of(failure) or bool(ticket.permit)
         item = self._record(ticket, kind, now, failure, was_slow=call.was_slow)
         item.picked.add(kind, int(picked))
         if failure and failure.retry_after_ms and report.retry_after:
@@ -138,6 +177,11 @@ class Recorder:
         if standing.view.offline.rate:
             self._count_for_rate(breaker, failure, now)
 
+    def _share_of(self, failure: Failure | None) -> float:
+        """The probability that a call with this end is picked."""
+        report = self._standing.report
+        return self._share * (report.failure_factor if failure else 1)
+
     def _count_for_rate(self, breaker: Breaker | None, failure: Failure | None, now: float) -> None:
         rules = self._standing.view.offline
         self._window.add(1, bool(failure), rules, now)
@@ -152,6 +196,13 @@ class Recorder:
     def _rule(self, failure: Failure) -> str:
         return failure.error_class if failure.error_class in self._standing.view.class_limits else ""
 
+    def _limit(self, rule: str) -> float:
+        """The consecutive failures that open the breaker, or begin a hold."""
+        view = self._standing.view
+        return view.class_limits.get(
+            rule, view.offline.failures if self._standing.breaker else view.hold_after
+        )
+
     def _extend_run(self, item: Item, failure: Failure, picked: bool, now: float) -> None:
         standing, settings = self._standing, self._shared.settings
         view, breaker = standing.view, standing.breaker
@@ -159,7 +210,7 @@ class Recorder:
         run = standing.runs.setdefault(rule, Run(now))
         run.failures += 1
         run.unpicked += not picked
-        limit = view.class_limits.get(rule, view.offline.failures if breaker else view.hold_after)
+        limit = self._limit(rule)
         if run.failures < limit:
             return
         if breaker:

@@ -78,7 +78,8 @@ class Reporter:
         if self._round:
             return 0
         if now >= agenda.regular_at or flushing:
-            agenda.due = dict.fromkeys(gates, True)
+            busy = [key for key, gate in gates.items() if not gate.recorder.is_idle()]
+            agenda.due = dict.fromkeys([*agenda.due, *busy], True)
             every = [gate.standing.report.every for gate in gates.values()]
             agenda.regular_at = now + min([self._shared.report_interval(), *every]) * jitter.uniform(0.75, 1)
         elif agenda.due and now >= self._early_at:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._errors import log
-from ._failure import TIMEOUT, class_of, is_interruption, is_the_callers, members, text_of
+from ._failure import TIMEOUT, class_of, is_interruption, is_the_callers, members, plain_failure, text_of
 from ._outcomes import Kind
 from ._reason import Failure, describe
 from ._settings import Reasons
@@ -33,16 +33,20 @@ class Rules:
 
     def judge(self, error: BaseException, duration: float) -> Verdict:
         """How a call counts that has raised `error` after `duration` seconds."""
+        if not (self.reason or self.classify) and self.reasons == "text":
+            try:
+                failure = plain_failure(error)
+            except Exception:
+                failure = None
+            if failure:
+                return ((self.ignore or self.exclude) and self._filter(error)) or ("failures", failure)
         if is_interruption(error) and not members(error):
             return self.judge_abandoned(duration)
         with suppress(Exception):
             if is_the_callers(error):
                 return "ignored", None
-        if isinstance(error, Exception):
-            if _ask(self.ignore, error, "ignore"):
-                return "ignored", None
-            if _ask(self.exclude, error, "exclude"):
-                return "successes", None
+        if isinstance(error, Exception) and (verdict := self._filter(error)):
+            return verdict
         if verdicts := [self.judge(member, duration) for member in members(error)]:
             return min(verdicts, key=lambda verdict: ("failures", "successes", "ignored").index(verdict[0]))
         return "failures", self._failure_of(error)
@@ -57,6 +61,11 @@ class Rules:
         return describe(
             text if self.reasons == "text" else error_class or "failure", error_class, retry_after
         )
+
+    def _filter(self, error: BaseException) -> Verdict | None:
+        if _ask(self.ignore, error, "ignore"):
+            return "ignored", None
+        return ("successes", None) if _ask(self.exclude, error, "exclude") else None
 
     def _failure_of(self, error: BaseException) -> Failure:
         text = error_class = type(error).__name__

@@ -1,0 +1,119 @@
+"""The shortcuts of failing calls and idle circuits give what the general paths give."""
+
+import gc
+import weakref
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from brama import Client, Policy, _reason
+from brama._gate import Gate
+from brama._json import Json
+from brama._link import Link
+from brama._reason import Failure
+from brama._recorder import Recorder
+from brama._reporter import Reporter
+from brama._shared import Shared
+from brama._ticket import Running
+from support import fail, throw, totals
+
+REPORTS: list[Json] = [
+    {"failures": True},
+    {"failures": True, "order": True, "rates": True, "every_calls": 50},
+    {"next_success": True},
+    {"share": 0.1, "failure_factor": 2, "next_success": True},
+    {"failures": True, "share": 0.1, "order": True},
+]
+
+
+def unconnected() -> Shared:
+    """These parts of a client start no thread, so nothing connects or reports."""
+    shared = Shared(Client("127.0.0.1:1")._settings, False, lambda: None, lambda: None)
+    shared.cluster = "c"
+    return shared
+
+
+def gate_with(shared: Shared, report: Json, name: str = "a") -> Gate:
+    gate = Gate(shared, {"identifier": name}, {})
+    gate.watched = True
+    view = {"admit": "all", "generation": 1, "revision": 1, "hold_after": 9, "report": report}
+    with shared.lock:
+        gate.on_view(view | {"classes": {"own": {"hold_after": 4}}}, True)
+    return gate
+
+
+def end(gate: Gate, failure: Failure | None, draw: float) -> None:
+    call = Running()
+    call.ticket, call.began, gate.shared.random = gate.standing.ticket, gate.shared.now(), lambda: draw
+    if failure:
+        gate.end(call, "failures", failure, draw)
+    else:
+        gate.succeed(call)
+
+
+def history(report: Json, seed: int) -> list[object]:
+    """All that random calls make a gate report and ask for."""
+    gate, random = gate_with(unconnected(), report), Random(seed)
+    agenda = gate.shared.agenda
+    seen: list[object] = []
+    for number in range(2000):
+        error_class = random.choices(["", "own"], [20, 1] if seed % 2 else [1, 20])[0]
+        end(gate, Failure(f"{number}", error_class, None) if random.random() < 0.6 else None, random.random())
+        seen.append((dict(agenda.due), agenda.can_wait, bool(gate.standing.hold)))
+        if gate.standing.hold or random.random() < 0.02:
+            with gate.shared.lock:
+                now = gate.shared.now()
+                seen.append([item for _, item in gate.recorder.take(random.random() < 0.5, now)])
+                gate.refresh(now)
+                gate.on_reported()
+            agenda.due, agenda.can_wait = {}, True
+    return seen
+
+
+@pytest.mark.parametrize("report", REPORTS, ids=str)
+def test_a_streak_changes_no_report(report: Json, monkeypatch: pytest.MonkeyPatch) -> None:
+    # No outcome becomes old, however slow the machine is.
+    monkeypatch.setattr(Recorder, "old_before", lambda *_: 0)
+    monkeypatch.setattr("brama._shared.real_time", lambda: 1.0)
+    fast = [history(report, seed) for seed in range(2)]
+    monkeypatch.setattr(Recorder, "begin_streak", lambda *_: None)
+    assert fast == [history(report, seed) for seed in range(2)]
+
+
+def test_many_failures_prepare_one_reason(brama_client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    prepared: list[str] = []
+    monkeypatch.setattr(_reason, "reason_of", prepared.append)
+    circuit = brama_client.circuit("pay", Policy(max_attempts=1000))
+    guarded = circuit(throw)
+    for number in range(1000):
+        with suppress(OSError):
+            guarded(OSError(f"{number} " + "x" * 100_000))
+    assert [(text[:13], len(text) < 3000) for text in prepared] == [("OSError: 999 ", True)]
+    assert (circuit.status().state, totals(circuit)) == ("open", (0, 1000, 0, 0))
+
+
+def test_a_failure_that_waits_keeps_no_exception(brama_client: Client) -> None:
+    class Large(Exception):
+        pass
+
+    error = Large("token=SECRET")
+    fail(brama_client.circuit("pay"), error)
+    alive = weakref.ref(error)
+    del error
+    gc.collect()
+    assert alive() is None
+
+
+def test_a_regular_report_leaves_out_idle_circuits() -> None:
+    shared = unconnected()
+    _, busy = gates = [gate_with(shared, {}, name) for name in ("idle", "busy")]
+    link = Link.__new__(Link)
+    vars(link).update(shared=shared, gates={gate.key: gate for gate in gates}, reconnect_at=0)
+    reporter = Reporter(link)
+    end(busy, None, 0.5)
+    reporter.ask_for_flush()
+    with shared.lock:
+        assert reporter.plan() == 0
+    assert reporter._round
+    assert list(reporter._round.due) == [busy.key]
