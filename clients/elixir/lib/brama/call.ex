@@ -150,9 +150,14 @@ defmodule Brama.Call do
           [Telemetry.call(gate.status, :ignored, permit.started)]
 
         true ->
-          Circuit.call(gate.pid, {:release, %{permit | gate: nil}, outcome}, [])
+          tell_circuit(gate.pid, %{permit | gate: nil}, outcome)
       end
     )
+  end
+
+  defp tell_circuit(pid, permit, outcome) do
+    with :needs_text <- Circuit.call(pid, {:release, permit, outcome}, []),
+         do: Circuit.call(pid, {:release, permit, Outcome.prepare(outcome)}, [])
   end
 
   @doc "Drops what `available?/1` has left in this process."

@@ -7,8 +7,9 @@ defmodule Brama.Circuit do
   # gate. So a caller's outcomes stay in order, and its next call sees their effect.
   use GenServer, restart: :temporary
 
-  alias Brama.{Clock, Cluster, EventDispatcher, Settings, Status}
-  alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, State}
+  alias Brama.{Clock, Cluster, EventDispatcher, Outcome, Settings, Status}
+  alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Repeats, Reports, Running}
+  alias Brama.Circuit.State
 
   @max_sleep 3_600_000
 
@@ -47,7 +48,16 @@ defmodule Brama.Circuit do
     {:stop, :normal, :ok, circuit}
   end
 
-  def handle_call(request, from, before) do
+  def handle_call({:release, permit, outcome} = request, from, before) do
+    case Repeats.count(before, permit, outcome) do
+      {events, circuit} -> {:reply, events, back_up(circuit, before)}
+      nil -> serve(request, from, before)
+    end
+  end
+
+  def handle_call(request, from, before), do: serve(request, from, before)
+
+  defp serve(request, from, before) do
     case request(request, from, prepare(before)) do
       {:reply, reply, circuit} ->
         {:noreply, circuit, timeout} = settle(back_up(circuit, before))
@@ -79,8 +89,16 @@ defmodule Brama.Circuit do
     do: {:reply, :ok, Running.adopt(circuit, monitor, request)}
 
   defp request({:release, permit, outcome}, _, circuit) do
-    {events, circuit} = Running.release(circuit, permit, outcome)
-    {:reply, events, circuit}
+    reason = Outcome.unprepared(outcome)
+
+    # Rejected callers get the text of the failure that stops them.
+    if reason && Reports.can_stop_calls?(circuit, outcome) do
+      {:reply, :needs_text, circuit}
+    else
+      outcome = if reason, do: put_in(outcome.details[:reason], reason), else: outcome
+      {events, circuit} = Running.release(circuit, permit, outcome)
+      {:reply, events, circuit}
+    end
   end
 
   defp request(:give_up, _, circuit) do
@@ -167,6 +185,7 @@ defmodule Brama.Circuit do
   defp info({:cluster, id}, circuit), do: State.set_cluster(circuit, id)
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Reports.answered(circuit, mark, count)
+  defp info({:prepared, reason, text}, circuit), do: State.prepared(circuit, reason, text)
   defp info({:notes, register, notes}, circuit), do: Declaration.answer(circuit, register, notes)
   defp info({:permit, result}, circuit), do: Admission.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
@@ -201,6 +220,7 @@ defmodule Brama.Circuit do
   defp settle(circuit) do
     circuit = circuit |> State.advance() |> Reports.publish() |> Admission.serve()
     circuit = if circuit.running.probers == %{}, do: circuit, else: Reports.publish(circuit)
+    Gate.put_activity(circuit.gate, Reports.waiting?(circuit), removable_after(circuit))
     {done, parked} = Enum.split_with(circuit.parked, &(met?(&1, circuit) or in_vain?(&1)))
 
     Enum.each(done, &GenServer.reply(&1.from, met?(&1, circuit)))
@@ -235,12 +255,15 @@ defmodule Brama.Circuit do
       (circuit.declaration.answered or circuit.view.admit == :missing)
   end
 
-  # With a cluster, a declared circuit stays: its next call registers it again.
   defp removable?(circuit) do
     match?(%{state: :closed, failure_count: 0}, State.status(circuit)) and
       circuit.running.calls == %{} and circuit.reports.answered == circuit.reports.recorded and
-      (circuit.local == :standalone or not circuit.declared)
+      removable_after(circuit) != nil
   end
+
+  # With a cluster, a declared circuit stays: its next call registers it again.
+  defp removable_after(circuit),
+    do: if(circuit.local == :standalone or not circuit.declared, do: circuit.active_at)
 
   defp remove(circuit, event) do
     Backup.delete(circuit.name)

@@ -106,7 +106,8 @@ defmodule Brama.ConnectionManager do
 
   @impl true
   def handle_info(:cleanup, state) do
-    Circuit.broadcast({:cleanup, state.config.inactive_threshold})
+    threshold = state.config.inactive_threshold
+    for pid <- Gate.to_clean_up(threshold), do: send(pid, {:cleanup, threshold})
     {:noreply, schedule(state)}
   end
 

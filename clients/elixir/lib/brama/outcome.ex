@@ -1,7 +1,7 @@
 defmodule Brama.Outcome do
   @moduledoc "How a call has ended."
 
-  alias Brama.{CallOptions, Failure, Log, Settings, Text}
+  alias Brama.{CallOptions, Failure, Log, Reason, Settings, Text}
 
   @typedoc """
   The options are those of `Brama.success/2` and `Brama.failure/2`.
@@ -23,8 +23,9 @@ defmodule Brama.Outcome do
 
   # `kind` is a field of the protocol's summary, and `details` are fields of its item. `rule` is the
   # class if it has a count of its own. `picked` calls count as consecutive. `was_slow` marks the
-  # end of a slow call.
-  defstruct [:kind, :reason, :class, :rule, :generation, :permit_id] ++
+  # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or else
+  # that of `reason`.
+  defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id] ++
               [count: 1, picked: 0, was_slow: false, metadata: %{}, details: %{}]
 
   @max_metadata_bytes 2_048
@@ -60,12 +61,31 @@ defmodule Brama.Outcome do
   @doc false
   @spec abandoned(term()) :: t()
   def abandoned(:cancelled), do: new(:ignore)
-  def abandoned(:timeout), do: failure(:timeout, :timeout, :timeout, %{})
+  def abandoned(:timeout), do: prepare(failure(:timeout, :timeout, :timeout, %{}))
 
   def abandoned({:crashed, error}) do
     class = Failure.class(error)
     text = "the calling process has crashed: " <> Failure.type(error, class && Text.of(class))
-    if Failure.blameless?(error), do: new(:ignore), else: failure(text, text, class, %{})
+    if Failure.blameless?(error), do: new(:ignore), else: prepare(failure(text, text, class, %{}))
+  end
+
+  # The reason of a failure that has no text yet, or `nil`.
+  @doc false
+  @spec unprepared(t()) :: Reason.t() | nil
+  def unprepared(%{kind: :failures, details: details} = outcome)
+      when not is_map_key(details, :reason) and (outcome.chosen != nil or outcome.reason != nil),
+      do: Reason.new(outcome.reason, outcome.chosen, outcome.class)
+
+  def unprepared(_outcome), do: nil
+
+  # Gives a failure its text now, for one that other callers see before its report.
+  @doc false
+  @spec prepare(t()) :: t()
+  def prepare(outcome) do
+    case unprepared(outcome) do
+      nil -> outcome
+      reason -> put_in(outcome.details[:reason], Reason.text(reason, Reason.deadline()))
+    end
   end
 
   defp failure(error, reason, class, options) do
@@ -78,9 +98,8 @@ defmodule Brama.Outcome do
         with class when class != nil <- class || Failure.class(error), do: Text.of(class, 64)
 
       type = if Settings.get().reasons == :type, do: Failure.type(error, class)
-      text = choose(options, :reason, error) || type || reason
-      details = if text == nil, do: %{}, else: %{reason: Text.redacted(text)}
-      %__MODULE__{kind: :failures, reason: reason, class: class, details: details}
+      chosen = choose(options, :reason, error) || type
+      %__MODULE__{kind: :failures, reason: reason, chosen: chosen, class: class}
     end
   end
 

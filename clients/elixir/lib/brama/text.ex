@@ -20,6 +20,7 @@ defmodule Brama.Text do
   end
 
   def of(atom, limit) when is_atom(atom), do: atom |> Atom.to_string() |> of(limit)
+  def of(number, limit) when is_integer(number), do: number |> Integer.to_string() |> of(limit)
   def of(term, limit), do: term |> describe() |> of(limit)
 
   @doc "The message of an exception, or the inspected term. Their code cannot make this fail."

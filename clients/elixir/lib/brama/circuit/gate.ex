@@ -7,8 +7,10 @@ defmodule Brama.Circuit.Gate do
   #
   # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
   # call copies the gate, so it holds no error terms.
+  #
+  # Regular reports and cleanups read the gate too, so they wake no idle circuit.
 
-  alias Brama.{Name, Status}
+  alias Brama.{Clock, Name, Status}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
               [:pause, probing: false, follows: false, options: %{}]
@@ -19,10 +21,13 @@ defmodule Brama.Circuit.Gate do
   @slots %{rejected: 1, ignored: 2}
   @last_success 3
   @wake_at 4
+  @waiting 5
+  @idle_since 6
+  @never 2 ** 62
 
   @spec new() :: t()
   def new,
-    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(4, [])}
+    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(6, [])}
 
   @spec create_table() :: :ets.table()
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
@@ -40,6 +45,38 @@ defmodule Brama.Circuit.Gate do
 
   @spec circuits() :: [{Name.t(), pid()}]
   def circuits, do: :ets.select(__MODULE__, [{{:"$1", %{pid: :"$2"}}, [], [{{:"$1", :"$2"}}]}])
+
+  @doc "The circuits that have something for a regular report."
+  @spec to_report() :: [pid()]
+  def to_report,
+    do: for({pid, successes, shared} <- counters(), waiting?(successes, shared), do: pid)
+
+  @doc "The circuits that have not collected their calls, or have had none for `threshold` ms."
+  @spec to_clean_up(non_neg_integer()) :: [pid()]
+  def to_clean_up(threshold) do
+    latest = Clock.now() - threshold
+
+    for {pid, successes, shared} <- counters(),
+        waiting?(successes, shared) or :atomics.get(shared, @idle_since) <= latest,
+        do: pid
+  end
+
+  @doc "Says whether the circuit has something to report, and since when it is idle and can go."
+  @spec put_activity(t(), boolean(), integer() | nil) :: :ok
+  def put_activity(gate, waiting?, idle_since) do
+    :atomics.put(gate.shared, @waiting, if(waiting?, do: 1, else: 0))
+    :atomics.put(gate.shared, @idle_since, idle_since || @never)
+  end
+
+  defp counters do
+    gate = %{pid: :"$1", successes: :"$2", shared: :"$3"}
+    :ets.select(__MODULE__, [{{:_, gate}, [], [{{:"$1", :"$2", :"$3"}}]}])
+  end
+
+  defp waiting?(successes, shared) do
+    :atomics.get(successes, 1) != 0 or :atomics.get(shared, @slots.rejected) != 0 or
+      :atomics.get(shared, @slots.ignored) != 0 or :atomics.get(shared, @waiting) != 0
+  end
 
   @spec size() :: non_neg_integer()
   def size, do: :ets.info(__MODULE__, :size)
@@ -81,6 +118,9 @@ defmodule Brama.Circuit.Gate do
     count(gate, :rejected)
     {:error, Map.put(gate.status, :retry_after, retry_after)}
   end
+
+  @spec has_successes?(t()) :: boolean()
+  def has_successes?(gate), do: :atomics.get(gate.successes, 1) != 0
 
   @spec last_success(t()) :: integer()
   def last_success(gate), do: :atomics.get(gate.shared, @last_success)

@@ -4,8 +4,11 @@ defmodule Brama.Circuit.Outbox do
   #
   # `period` is an item with the calls of the current generation since the last regular report.
   # Items that began before `cutoff` count in the totals only, so they get no newer outcomes.
+  #
+  # The reason of an item can be a `Brama.Reason`, which holds an error of any size. Only the newest
+  # items keep theirs.
 
-  alias Brama.{Clock, Outcome}
+  alias Brama.{Clock, Outcome, Reason}
   alias Brama.Circuit.View
 
   defstruct items: [], period: nil, dropped: 0
@@ -15,6 +18,7 @@ defmodule Brama.Circuit.Outbox do
 
   @max_items 128
   @crowded 64
+  @max_errors 8
   @max_classes 16
   @max_count 1_000_000_000
 
@@ -41,7 +45,7 @@ defmodule Brama.Circuit.Outbox do
         %{outbox | items: newer ++ [append(last, outcome) | tl(older)]}
 
       count < @max_items ->
-        %{outbox | items: [append(item(outcome), outcome) | outbox.items]}
+        %{outbox | items: [append(item(outcome), outcome) | release_errors(outbox.items)]}
 
       true ->
         %{outbox | dropped: outbox.dropped + outcome.count}
@@ -68,14 +72,26 @@ defmodule Brama.Circuit.Outbox do
     {items, %__MODULE__{period: if(not regular?, do: outbox.period)}}
   end
 
+  defp release_errors(items) do
+    {newer, older} = Enum.split(items, @max_errors - 1)
+    newer ++ Enum.map(older, &release_error/1)
+  end
+
+  defp release_error(%{details: %{reason: %Reason{} = reason}} = item),
+    do: put_in(item.details.reason, Reason.text_at_once(reason))
+
+  defp release_error(item), do: item
+
   defp continues?(item, outcome, view) do
     ended? = view.report["retry_after"] && item.details[:retry_after_ms]
     !ended? and (outcome.kind != :failures or item.rule in [:any, outcome.rule])
   end
 
   defp add_to_period(outbox, %{generation: same} = outcome, %{generation: same} = view, cutoff)
-       when outcome.kind in [:successes, :failures, :slow] and outcome.permit_id == nil,
-       do: %{outbox | period: put(period(outbox, view, cutoff) || item(outcome), outcome)}
+       when outcome.kind in [:successes, :failures, :slow] and outcome.permit_id == nil do
+    period = period(outbox, view, cutoff) || item(outcome)
+    %{outbox | period: put(period, %{outcome | details: %{}})}
+  end
 
   defp add_to_period(outbox, _outcome, _view, _cutoff), do: outbox
 

@@ -15,6 +15,10 @@ defmodule Brama.Circuit.Reports do
     :outdated,
     # Until when a high rate causes no further report.
     :rate_reported_until,
+    # The `Brama.Reason` of the last failure while it has no text. The status has the text before it.
+    :unprepared,
+    # The failures of `Brama.Circuit.Repeats`, as one outcome.
+    :repeats,
     outbox: %Outbox{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
@@ -36,8 +40,11 @@ defmodule Brama.Circuit.Reports do
   @spec new() :: t()
   def new, do: %__MODULE__{outdated: Clock.stamp()}
 
-  @doc "Records what callers have counted at the gate."
+  @doc "Records the failures of the fast path, and what callers have counted at the gate."
   @spec collect(State.t()) :: State.t()
+  def collect(%{reports: %{repeats: %{} = repeats}} = circuit),
+    do: put_in(circuit.reports.repeats, nil) |> store(repeats) |> collect()
+
   def collect(%{gate: gate} = circuit),
     do:
       Enum.reduce(
@@ -72,7 +79,7 @@ defmodule Brama.Circuit.Reports do
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
       Gate.publish(gate, old, circuit.name)
-      if gate.every_ms != old.every_ms, do: Reporter.reschedule()
+      if gate.every_ms not in [nil, old.every_ms], do: Reporter.reschedule(gate.every_ms)
       Gate.wake_at(gate, next_urgent_success(circuit))
       %{circuit | gate: gate}
     else
@@ -92,6 +99,35 @@ defmodule Brama.Circuit.Reports do
       if(report["share"] && !reports.due, do: elem(reports.picking, 1) + 1),
       if(every && !reports.regular, do: max(every - Outbox.calls(reports.outbox), 1))
     ])
+  end
+
+  @doc "Whether the next regular report must ask the circuit."
+  @spec waiting?(State.t()) :: boolean()
+  def waiting?(%{reports: %{outbox: outbox} = reports}) do
+    outbox.items != [] or outbox.period != nil or reports.due != nil or
+      reports.answered < reports.recorded
+  end
+
+  @doc "Whether this failure can open the breaker or begin a hold. In doubt, it can."
+  @spec can_stop_calls?(State.t(), Outcome.t()) :: boolean()
+  def can_stop_calls?(%{view: view, breaker: breaker} = circuit, outcome) do
+    rule = view.classes[outcome.class] && outcome.class
+
+    cond do
+      breaker ->
+        breaker.state != :open and Breaker.record(breaker, %{outcome | rule: rule}).state == :open
+
+      circuit.reports.hold || view.admit == :none ->
+        false
+
+      view.admit != :all or (view.report["retry_after"] && outcome.details[:retry_after_ms]) ->
+        true
+
+      true ->
+        {count, _, _} = Map.get(circuit.reports.runs, rule, {0, nil, nil})
+        limit = View.hold_after(view, rule)
+        limit != nil and max(count, circuit.status.failure_count) + 1 >= limit
+    end
   end
 
   @doc "Records the end of one call, and tells subscribers. Returns its events for telemetry."
@@ -129,11 +165,14 @@ defmodule Brama.Circuit.Reports do
 
   defp note(circuit, _outcome, _time), do: circuit
 
-  # An outcome that changes the state has only the event of the transition. With a cluster, the end
-  # of the hold shows whether it has.
-  defp announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
+  @doc """
+  Tells subscribers of an outcome. One that changes the state has only the event of the transition.
+  With a cluster, the end of the hold shows whether it has.
+  """
+  @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
+  def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
 
-  defp announce(circuit, type, outcome, before) do
+  def announce(circuit, type, outcome, before) do
     status = %{State.status(circuit) | reason: outcome.reason}
     event = fn -> EventDispatcher.publish(type, status, status.state, outcome.metadata) end
 

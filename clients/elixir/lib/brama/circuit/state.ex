@@ -2,9 +2,11 @@ defmodule Brama.Circuit.State do
   @moduledoc false
   # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
 
-  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Settings, Stalls, Status, Text}
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Reason, Settings, Stalls}
+  alias Brama.{Status, Text}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, View}
 
+  # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
     :name,
     :gate,
@@ -193,14 +195,16 @@ defmodule Brama.Circuit.State do
   end
 
   @spec status(t()) :: Status.t()
+  def status(%{reports: %{unprepared: %{term: term}}} = circuit),
+    do: %{status_with_text(circuit) | reason: term}
+
   def status(circuit), do: own_reason(status_with_text(circuit), circuit)
 
   @doc "The status for other callers. An error term can be large or secret, unless it is an atom."
   @spec public_status(t()) :: Status.t()
   def public_status(circuit) do
-    status = status_with_text(circuit)
-    own = own_reason(status, circuit)
-    if is_atom(own.reason), do: own, else: status
+    own = status(circuit)
+    if is_atom(own.reason), do: own, else: %{own | reason: circuit.status.reason}
   end
 
   defp status_with_text(%{breaker: breaker, status: status} = circuit) do
@@ -217,9 +221,22 @@ defmodule Brama.Circuit.State do
   def own_reason(%{reason: text} = status, circuit),
     do: %{status | reason: elem(List.keyfind(circuit.reasons, text, 0, {text, text}), 1)}
 
-  @spec put_reason(t(), term(), String.t() | nil) :: t()
-  def put_reason(circuit, term, text),
-    do: remember(put_in(circuit.status.reason, text), {text, term})
+  @spec put_reason(t(), term(), Reason.t() | String.t() | nil) :: t()
+  def put_reason(circuit, _term, %Reason{} = reason),
+    do: put_in(circuit.reports.unprepared, reason)
+
+  def put_reason(circuit, term, text) do
+    circuit = put_in(circuit.reports.unprepared, nil)
+    remember(put_in(circuit.status.reason, text), {text, term})
+  end
+
+  @doc "The reporter has made the text of a reason."
+  @spec prepared(t(), Reason.t(), String.t()) :: t()
+  def prepared(%{reports: %{unprepared: %{id: id, term: term}}} = circuit, %{id: id}, text),
+    do: put_reason(circuit, term, text)
+
+  def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
+  def prepared(circuit, reason, text), do: remember(circuit, {text, reason.term})
 
   @spec remember(t(), {String.t() | nil, term()} | nil) :: t()
   def remember(circuit, reason),
@@ -360,6 +377,7 @@ defmodule Brama.Circuit.State do
     if not Settings.get().stream, do: announce_change(circuit, status)
 
     circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
+    circuit = put_in(circuit.reports.unprepared, nil)
 
     circuit = %{
       circuit
@@ -469,6 +487,14 @@ defmodule Brama.Circuit.State do
 
   def put_breaker(%{breaker: %{generation: same}} = circuit, %{generation: same} = breaker, _),
     do: %{circuit | breaker: breaker}
+
+  # A success or a deadline opens the breaker, so no caller has brought the text.
+  def put_breaker(
+        %{reports: %{unprepared: %{term: term} = reason}} = circuit,
+        %{state: :open} = breaker,
+        event
+      ),
+      do: circuit |> put_reason(term, Reason.text_at_once(reason)) |> put_breaker(breaker, event)
 
   def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do
     opened_at =

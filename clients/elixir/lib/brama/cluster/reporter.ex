@@ -6,12 +6,13 @@ defmodule Brama.Cluster.Reporter do
   # that it is due, and once more if that becomes urgent.
   use GenServer
 
-  alias Brama.{Circuit, Clock, Cluster, Log, Name}
+  alias Brama.{Circuit, Clock, Cluster, Log, Name, Reason}
   alias Brama.Circuit.{Declaration, Gate, Outbox}
 
   @burst 8
   @gap 15
   @give_up_after 8 * 60_000
+  @remembered 3
   # One more circuit still fits into a request.
   @full_entries 800
   @full_bytes 256 * 1024
@@ -22,9 +23,9 @@ defmodule Brama.Cluster.Reporter do
   @spec due(pid(), boolean()) :: :ok
   def due(circuit, urgent?), do: GenServer.cast(__MODULE__, {:due, circuit, urgent?})
 
-  @doc "The interval of regular reports may have become shorter."
-  @spec reschedule() :: :ok
-  def reschedule, do: GenServer.cast(__MODULE__, :reschedule)
+  @doc "The interval of regular reports has this new limit."
+  @spec reschedule(pos_integer()) :: :ok
+  def reschedule(limit), do: GenServer.cast(__MODULE__, {:reschedule, limit})
 
   @impl true
   def init(nil) do
@@ -45,8 +46,8 @@ defmodule Brama.Cluster.Reporter do
   def handle_cast({:due, pid, urgent?}, state),
     do: wait(%{state | due: [pid | state.due], urgent: state.urgent or urgent?})
 
-  def handle_cast(:reschedule, state),
-    do: wait(%{state | regular_at: min(state.regular_at, next_regular(0.75))})
+  def handle_cast({:reschedule, limit}, state),
+    do: wait(%{state | regular_at: min(state.regular_at, within(limit, 0.75))})
 
   @impl true
   def handle_info(:timeout, state) do
@@ -57,7 +58,7 @@ defmodule Brama.Cluster.Reporter do
         wait(state)
 
       Clock.passed?(state.regular_at) ->
-        pids = for {_, pid} <- Gate.circuits(), do: pid
+        pids = Enum.uniq(state.due ++ Gate.to_report())
         wait(report(%{served | regular_at: next_regular(0.75)}, pids, true))
 
       true ->
@@ -76,13 +77,14 @@ defmodule Brama.Cluster.Reporter do
   defp timeout(%{due: []} = state), do: Clock.left(state.regular_at)
   defp timeout(state), do: Clock.left(min(state.early_at, state.regular_at))
 
-  defp next_regular(least) do
-    interval = Enum.min([Cluster.report_interval() | Gate.intervals()])
-    Clock.deadline(ceil(interval * (least + (1 - least) * :rand.uniform())))
-  end
+  defp next_regular(least),
+    do: within(Enum.min([Cluster.report_interval() | Gate.intervals()]), least)
+
+  defp within(interval, least),
+    do: Clock.deadline(ceil(interval * (least + (1 - least) * :rand.uniform())))
 
   defp report(state, pids, regular?) do
-    case take(pids, regular?, [], 0, 0) do
+    case take(pids, {regular?, Reason.deadline()}, [], 0, 0) do
       {[], []} ->
         state
 
@@ -100,16 +102,18 @@ defmodule Brama.Cluster.Reporter do
     end
   end
 
-  defp take([pid | rest], regular?, parts, entries, bytes)
+  defp take([pid | rest], {regular?, until} = how, parts, entries, bytes)
        when entries < @full_entries and bytes < @full_bytes do
     case Circuit.call(pid, {:take, regular?}, nil) do
       nil ->
-        take(rest, regular?, parts, entries, bytes)
+        take(rest, how, parts, entries, bytes)
 
       part ->
+        part = with_texts(part, until)
+
         take(
           rest,
-          regular?,
+          how,
           [part | parts],
           entries + max(length(part.items), 1),
           bytes + :erlang.external_size(part)
@@ -117,7 +121,25 @@ defmodule Brama.Cluster.Reporter do
     end
   end
 
-  defp take(rest, _regular?, parts, _entries, _bytes), do: {parts, rest}
+  defp take(rest, _how, parts, _entries, _bytes), do: {parts, rest}
+
+  # The circuit learns the last texts, so that it finds their terms when the cluster names them.
+  defp with_texts(part, until) do
+    {items, prepared} =
+      Enum.map_reduce(part.items, [], fn
+        {began, %{reason: %Reason{} = reason} = item}, prepared ->
+          text = Reason.text(reason, until)
+          {{began, %{item | reason: text}}, [{:prepared, reason, text} | prepared]}
+
+        entry, prepared ->
+          {entry, prepared}
+      end)
+
+    for message <- prepared |> Enum.take(@remembered) |> Enum.reverse(),
+        do: send(part.pid, message)
+
+    %{part | items: items}
+  end
 
   # Old failures must open no circuit.
   defp age(parts) do

@@ -87,7 +87,7 @@ defmodule Brama.Cluster.ViewStream do
     Cluster.deliver(message, state.circuits, source)
     faster? = report < Cluster.get(:report_ms)
     Cluster.put(report_ms: report)
-    if faster?, do: Reporter.reschedule()
+    if faster?, do: Reporter.reschedule(Cluster.report_interval())
 
     if spread > 0 and rem(state.node, Nodes.count()) != 0,
       do: send(state.owner, :displaced)

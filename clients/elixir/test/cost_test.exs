@@ -1,0 +1,90 @@
+defmodule Brama.CostTest do
+  # The work that failing calls and idle circuits do not cause.
+  use ExUnit.Case
+
+  import Brama.TestNode
+
+  alias Brama.{ConnectionManager, Loud, Outcome, Reason}
+  alias Brama.Circuit.{Gate, Outbox, View}
+  alias Brama.Cluster.Reporter
+
+  setup %{line: line} do
+    {:ok, _} = restart_client(:cluster)
+    %{id: "cost-#{line}"}
+  end
+
+  test "1,000 failures of one report prepare one reason", %{id: id} do
+    Brama.register(id, max_attempts: 2_000)
+    test = self()
+    :sys.suspend(Reporter)
+
+    for number <- 1..1_000 do
+      message_of = fn -> "#{send(test, number)} token=SECRET" end
+      Brama.call(id, fn -> {:error, %Loud{message_of: message_of}} end)
+    end
+
+    refute_received _
+    :sys.resume(Reporter)
+    assert Brama.flush(30_000) == :ok
+    assert {:messages, [1_000]} = Process.info(self(), :messages)
+    assert {output, 0} = brama(["status", id])
+    assert output =~ "1000 token=***"
+    assert {json, 0} = brama(["status", id, "--json"])
+    assert json =~ ~r/"failures": ?1000\b/
+    assert {:ok, %{reason: %Loud{}, failure_count: 1_000}} = Brama.status(id)
+  end
+
+  test "rejected callers get the text of the failure that has opened the circuit", %{id: id} do
+    for mode <- [:cluster, :standalone] do
+      {:ok, _} = restart_client(mode)
+      Brama.register(id, max_attempts: 3)
+      for number <- 1..3, do: Brama.failure(id, reason: {number, password: "SECRET"})
+      assert {:error, %{reason: "{3, [password: ***]}"}} = Brama.call(id, &flunk/0)
+    end
+  end
+
+  test "an error whose text hangs or kills its process is reported as its type" do
+    hangs = %Loud{message_of: fn -> Process.sleep(:infinity) end}
+    kills = %Loud{message_of: fn -> Process.exit(self(), :kill) end}
+
+    for error <- [hangs, kills],
+        do:
+          assert(
+            Reason.text(Reason.new(error, nil, nil), Brama.Clock.deadline(20)) == "Brama.Loud"
+          )
+  end
+
+  test "only the newest items that wait keep their errors" do
+    outbox =
+      Enum.reduce(1..50, %Outbox{}, fn generation, outbox ->
+        details = %{reason: Reason.new(%Loud{}, nil, nil)}
+        outcome = %Outcome{kind: :failures, generation: generation, details: details}
+        Outbox.add(outbox, outcome, %View{}, Brama.Clock.stamp())
+      end)
+
+    {errors, texts} = Enum.split_while(outbox.items, &is_struct(&1.details.reason))
+    assert length(errors) == 8
+    assert Enum.all?(texts, &(&1.details.reason == "Brama.Loud"))
+  end
+
+  test "regular reports and cleanups wake only circuits with calls", %{id: id} do
+    {:ok, _} = restart_client(:cluster, report_interval: 20, cleanup_interval: 20)
+    Brama.register(id)
+    Brama.register("#{id}-idle")
+    [busy, idle] = for name <- [id, "#{id}-idle"], do: ConnectionManager.whereis({nil, name})
+    for pid <- [busy, idle], do: eventually(fn -> :sys.get_state(pid).watched end)
+    eventually(fn -> Gate.to_report() == [] end)
+    # What the reporter and the manager have begun before ends first.
+    Enum.each([Reporter, ConnectionManager, idle], &:sys.get_state/1)
+    :erlang.trace(idle, true, [:receive])
+
+    for _ <- 1..3 do
+      %{reports: %{recorded: before}} = :sys.get_state(busy)
+      Brama.call(id, fn -> :ok end)
+      eventually(fn -> :sys.get_state(busy).reports.answered > before end)
+    end
+
+    refute_received {:trace, ^idle, :receive, {:"$gen_call", _, {:take, _}}}
+    refute_received {:trace, ^idle, :receive, {:cleanup, _}}
+  end
+end
