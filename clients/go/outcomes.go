@@ -206,7 +206,7 @@ func (w *outcomes) itemFor(g *grant, k kind, rule string, now instant) *item {
 	return &w.items[len(w.items)-1]
 }
 
-// expire gives old outcomes generation 0. Probes stay: the node knows whether their permits hold.
+// expire gives old outcomes generation 0. Probes stay: the node knows if their permits are valid.
 func (w *outcomes) expire(before instant) {
 	if w.period.began != 0 && w.period.began < before {
 		w.period = item{}

@@ -22,7 +22,7 @@ const (
 type urgency uint8
 
 const (
-	early   urgency = 1 << iota // The node can hold the report for a moment.
+	early   urgency = 1 << iota // The node can delay the report for a moment.
 	urgent                      // A decision depends on the report.
 	regular                     // The report ends a period of the rates.
 )

@@ -25,7 +25,7 @@ type stallMeter struct {
 	timer *time.Timer
 }
 
-// A pause is a time in which the process was suspended. Each has an address of its own.
+// A pause is a time in which the process did not run. Each has an address of its own.
 type pause struct{ length time.Duration }
 
 func (m *stallMeter) start() {

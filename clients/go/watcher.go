@@ -122,7 +122,7 @@ func (w *watcher) follow(ctx context.Context, s *watch) (*watch, *ClusterError) 
 	}
 }
 
-// notePause reports whether the process was suspended since the last call. Then the node is not at
+// notePause reports whether the process was paused since the last call. Then the node is not at
 // fault, but the messages of its stream are old, and the gates wait for all views.
 func (w *watcher) notePause(now instant) bool {
 	p := w.client.stalls.pauseBefore(now)

@@ -34,7 +34,7 @@ class Feed(ABC):
         self._changed.notify_all()
 
     def on_pause(self) -> None:
-        """After a suspension of the process, a working feed counts as lost just now."""
+        """After a pause of the process, a working feed counts as lost just now."""
         self._on_loss(real_time())
 
     def _set_offline_at(self, at: float) -> None:

@@ -151,7 +151,7 @@ class Outcomes:
         return self.items[-1]
 
     def expire(self, before: float) -> None:
-        """Gives old outcomes generation 0. Probes stay: the node knows if their permits hold."""
+        """Gives old outcomes generation 0. Probes stay: the node knows if their permits last."""
         if self.period.began < before:
             self.period = Item()
         for item in [item for item in self.items if item.began < before and not item.permit]:

@@ -123,7 +123,7 @@ class Recorder:
 
     def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
         standing, ticker = self._standing, self._shared.ticker
-        if call.began < ticker.resumed_at:  # The process was suspended during the call.
+        if call.began < ticker.resumed_at:  # The process was paused during the call.
             if call.ticket.probe:
                 kind, failure = "ignored", None
             else:

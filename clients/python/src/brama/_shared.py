@@ -58,7 +58,7 @@ class Shared:
         return max(self.settings.report_interval, self.pace)
 
     def wake_time(self) -> float:
-        """The time. The first caller after a suspension handles that. Needs the lock."""
+        """The time. The first caller after a pause handles that. Needs the lock."""
         if self.now() >= self.ticker.trusted_until and self.ticker.take_pause():
             self._on_pause()
         return self.now()

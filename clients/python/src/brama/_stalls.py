@@ -13,7 +13,7 @@ from ._clock import real_time
 from ._loops import gevent_loop
 
 _TICK = 0.25
-# A tick that is this late shows a stall. From `_PAUSE` on, it shows a suspension of the process.
+# A tick that is this late shows a stall. From `_PAUSE` on, it shows a pause of the process.
 _STALL, _PAUSE = 0.25, 3
 _MAX_STALLS = 256
 
@@ -110,7 +110,7 @@ class Ticker:
         return lost
 
     def take_pause(self) -> bool:
-        """Whether the process has been suspended. It is true once for each suspension."""
+        """Whether the process has been paused. It is true once for each pause."""
         self._tick()
         taken, self._taken = self._taken, self.resumed_at
         self._tick()

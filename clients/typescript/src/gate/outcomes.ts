@@ -192,7 +192,7 @@ export class Outcomes {
     return item;
   }
 
-  /** Gives old outcomes generation 0. Probes stay: the node knows whether their permits hold. */
+  /** Gives old outcomes generation 0. Probes stay: the node knows if their permits are valid. */
   expire(before: number): void {
     if (this.period.began < before) this.period = new Item(0);
     if ((this.items[0]?.began ?? Infinity) >= before) return;

@@ -1,6 +1,6 @@
 defmodule Brama.Circuit.Reports do
   @moduledoc false
-  # Counts the outcomes of a circuit, and decides when they are reported and when calls are held.
+  # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings, Telemetry}
   alias Brama.Circuit.{Breaker, Gate, Outbox, State, View, Window}
