@@ -1289,7 +1289,8 @@ pub struct ReportItem {
     #[prost(message, optional, boxed, tag = "12")]
     pub results: ::core::option::Option<::prost::alloc::boxed::Box<CallResults>>,
     /// The calls that count for the consecutive failures of a closed circuit. Absent: all calls. The
-    /// clients of a large fleet pick them at random: see docs/reference/protocol.md. From feature level 7 on.
+    /// clients of a large fleet pick them at random: see docs/reference/protocol.md. From feature
+    /// level 7 on.
     #[prost(message, optional, tag = "13")]
     pub consecutive: ::core::option::Option<Summary>,
 }
