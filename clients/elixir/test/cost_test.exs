@@ -5,7 +5,7 @@ defmodule Brama.CostTest do
   import Brama.TestNode
 
   alias Brama.{ConnectionManager, Loud, Outcome, Reason}
-  alias Brama.Circuit.{Gate, Outbox, View}
+  alias Brama.Circuit.{Agenda, Gate, Outbox, View}
   alias Brama.Cluster.Reporter
 
   setup %{line: line} do
@@ -73,7 +73,7 @@ defmodule Brama.CostTest do
     Brama.register("#{id}-idle")
     [busy, idle] = for name <- [id, "#{id}-idle"], do: ConnectionManager.whereis({nil, name})
     for pid <- [busy, idle], do: eventually(fn -> :sys.get_state(pid).watched end)
-    eventually(fn -> Gate.to_report() == [] end)
+    eventually(fn -> Gate.to_clean_up(86_400_000) == [] and :ets.tab2list(Agenda) == [] end)
     # What the reporter and the manager have begun before ends first.
     Enum.each([Reporter, ConnectionManager, idle], &:sys.get_state/1)
     :erlang.trace(idle, true, [:receive])

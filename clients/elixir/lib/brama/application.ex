@@ -15,6 +15,7 @@ defmodule Brama.Application do
     Cluster.create_table()
     Callers.create_table()
     Circuit.Gate.create_table()
+    Circuit.Agenda.create_tables()
     Circuit.Backup.create_table()
     Stalls.create()
     Telemetry.find()

@@ -9,7 +9,7 @@ defmodule Brama.Circuit do
 
   alias Brama.{Clock, Cluster, EventDispatcher, Outcome, Settings, Status}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Repeats, Reports, Running}
-  alias Brama.Circuit.State
+  alias Brama.Circuit.{Agenda, State}
 
   @max_sleep 3_600_000
 
@@ -31,6 +31,7 @@ defmodule Brama.Circuit do
   def init(backup) do
     restarted? = Backup.get(backup.name) != nil
     Backup.put(backup)
+    Agenda.put_interval(backup.name, nil)
     circuit = Reports.publish(State.new(backup))
     Cluster.Watcher.refresh()
     {:ok, circuit, {:continue, restarted?}}

@@ -8,9 +8,10 @@ defmodule Brama.Circuit.Gate do
   # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
   # call copies the gate, so it holds no error terms.
   #
-  # Regular reports and cleanups read the gate too, so they wake no idle circuit.
+  # Cleanups read the gate too, so they wake no idle circuit.
 
   alias Brama.{Clock, Name, Status}
+  alias Brama.Circuit.Agenda
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
               [:pause, probing: false, follows: false, options: %{}]
@@ -41,17 +42,15 @@ defmodule Brama.Circuit.Gate do
   end
 
   @spec delete(Name.t()) :: true
-  def delete(name), do: :ets.delete(__MODULE__, name)
+  def delete(name) do
+    for {_, gate} <- :ets.take(__MODULE__, name), do: Agenda.delete(name, gate.pid)
+    true
+  end
 
   @spec circuits() :: [{Name.t(), pid()}]
   def circuits, do: :ets.select(__MODULE__, [{{:"$1", %{pid: :"$2"}}, [], [{{:"$1", :"$2"}}]}])
 
-  @doc "The circuits that have something for a regular report."
-  @spec to_report() :: [pid()]
-  def to_report,
-    do: for({pid, successes, shared} <- counters(), waiting?(successes, shared), do: pid)
-
-  @doc "The circuits that have not collected their calls, or have had none for `threshold` ms."
+  @doc "The circuits that have calls to collect or report, or have had none for `threshold` ms."
   @spec to_clean_up(non_neg_integer()) :: [pid()]
   def to_clean_up(threshold) do
     latest = Clock.now() - threshold
@@ -64,6 +63,7 @@ defmodule Brama.Circuit.Gate do
   @doc "Says whether the circuit has something to report, and since when it is idle and can go."
   @spec put_activity(t(), boolean(), integer() | nil) :: :ok
   def put_activity(gate, waiting?, idle_since) do
+    if waiting?, do: Agenda.add(gate.pid)
     :atomics.put(gate.shared, @waiting, if(waiting?, do: 1, else: 0))
     :atomics.put(gate.shared, @idle_since, idle_since || @never)
   end
@@ -80,11 +80,6 @@ defmodule Brama.Circuit.Gate do
 
   @spec size() :: non_neg_integer()
   def size, do: :ets.info(__MODULE__, :size)
-
-  @doc "The limits that circuits have for the interval of regular reports."
-  @spec intervals() :: [pos_integer()]
-  def intervals,
-    do: :ets.select(__MODULE__, [{{:_, %{every_ms: :"$1"}}, [is_integer: :"$1"], [:"$1"]}])
 
   @doc "Replaces the gate if callers see a difference. Only rejected ones read the failure count."
   @spec publish(t(), t(), Name.t()) :: term()
@@ -106,12 +101,16 @@ defmodule Brama.Circuit.Gate do
   def count_success(gate) do
     :atomics.put(gate.shared, @last_success, :erlang.system_time(:millisecond))
     count = :atomics.add_get(gate.successes, 1, 1)
+    if count == 1, do: Agenda.add(gate.pid)
     if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
     count > 0
   end
 
   @spec count(t(), :rejected | :ignored) :: :ok
-  def count(gate, kind), do: :atomics.add(gate.shared, @slots[kind], 1)
+  def count(gate, kind) do
+    if :atomics.add_get(gate.shared, @slots[kind], 1) == 1, do: Agenda.add(gate.pid)
+    :ok
+  end
 
   @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
   def reject(gate, retry_after) do

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Reports do
   # Counts the outcomes of a circuit, and decides when they are reported and when calls are held.
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings, Telemetry}
-  alias Brama.Circuit.{Breaker, Gate, Outbox, State, View, Window}
+  alias Brama.Circuit.{Agenda, Breaker, Gate, Outbox, State, View, Window}
   alias Brama.Cluster.Reporter
 
   defstruct [
@@ -79,6 +79,7 @@ defmodule Brama.Circuit.Reports do
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
       Gate.publish(gate, old, circuit.name)
+      if gate.every_ms != old.every_ms, do: Agenda.put_interval(circuit.name, gate.every_ms)
       if gate.every_ms not in [nil, old.every_ms], do: Reporter.reschedule(gate.every_ms)
       Gate.wake_at(gate, next_urgent_success(circuit))
       %{circuit | gate: gate}

@@ -7,7 +7,7 @@ defmodule Brama.Cluster.Reporter do
   use GenServer
 
   alias Brama.{Circuit, Clock, Cluster, Log, Name, Reason}
-  alias Brama.Circuit.{Declaration, Gate, Outbox}
+  alias Brama.Circuit.{Agenda, Declaration, Gate, Outbox}
 
   @burst 8
   @gap 15
@@ -30,6 +30,8 @@ defmodule Brama.Cluster.Reporter do
   @impl true
   def init(nil) do
     Cluster.give_up(0, "the reporter has crashed")
+    # An earlier reporter can have taken circuits from the agenda, and not asked them.
+    for {_, pid} <- Gate.circuits(), do: Agenda.add(pid)
 
     state = %{
       session: new_session(),
@@ -58,7 +60,7 @@ defmodule Brama.Cluster.Reporter do
         wait(state)
 
       Clock.passed?(state.regular_at) ->
-        pids = Enum.uniq(state.due ++ Gate.to_report())
+        pids = Enum.uniq(state.due ++ Agenda.take())
         wait(report(%{served | regular_at: next_regular(0.75)}, pids, true))
 
       true ->
@@ -78,7 +80,7 @@ defmodule Brama.Cluster.Reporter do
   defp timeout(state), do: Clock.left(min(state.early_at, state.regular_at))
 
   defp next_regular(least),
-    do: within(Enum.min([Cluster.report_interval() | Gate.intervals()]), least)
+    do: within(Enum.min([Cluster.report_interval() | Agenda.intervals()]), least)
 
   defp within(interval, least),
     do: Clock.deadline(ceil(interval * (least + (1 - least) * :rand.uniform())))
