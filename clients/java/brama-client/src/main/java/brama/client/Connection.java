@@ -8,8 +8,10 @@ import static java.util.Objects.requireNonNull;
 import brama.client.Nodes.Node;
 import java.io.EOFException;
 import java.io.IOException;
+import java.net.InetAddress;
 import java.net.Proxy;
 import java.net.Socket;
+import java.net.SocketTimeoutException;
 import java.net.UnknownHostException;
 import java.util.HashMap;
 import java.util.Set;
@@ -23,6 +25,9 @@ import org.jspecify.annotations.Nullable;
  */
 final class Connection {
   private static final long MAX_IDLE = 30 * SECOND;
+
+  /** A cold JVM with little processor time needs seconds for its own part of a handshake. */
+  private static final long MAX_HANDSHAKE = 30 * SECOND;
 
   Node node;
 
@@ -151,12 +156,12 @@ final class Connection {
     int status;
     try {
       link = used != null ? used : connect(timeout);
-      limit(used != null ? timeout : expiresAt - Clock.read());
+      limit(timeout);
       status = link.send(path, token, body.get());
     } catch (IOException | IllegalArgumentException error) {
       // A node can close an idle connection at any time, which says nothing against it.
       if (used == null && !isClosed()) {
-        context.nodes.note(node, Clock.read() < expiresAt || error instanceof UnknownHostException);
+        context.nodes.note(node, !isSilence(error));
       }
       throw broken(error, link == null ? ClusterException.NOT_CONNECTED : ClusterException.UNKNOWN);
     }
@@ -187,12 +192,12 @@ final class Connection {
     // Proxies that the JVM has for the program's requests do not apply.
     var raw = new Socket(Proxy.NO_PROXY);
     socket = raw;
-    limit(timeout);
+    limit(MAX_HANDSHAKE);
     if (isClosed()) {
       throw new IOException("the client is closed");
     }
-    http =
-        new Http(raw, node.endpoint(), context.nodes.resolve(node), context.settings.credentials);
+    InetAddress address = context.nodes.resolve(node);
+    http = new Http(raw, node.endpoint(), address, context.settings.credentials, timeout);
     return http;
   }
 
@@ -232,9 +237,14 @@ final class Connection {
     return !token.equals(previous);
   }
 
+  private boolean isSilence(Exception error) {
+    return Blame.find(error, SocketTimeoutException.class::isInstance) != null
+        || (Clock.read() >= expiresAt && !(error instanceof UnknownHostException));
+  }
+
   private ClusterException broken(Exception error, String reason) {
     disconnect();
-    boolean silent = Clock.read() >= expiresAt && !(error instanceof UnknownHostException);
+    boolean silent = isSilence(error);
     String text = node.endpoint() + ": " + (silent ? "no answer in time" : Blame.textOf(error));
     return new ClusterException(text, reason, 0, silent ? null : error);
   }

@@ -20,7 +20,9 @@ import java.security.spec.InvalidKeySpecException;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.Base64;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.locks.ReentrantLock;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -42,6 +44,10 @@ final class Credentials {
   private final @Nullable Path tokenFile;
   private final @Nullable SSLContext context;
   private final String token;
+  private final ReentrantLock lock = new ReentrantLock();
+
+  /** The context of the files, with their content. Making one takes a cold JVM a long time. */
+  private Map.@Nullable Entry<List<String>, SSLContext> made;
 
   Credentials(ClientBuilder options) {
     ca = file(options, options.ca, "CA");
@@ -81,14 +87,21 @@ final class Credentials {
     if (context != null) {
       return context;
     }
+    List<Path> files = Stream.of(ca, cert, key).filter(Objects::nonNull).toList();
+    List<String> content = files.stream().map(Credentials::read).toList();
+    lock.lock();
     try {
-      SSLContext tls = SSLContext.getInstance("TLS");
-      tls.init(cert == null ? null : identity(cert), ca == null ? null : trust(ca), null);
-      return tls;
+      if (made == null || !made.getKey().equals(content)) {
+        SSLContext tls = SSLContext.getInstance("TLS");
+        tls.init(cert == null ? null : identity(cert), ca == null ? null : trust(ca), null);
+        made = Map.entry(content, tls);
+      }
+      return made.getValue();
     } catch (GeneralSecurityException | IOException error) {
-      var files = Stream.of(ca, cert, key).filter(Objects::nonNull).toList();
       throw new IllegalArgumentException(
           "cannot use the PEM files " + files + ": " + error.getMessage(), error);
+    } finally {
+      lock.unlock();
     }
   }
 

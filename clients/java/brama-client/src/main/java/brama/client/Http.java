@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * HTTP/1.1 on one socket. The client of the JDK can neither choose an address of a name, nor work
- * while the common pool is busy. Only closing the socket ends a wait here.
+ * while the common pool is busy. Only closing the socket ends the wait for a response.
  */
 final class Http {
   static final int MAX_MESSAGE = 16 << 20;
@@ -39,12 +39,16 @@ final class Http {
   private boolean chunked;
   private boolean keepsAlive;
 
-  Http(Socket raw, Endpoint endpoint, InetAddress address, Credentials credentials)
+  /** Connects. Each wait for the node in here ends after {@code timeout}. */
+  Http(Socket raw, Endpoint endpoint, InetAddress address, Credentials credentials, long timeout)
       throws IOException {
+    int millis = (int) Math.max(timeout / Clock.MILLI, 1);
     raw.setTcpNoDelay(true);
-    raw.connect(new InetSocketAddress(address, endpoint.port()));
+    raw.setSoTimeout(millis);
+    raw.connect(new InetSocketAddress(address, endpoint.port()), millis);
     this.endpoint = endpoint;
     socket = endpoint.tls() ? encrypt(raw, endpoint, credentials.tls()) : raw;
+    socket.setSoTimeout(0);
     in = new BufferedInputStream(socket.getInputStream());
     out = socket.getOutputStream();
   }

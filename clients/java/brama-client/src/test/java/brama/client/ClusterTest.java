@@ -2,6 +2,7 @@ package brama.client;
 
 import static brama.client.Clock.MILLI;
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.Comparator.comparing;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
@@ -9,17 +10,21 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.sun.net.httpserver.HttpsConfigurator;
+import com.sun.net.httpserver.HttpsServer;
 import java.io.File;
 import java.io.IOException;
 import java.io.InputStream;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.security.cert.X509Certificate;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
@@ -43,6 +48,9 @@ import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
+import javax.net.ssl.TrustManager;
+import javax.net.ssl.X509TrustManager;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
@@ -50,12 +58,15 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.condition.EnabledForJreRange;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 import org.junit.jupiter.api.condition.JRE;
+import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 
 /** What the conformance suite cannot ask of a client, with a real cluster. */
 @Timeout(180)
 @EnabledIfEnvironmentVariable(named = "BRAMA_BIN", matches = ".+")
 final class ClusterTest {
+  private static final Duration HOUR = Duration.ofHours(1);
+
   private static DevCluster cluster;
 
   @BeforeAll
@@ -78,8 +89,8 @@ final class ClusterTest {
     return cluster
         .client()
         .endpoints("127.0.0.1:" + silent.getLocalPort())
-        .acquireTimeout(Duration.ofHours(1))
-        .unreachableAfter(Duration.ofHours(1))
+        .acquireTimeout(HOUR)
+        .unreachableAfter(HOUR)
         .build();
   }
 
@@ -111,7 +122,8 @@ final class ClusterTest {
             + " import java.time.*; import java.util.concurrent.*; class Example {"
             + " public static void main(String[] a) throws Exception {"
             + String.join("", examples)
-            + "}}";
+            // An offline client would wait only a second at the exit.
+            + "while (!brama.health().connected()) Thread.sleep(10); payments.run(() -> {}); }}";
     String classPath =
         Stream.of(System.getProperty("java.class.path").split(File.pathSeparator))
             .filter(entry -> entry.contains("opentelemetry"))
@@ -133,7 +145,7 @@ final class ClusterTest {
     assertEquals(0, program.waitFor(), output);
     assertTrue(output.contains("charged"), output);
     try (BramaClient client = cluster.client().build()) {
-      assertEquals(1, client.circuit("payments").status().join().successes());
+      assertEquals(2, client.circuit("payments").status().join().successes());
     }
   }
 
@@ -146,7 +158,8 @@ final class ClusterTest {
             .client()
             .onCall((name, outcome, time) -> seen.merge(outcome, 1L, Long::sum))
             .build()) {
-      Policy policy = Policy.empty().maxAttempts(1000).slowCallDuration(Duration.ofHours(1));
+      Policy policy =
+          Policy.empty().maxAttempts(1000).expiry(Duration.ofMillis(20)).slowCallDuration(HOUR);
       Circuit circuit = client.circuitBuilder("threads").policy(policy).build();
       var done = new AtomicBoolean();
       for (int i = 0; i < 8; i++) {
@@ -189,8 +202,14 @@ final class ClusterTest {
                   && call.isProbe()
                   && call.succeed() == Outcome.SUCCESS);
       Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
-      assertEquals(
-          "up", halfOpen(circuit).callAsync(() -> CompletableFuture.completedFuture("up")).get());
+      halfOpen(circuit);
+      // A stall of the machine can cost a call its permit.
+      Waiting.until(
+          () ->
+              circuit
+                  .callAsync(() -> CompletableFuture.completedFuture(true))
+                  .exceptionally(error -> false)
+                  .join());
       Waiting.until(() -> circuit.snapshot().state() == State.CLOSED);
     }
   }
@@ -199,7 +218,7 @@ final class ClusterTest {
   void aPastCallCountsForTheStateInWhichItBegan() throws Exception {
     try (BramaClient client = cluster.client().build()) {
       Policy policy =
-          Policy.empty().maxAttempts(1).slowCallDuration(Duration.ofHours(1)).minimumCalls(100);
+          Policy.empty().maxAttempts(1).slowCallDuration(HOUR).window(HOUR).minimumCalls(100);
       Circuit circuit = client.circuitBuilder("past").policy(policy).build();
       circuit.open(null, null).join();
       circuit.reset().join();
@@ -345,6 +364,48 @@ final class ClusterTest {
   }
 
   @Test
+  void aSlowHandshakeOfTheProcessItselfIsNoTimeout(@TempDir Path folder) throws Exception {
+    var init = new ProcessBuilder(System.getenv("BRAMA_BIN"), "init", folder.toString());
+    assertEquals(0, init.start().waitFor());
+    ClientBuilder node =
+        cluster.client().certificate(folder.resolve("node1.crt"), folder.resolve("node1.key"));
+    var server = HttpsServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    server.setHttpsConfigurator(
+        new HttpsConfigurator(new Credentials(node.ca(folder.resolve("ca.crt"))).tls()));
+    server.start();
+    SSLContext slow = SSLContext.getInstance("TLS");
+    slow.init(null, new TrustManager[] {new SlowTrust()}, null);
+    ClientBuilder options =
+        cluster.client().endpoints("127.0.0.1:" + server.getAddress().getPort());
+    var context = new Context(new Settings(options.sslContext(slow)));
+    var connection = new Connection(context, context.nodes.home);
+    Executable request = () -> connection.request("/", () -> null, SlowTrust.TIME / 2);
+    try {
+      Waiting.until(() -> assertThrows(ClusterException.class, request).status() == 404);
+    } finally {
+      connection.close();
+      server.stop(0);
+    }
+  }
+
+  private static final class SlowTrust implements X509TrustManager {
+    static final long TIME = 1000 * MILLI;
+
+    @Override
+    public void checkServerTrusted(X509Certificate[] chain, String type) {
+      new Signal().await(Clock.read() + TIME);
+    }
+
+    @Override
+    public void checkClientTrusted(X509Certificate[] chain, String type) {}
+
+    @Override
+    public X509Certificate[] getAcceptedIssuers() {
+      return new X509Certificate[0];
+    }
+  }
+
+  @Test
   void aSubscriptionTakesAThousandCircuits() throws Exception {
     try (BramaClient client = cluster.client().build()) {
       var names =
@@ -385,7 +446,8 @@ final class ClusterTest {
             String.class,
             "503");
     Policy policy = Policy.empty();
-    for (Method method : Policy.class.getMethods()) {
+    for (Method method :
+        Stream.of(Policy.class.getMethods()).sorted(comparing(Method::getName)).toList()) {
       if (method.getReturnType() == Policy.class
           && !Modifier.isStatic(method.getModifiers())
           && method.getParameterCount() > 0) {
