@@ -50,7 +50,7 @@ public final class Comparison {
             .forks(1)
             // Otherwise a busy machine would measure code that is not compiled yet.
             .jvmArgsAppend("-Xbatch")
-            .warmupIterations(2)
+            .warmupIterations(6)
             .warmupTime(TimeValue.seconds(1))
             .measurementIterations(1)
             .measurementTime(TimeValue.seconds(1))

@@ -163,11 +163,13 @@ final class Commands {
   private Json attempt(
       long deadline, boolean repeatable, boolean patient, Function<Long, Json> request) {
     long began = Clock.read();
-    while (true) {
+    for (int refusals = 0; ; ) {
       try {
         return request.apply(Math.max(deadline - Clock.read(), 10 * MILLI));
       } catch (ClusterException error) {
-        if (!error.isTemporary() || (error.maybeApplied() && !repeatable)) {
+        // After the first refusal of the token, its file is read again.
+        refusals += error.status() == 401 ? 1 : 0;
+        if (!error.isTemporary() || refusals > 1 || (error.maybeApplied() && !repeatable)) {
           throw error;
         }
         connection.failOver(error, deadline);

@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.sun.net.httpserver.HttpServer;
 import com.sun.net.httpserver.HttpsConfigurator;
 import com.sun.net.httpserver.HttpsServer;
 import java.io.File;
@@ -385,6 +386,26 @@ final class ClusterTest {
     } finally {
       connection.close();
       server.stop(0);
+    }
+  }
+
+  @Test
+  void aRefusedTokenFailsARegistration() throws IOException {
+    var node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    node.createContext(
+        "/",
+        exchange -> {
+          exchange.getRequestBody().readAllBytes();
+          exchange.sendResponseHeaders(401, -1);
+          exchange.close();
+        });
+    node.start();
+    String endpoint = "127.0.0.1:" + node.getAddress().getPort();
+    try (BramaClient client = cluster.client().endpoints(endpoint).timeout(HOUR).build()) {
+      var error = assertThrows(ExecutionException.class, client.circuit("a").register()::get);
+      assertEquals(401, assertInstanceOf(ClusterException.class, error.getCause()).status());
+    } finally {
+      node.stop(0);
     }
   }
 
