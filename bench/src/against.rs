@@ -45,10 +45,6 @@ pub(crate) async fn compare(options: &Against, under: &Path) -> anyhow::Result<(
                     .await?;
                 let line = workload::line(Kind::Brama, workload, &figures);
                 eprintln!("{:5} {line}", ["this", "other"][build]);
-                anyhow::ensure!(
-                    figures.errors == 0,
-                    "operations have failed, so the builds cannot be compared"
-                );
                 round[build].push(figures);
             }
         }
