@@ -34,6 +34,8 @@ const MAX_GROUP_BYTES: usize = 128 * 1024;
 const MIN_TIME: Duration = Duration::from_secs(1);
 /// The longest delay of a quiet report. Its client sends nothing else meanwhile.
 const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
+/// So many reports get no extra time. In an outage, their answers would delay the opening.
+const MAX_QUIET_REPORTS: usize = 20;
 
 pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
 
@@ -122,6 +124,9 @@ impl Group {
         }
         self.proposes_at = self.latest_at.min(now + report.delay);
         self.reports.push(queued);
+        if self.reports.len() >= MAX_QUIET_REPORTS {
+            self.hurry();
+        }
     }
 
     /// A node that is too busy to propose in time does not delay reports on purpose.
@@ -361,6 +366,19 @@ mod tests {
             first_proposal_ms(at_100(Some((Priority::Urgent, true)))).await,
             100
         );
+        let with_crowd = |_, queue: &ReportQueue| {
+            for _ in 0..4 {
+                let report = report(Priority::Picked, 2 * MIN_TIME, Duration::from_millis(50));
+                queue
+                    .propose(Report {
+                        is_quiet: true,
+                        ..report
+                    })
+                    .now_or_never();
+            }
+            quiet
+        };
+        assert_eq!(first_proposal_ms(with_crowd).await, 60);
         for (failure_ms, expected) in [(20, 50), (100, 100)] {
             let with_failure = |ms, queue: &ReportQueue| {
                 if ms == failure_ms {
