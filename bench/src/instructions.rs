@@ -51,7 +51,7 @@ fn valgrind() -> std::process::Command {
 fn count(times: u64) -> u64 {
     let counts = tempfile::NamedTempFile::new().unwrap();
     let output = valgrind()
-        .args(["--tool=cachegrind", "--cache-sim=no"])
+        .args(["--tool=cachegrind", "--cache-sim=no", "--fair-sched=yes"])
         .arg(format!("--cachegrind-out-file={}", counts.path().display()))
         .arg(std::env::current_exe().unwrap())
         .args(["--exact", std::thread::current().name().unwrap()])
@@ -139,8 +139,10 @@ fn an_entry_of_64_reports_needs_no_more_instructions() {
 #[test]
 fn a_call_of_a_closed_circuit_needs_no_more_instructions() {
     check(OF_CLOSED_CALL, 50_000, |times| {
+        // With a paused clock, no request times out, however slow Valgrind is.
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
+            .start_paused(true)
             .build()
             .unwrap();
         runtime.block_on(async {

@@ -68,7 +68,7 @@ pub(super) struct Known {
     picks: Option<(f32, f32)>,
     /// Whether its view has a suspension from the replicated state.
     pub(super) has_suspension: bool,
-    /// Whether its view admits all calls or none, and asks for no reports but those of picked calls.
+    /// Whether its view admits all calls or none, and asks for early reports only of picked calls.
     pub(super) only_picks: bool,
 }
 
