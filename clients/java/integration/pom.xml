@@ -19,6 +19,8 @@
 
   <properties>
     <maven.install.skip>true</maven.install.skip>
+    <!-- Gateway brings an annotation processor, of which -Xlint would warn. -->
+    <maven.compiler.proc>none</maven.compiler.proc>
     <!-- Boot 3.5, with the Resilience4j of its Spring Cloud. `boot4` overrides these. -->
     <tested.boot>${spring-boot.version}</tested.boot>
     <tested.cloud>2025.0.0</tested.cloud>
@@ -115,6 +117,13 @@
       <testResource><directory>../src/test/resources</directory></testResource>
     </testResources>
     <plugins>
+      <plugin>
+        <artifactId>maven-surefire-plugin</artifactId>
+        <configuration>
+          <!-- Without MetaspaceSize, the classes of Spring cause several full collections. -->
+          <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m -Xms256m</argLine>
+        </configuration>
+      </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
         <configuration>

@@ -2,7 +2,8 @@ spring:
   main.banner-mode: "off"
   cloud.openfeign.circuitbreaker.enabled: true
   cloud.gateway.server.webflux.enabled: false
-  lifecycle.timeout-per-shutdown-phase: 60s
+  lifecycle.timeout-per-shutdown-phase: 4m
+  mvc.async.request-timeout: 4m
 server:
   address: 127.0.0.1
   port: 0
@@ -13,9 +14,9 @@ management:
 
 # The tests assert no times, so a slow machine must not make a process decide alone.
 brama:
-  timeout: 60s
-  acquire-timeout: 60s
-  unreachable-after: 60s
+  timeout: 4m
+  acquire-timeout: 4m
+  unreachable-after: 4m
   breakers:
     alone: local
     search: adaptive
@@ -23,7 +24,7 @@ brama:
 
 resilience4j:
   timelimiter:
-    configs.default.timeoutDuration: 60s
+    configs.default.timeoutDuration: 4m
     instances.hanging.timeoutDuration: 100ms
   circuitbreaker:
     configs:

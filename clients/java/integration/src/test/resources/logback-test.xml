@@ -6,6 +6,7 @@
   <logger name="brama" level="INFO"/>
   <logger name="org.springframework.boot.diagnostics" level="OFF"/>
   <!-- Gateway logs each failure that a test causes. -->
+  <logger name="org.springframework.web.HttpLogging" level="OFF"/>
   <logger name="org.springframework.boot.autoconfigure.web.reactive.error" level="OFF"/>
   <logger name="org.springframework.boot.webflux.autoconfigure.error" level="OFF"/>
   <root level="ERROR"><appender-ref ref="console"/></root>

@@ -47,12 +47,7 @@ public final class BramaCircuitBreakerRegistry
     configurations.putAll(builder.configs);
     getEventPublisher()
         .onEntryRemoved(event -> detach(event.getRemovedEntry()))
-        .onEntryReplaced(
-            event -> {
-              if (!event.getOldEntry().equals(event.getNewEntry())) {
-                detach(event.getOldEntry());
-              }
-            });
+        .onEntryReplaced(event -> replaced(event.getOldEntry(), event.getNewEntry()));
   }
 
   /** Returns a builder, whose defaults are Resilience4j's configuration and no scope. */
@@ -223,6 +218,18 @@ public final class BramaCircuitBreakerRegistry
       LOG.log(
           Level.WARNING,
           "CircuitBreaker '" + name + "', and any other with this setting: " + problem + ".");
+    }
+  }
+
+  private void replaced(CircuitBreaker old, CircuitBreaker next) {
+    if (!old.equals(next)) {
+      detach(old);
+    }
+    if (old instanceof SharedBreaker && !(next instanceof SharedBreaker)) {
+      String problem = "CircuitBreaker '" + old.getName() + "' is replaced by one that stays local.";
+      if (warnings.add(problem)) {
+        LOG.log(Level.WARNING, problem);
+      }
     }
   }
 

@@ -8,8 +8,8 @@ import java.util.Map;
 import java.util.Optional;
 import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
-import org.springframework.beans.factory.InitializingBean;
 import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
@@ -27,9 +27,10 @@ import org.springframework.util.StringUtils;
 /** Makes the client if there are endpoints, unless the application has its own. */
 @AutoConfiguration
 public class BramaClientAutoConfiguration {
+  /** Spring makes a bean of this type also with lazy initialization. */
   @Bean
   @ConditionalOnMissingBean(BramaClient.class)
-  InitializingBean bramaIsOff() {
+  SmartInitializingSingleton bramaIsOff() {
     return () ->
         LogFactory.getLog("brama.spring")
             .info(

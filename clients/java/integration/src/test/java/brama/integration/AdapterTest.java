@@ -9,6 +9,7 @@ import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.METRICS
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.OPEN;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -89,15 +90,15 @@ class AdapterTest {
 
   @Test
   void aCallFromBeforeTheOpeningIsNoProbe() throws Exception {
-    start(config -> config);
-    long began = System.nanoTime();
+    start(config -> config.slowCallDurationThreshold(Duration.ofHours(1)));
+    long began = System.nanoTime() - SECONDS.toNanos(30); // A stall must not make it look younger.
     assertTrue(breaker.tryAcquirePermission());
     other.transitionToOpenState();
     other.transitionToHalfOpenState();
     await(HALF_OPEN, breaker::getState);
     assertTrue(breaker.tryAcquirePermission());
 
-    breaker.onSuccess(System.nanoTime() - began + 1_000_000, NANOSECONDS);
+    breaker.onSuccess(System.nanoTime() - began, NANOSECONDS);
     assertTrue(client.flush());
     assertEquals(HALF_OPEN, breaker.getState());
     assertFalse(other.tryAcquirePermission());
@@ -226,7 +227,7 @@ class AdapterTest {
     breaker.onSuccess(2, MINUTES);
     assertTrue(breaker.tryAcquirePermission());
     breaker.onSuccess(2, MINUTES);
-    assertEquals(OPEN, breaker.getState());
+    await(OPEN, breaker::getState);
     assertFalse(breaker.tryAcquirePermission());
   }
 
@@ -244,8 +245,21 @@ class AdapterTest {
     assertEquals(List.of(FORCED_OPEN, CLOSED), List.of(breaker.getState(), other.getState()));
 
     breaker.reset();
-    other.transitionToOpenState();
-    await(OPEN, breaker::getState);
+    // The reset can pass its short timeout, and close the circuit later.
+    await(
+        OPEN,
+        () -> {
+          other.transitionToOpenState();
+          return breaker.getState();
+        });
+  }
+
+  @Test
+  void aBreakerThatReplacesASharedOneStaysLocal() {
+    var registry = BramaCircuitBreakerRegistry.builder(client).scope(SCOPE).build();
+    registry.circuitBreaker(name);
+    registry.replace(name, CircuitBreaker.ofDefaults(name));
+    assertEquals(1, logs.count("is replaced by one that stays local"));
   }
 
   @Test

@@ -1,30 +1,23 @@
 package brama.integration;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-import static java.util.Objects.requireNonNull;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.ClientBuilder;
 import brama.client.Status;
-import java.io.IOException;
-import java.io.UncheckedIOException;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.Callable;
-import java.util.regex.Matcher;
-import java.util.regex.Pattern;
 
-/** The `brama dev` that all tests share. Each test has circuits of its own. */
+/** The cluster that all tests share. Each test has circuits of its own. */
 final class Cluster {
   /** How long a test waits for a condition. It is shorter than the timeouts of the clients. */
-  static final Duration PATIENCE = Duration.ofSeconds(40);
+  static final Duration PATIENCE = Duration.ofMinutes(2);
 
-  static final int PORT = start();
+  static final int PORT = Node.start();
   static final String ENDPOINT = "127.0.0.1:" + PORT;
 
   private static final BramaClient OPERATOR = client(ENDPOINT).build();
@@ -33,14 +26,14 @@ final class Cluster {
 
   /** Returns a builder for a client that a slow machine does not make decide alone. */
   static ClientBuilder client(String endpoint) {
-    Duration minute = Duration.ofMinutes(1);
+    Duration longer = PATIENCE.multipliedBy(2);
     return BramaClient.builder()
         .variables(Map.of())
         .endpoints(endpoint)
         .flushAtExit(false)
-        .timeout(minute)
-        .acquireTimeout(minute)
-        .unreachableAfter(minute);
+        .timeout(longer)
+        .acquireTimeout(longer)
+        .unreachableAfter(longer);
   }
 
   /** Returns a circuit as an operator sees it. It must exist, or this registers it. */
@@ -62,7 +55,7 @@ final class Cluster {
     long deadline = System.nanoTime() + PATIENCE.toNanos();
     Object last = actual.call();
     while (!Objects.equals(expected, last) && System.nanoTime() - deadline < 0) {
-      Thread.sleep(10);
+      Thread.sleep(20);
       last = actual.call();
     }
     assertEquals(expected, last);
@@ -75,22 +68,5 @@ final class Cluster {
           String whole = text.call();
           return whole.contains(part) ? part : whole;
         });
-  }
-
-  private static int start() {
-    String program = requireNonNull(System.getenv("BRAMA_BIN"), "BRAMA_BIN must name `brama`");
-    try {
-      Process process =
-          new ProcessBuilder(program, "dev", "--json", "--free-ports", "--log-level=error")
-              .redirectError(ProcessBuilder.Redirect.DISCARD)
-              .start();
-      Runtime.getRuntime().addShutdownHook(new Thread(process::destroy));
-      String line = String.valueOf(process.inputReader(UTF_8).readLine());
-      Matcher first = Pattern.compile("\"endpoints\":\"127.0.0.1:(\\d+)").matcher(line);
-      assertTrue(first.find(), "`brama dev` prints " + line);
-      return Integer.parseInt(first.group(1));
-    } catch (IOException error) {
-      throw new UncheckedIOException(error);
-    }
   }
 }

@@ -93,6 +93,12 @@ class FleetTest {
 
   private static void shares(String style) throws Exception {
     String path = "/" + style + "/" + style + "/";
+    // A blocking call cannot wait on an event loop, for the first state or for a permit.
+    boolean blocks = style.equals("blocking") || style.equals("cloud");
+    if (blocks) {
+      webFlux.breaker(style);
+      await(true, () -> webFlux.circuit(SCOPE, style).snapshot().shared());
+    }
     for (Instance instance : List.of(mvc, mvc, webFlux, webFlux)) {
       assertEquals("failed", instance.get(path + "mistake"));
       assertEquals("failed", instance.get(path + "fail"));
@@ -102,8 +108,6 @@ class FleetTest {
       assertEquals("rejected", instance.get(path + "ok"));
       assertEquals(2, instance.breaker(style).getMetrics().getNumberOfFailedCalls());
     }
-    // A blocking call cannot wait for its permit on an event loop.
-    boolean blocks = style.equals("blocking") || style.equals("cloud");
     halfOpen(style);
     assertEquals("ok", (blocks ? mvc : webFlux).get(path + "ok"));
     await(CLOSED, mvc.breaker(style)::getState);

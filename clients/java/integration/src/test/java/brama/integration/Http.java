@@ -1,5 +1,6 @@
 package brama.integration;
 
+import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -8,7 +9,7 @@ import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodyHandlers;
 import java.util.concurrent.CompletableFuture;
 
-/** Requests to loopback. Each returns the body, whatever the status is. */
+/** Requests to loopback. No status is an error. */
 final class Http {
   private static final HttpClient CLIENT =
       HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
@@ -17,6 +18,10 @@ final class Http {
 
   static String get(int port, String path) throws Exception {
     return CLIENT.send(request(port, path).build(), BodyHandlers.ofString()).body();
+  }
+
+  static int status(int port, String path) throws IOException, InterruptedException {
+    return CLIENT.send(request(port, path).build(), BodyHandlers.discarding()).statusCode();
   }
 
   static CompletableFuture<String> getAsync(int port, String path) {

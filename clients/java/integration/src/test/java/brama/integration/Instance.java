@@ -1,6 +1,7 @@
 package brama.integration;
 
 import brama.client.BramaClient;
+import brama.client.Circuit;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerRegistry;
 import java.util.ArrayList;
@@ -61,6 +62,10 @@ record Instance(ConfigurableApplicationContext context) implements AutoCloseable
 
   BramaClient client() {
     return context.getBean(BramaClient.class);
+  }
+
+  Circuit circuit(String scope, String name) {
+    return client().circuitBuilder(name).scope(scope).build();
   }
 
   CircuitBreaker breaker(String name) {

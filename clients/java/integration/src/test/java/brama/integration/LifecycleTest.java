@@ -31,6 +31,7 @@ import org.springframework.core.env.MapPropertySource;
 /** The start and the end of an application. */
 class LifecycleTest {
   private static final String ENDPOINTS = "brama.endpoints=" + Cluster.ENDPOINT;
+  private static final String LAZY = "spring.main.lazy-initialization=true";
   private static final String WAIT =
       "resilience4j.circuitbreaker.instances.bank.waitDurationInOpenState";
 
@@ -111,7 +112,8 @@ class LifecycleTest {
     Http.post(Cluster.PORT, "/v1/client/sync", yesterday);
     awaitPart("\"ms\":7000", () -> Cluster.policy("deployed", "bank"));
     String name = "spring.application.name=deployed";
-    try (var shop = Instance.withoutWeb(LastWords.class, name, ENDPOINTS, WAIT + "=9s")) {
+    try (var logs = new Logs();
+        var shop = Instance.withoutWeb(LastWords.class, name, ENDPOINTS, WAIT + "=9s")) {
       awaitPart("\"ms\":9000", () -> Cluster.policy("deployed", "bank"));
       // Only Resilience4j's module for Boot 4 makes its registry again after a refresh.
       if (shop.context().containsBean("scopedTarget.circuitBreakerRegistry")) {
@@ -121,6 +123,7 @@ class LifecycleTest {
         shop.context().getBean(RefreshScope.class).refreshAll();
         var config = shop.breaker("bank").getCircuitBreakerConfig();
         assertEquals(11_000, config.getWaitIntervalFunctionInOpenState().apply(1));
+        await(1L, () -> logs.count("keeps the policy that this process declared first"));
       }
       LastWords.BREAKER.set(shop.breaker("bank"));
     }
@@ -130,7 +133,7 @@ class LifecycleTest {
   @Test
   void withoutEndpointsAllIsAsWithoutTheStarter() {
     try (var logs = new Logs();
-        var shop = Instance.withoutWeb(Plain.class, "brama.endpoints=")) {
+        var shop = Instance.withoutWeb(Plain.class, "brama.endpoints=", LAZY)) {
       assertEquals(CircuitBreakerStateMachine.class, shop.breaker("bank").getClass());
       assertEquals(Map.of(), shop.context().getBeansOfType(BramaClient.class));
       assertEquals(1, logs.count("Brama is off"));
@@ -141,7 +144,7 @@ class LifecycleTest {
   @Test
   void aRegistryOfTheApplicationStaysLocal() {
     try (var logs = new Logs();
-        var shop = Instance.withoutWeb(OwnRegistry.class, ENDPOINTS)) {
+        var shop = Instance.withoutWeb(OwnRegistry.class, ENDPOINTS, LAZY)) {
       assertEquals(CircuitBreakerStateMachine.class, shop.breaker("bank").getClass());
       assertEquals(1, logs.count("of the bean 'own' stay local"));
     }
