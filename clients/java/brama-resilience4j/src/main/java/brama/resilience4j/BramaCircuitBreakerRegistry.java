@@ -226,7 +226,8 @@ public final class BramaCircuitBreakerRegistry
       detach(old);
     }
     if (old instanceof SharedBreaker && !(next instanceof SharedBreaker)) {
-      String problem = "CircuitBreaker '" + old.getName() + "' is replaced by one that stays local.";
+      String problem =
+          "CircuitBreaker '" + old.getName() + "' is replaced by one that stays local.";
       if (warnings.add(problem)) {
         LOG.log(Level.WARNING, problem);
       }
