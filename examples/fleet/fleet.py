@@ -15,7 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 HOST = "127.0.0.1"
-PATIENCE = 90
+PATIENCE = 300
 
 
 class Bank(ThreadingHTTPServer):

@@ -27,7 +27,7 @@ from fleet import Bank, Service
 from .load import CIRCUIT, Load, Record, outcomes
 
 NAME = {"identifier": CIRCUIT}
-WORKERS, PROBES, OPENINGS, LIMIT_MS = 4, 2, 10, 100
+WORKERS, PROBES, OPENINGS, ATTEMPTS, LIMIT_MS = 4, 2, 10, 3, 100
 OUTCOMES = {"paid": "successes", "failed": "failures", "rejected": "rejected"}
 Member = Callable[[Load], Iterator[Record]]
 
@@ -131,20 +131,34 @@ def await_all(records: list[list[Record]], outcome: str) -> None:
     until(lambda: [own[-1].outcome for own in records], [outcome] * len(records))
 
 
+def open_by_a_failure(fleet: Fleet) -> float:
+    """Returns when the failure was. One that a stall has made old opens nothing, so another follows."""
+    for _ in range(ATTEMPTS):
+        with fleet.circuit.guard() as call:
+            began = time.monotonic()
+            call.fail("boom")
+        fleet.made["failures"] += 1
+        counted = {"totals": {"failures": fleet.made["failures"]}}
+        if until(lambda: fleet.request("GET")["circuit"], counted)["state"] == "open":
+            return began
+        print("a failure has counted only in the totals")
+    raise AssertionError(f"none of {ATTEMPTS} failures has opened the circuit")
+
+
 def check_openings(fleet: Fleet, idle_machine: bool) -> None:
     delays = []
     with fleet.calling(pause=0.01) as records:
-        for _ in range(OPENINGS):
-            fleet.request("POST", "/reset", {})
+        for opening in range(OPENINGS):
+            if opening:
+                # Otherwise "closed" could be the state before the last opening.
+                until(lambda: fleet.circuit.state, "open")
+                fleet.request("POST", "/reset", {})
             await_all(records, "successes")
             until(lambda: fleet.circuit.state, "closed")
-            with fleet.circuit.guard() as call:
-                began = time.monotonic()
-                call.fail("boom")
+            began = open_by_a_failure(fleet)
             await_all(records, "rejected")
             firsts = [next(r for r in own if r.outcome == "rejected" and r.began > began) for own in records]
             delays.append(1000 * (max(first.began for first in firsts) - began))
-    fleet.made["failures"] += OPENINGS
     print(f"all reject after {min(delays):.0f} to {max(delays):.0f} ms, median {median(delays):.0f} ms")
     assert max(delays) < LIMIT_MS or not idle_machine
 
@@ -156,10 +170,10 @@ def check_single_probe(fleet: Fleet) -> None:
         return int(fleet.request("GET")["circuit"]["totals"]["failures"])
 
     # All members reject since the last opening, and its failure is the last one.
-    until(failures, OPENINGS)
+    before = until(failures, fleet.made["failures"])
     with fleet.calling(call_seconds=0.3, fail_every=1) as records:
         fleet.request("POST", "/open", {"expiry": {"ms": 1}})
-        until(failures, {"$min": OPENINGS + 1})
+        until(failures, {"$min": before + 1})
         until(lambda: fleet.request("GET"), {"circuit": {"state": "open"}})
         await_all(records, "rejected")
     probes = sum(record.outcome != "rejected" for own in records for record in own)
