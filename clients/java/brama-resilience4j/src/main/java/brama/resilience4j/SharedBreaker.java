@@ -1,6 +1,7 @@
 package brama.resilience4j;
 
 import static io.github.resilience4j.circuitbreaker.CallNotPermittedException.createCallNotPermittedException;
+import static java.util.Objects.requireNonNull;
 
 import brama.client.BramaClient;
 import brama.client.Call;
@@ -155,15 +156,11 @@ final class SharedBreaker implements CircuitBreaker {
     }
   }
 
-  /** The supplier runs on the caller's thread, unless that is an event loop that would wait. */
+  /** The supplier runs on the caller's thread: inner aspects of Spring need its thread-locals. */
   @Override
   public <T> CompletionStage<T> executeCompletionStage(Supplier<CompletionStage<T>> supplier) {
-    CompletableFuture<Decision> decided =
-        EventLoops.isCurrent()
-            ? gate.decideAsync()
-            : CompletableFuture.completedFuture(gate.decide());
     var promise = new CompletableFuture<T>();
-    var unused = decided.thenAccept(decision -> start(decision, supplier, promise));
+    start(gate.decide(), supplier, promise);
     return promise;
   }
 
@@ -175,10 +172,6 @@ final class SharedBreaker implements CircuitBreaker {
 
   private <T> void start(
       Decision decision, Supplier<CompletionStage<T>> supplier, CompletableFuture<T> promise) {
-    if (promise.isCancelled()) {
-      decision.abandon();
-      return;
-    }
     if (!admits(decision)) {
       promise.completeExceptionally(createCallNotPermittedException(this));
       return;
@@ -186,7 +179,7 @@ final class SharedBreaker implements CircuitBreaker {
     long start = getCurrentTimestamp();
     CompletionStage<T> work;
     try {
-      work = supplier.get();
+      work = requireNonNull(supplier.get(), "the supplier has returned no CompletionStage");
     } catch (Throwable error) {
       work = CompletableFuture.failedFuture(error);
     }

@@ -154,9 +154,11 @@ class AdapterTest {
               var registry = BramaCircuitBreakerRegistry.builder(client).scope(SCOPE).build();
               assertEquals("ok", registry.circuitBreaker("unknown").executeSupplier(() -> "ok"));
               assertFalse(breaker.tryAcquirePermission());
-              var waiting = breaker.executeCompletionStage(() -> Mono.just("ok").toFuture());
+              var operator = CircuitBreakerOperator.<String>of(breaker);
+              Mono<String> call = Mono.just("ok").transformDeferred(operator);
+              var waiting = AsyncAdmission.of(breaker, call).toFuture();
               breaker.transitionToForcedOpenState();
-              return waiting.toCompletableFuture();
+              return waiting;
             });
     assertFalse(probe.isDone());
     link.set(Condition.UP);

@@ -93,9 +93,9 @@ class FleetTest {
 
   private static void shares(String style) throws Exception {
     String path = "/" + style + "/" + style + "/";
-    // A blocking call cannot wait on an event loop, for the first state or for a permit.
-    boolean blocks = style.equals("blocking") || style.equals("cloud");
-    if (blocks) {
+    // On an event loop, only a publisher can wait for the first state or for a permit.
+    boolean waits = List.of("mono", "flux", "reactive-cloud").contains(style);
+    if (!waits) {
       webFlux.breaker(style);
       await(true, () -> webFlux.circuit(SCOPE, style).snapshot().shared());
     }
@@ -109,7 +109,13 @@ class FleetTest {
       assertEquals(2, instance.breaker(style).getMetrics().getNumberOfFailedCalls());
     }
     halfOpen(style);
-    assertEquals("ok", (blocks ? mvc : webFlux).get(path + "ok"));
+    if (waits) {
+      assertEquals("ok", webFlux.get(path + "ok"));
+    } else if (style.equals("future")) {
+      await("ok", () -> webFlux.get(path + "ok"));
+    } else {
+      assertEquals("ok", mvc.get(path + "ok"));
+    }
     await(CLOSED, mvc.breaker(style)::getState);
     await(CLOSED, webFlux.breaker(style)::getState);
   }
@@ -176,12 +182,13 @@ class FleetTest {
     List<CompletableFuture<String>> calls = new ArrayList<>();
     link.set(Condition.HANGS);
     try {
-      for (String style : List.of("mono", "flux", "future", "reactive-cloud")) {
+      for (String style : List.of("mono", "flux", "reactive-cloud")) {
         calls.add(Http.getAsync(webFlux.port(), "/" + style + "/waiting/ok"));
         calls.add(Http.getAsync(webFlux.port(), "/" + style + "/new-" + style + "/ok"));
       }
       assertEquals("rejected", webFlux.get("/blocking/waiting/ok"));
       assertEquals("ok", webFlux.get("/blocking/new/ok"));
+      assertEquals("ok", webFlux.get("/future/new-future/ok"));
       assertTrue(webFlux.get("/thread").startsWith("reactor-http-"));
       assertFalse(calls.get(0).isDone());
     } finally {

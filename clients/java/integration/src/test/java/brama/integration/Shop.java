@@ -2,6 +2,7 @@ package brama.integration;
 
 import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.annotation.CircuitBreaker;
+import io.github.resilience4j.timelimiter.annotation.TimeLimiter;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
@@ -40,7 +41,9 @@ class Shop {
       return work.call();
     }
 
+    /** The inner aspect works only on the thread of the caller. */
     @CircuitBreaker(name = "#root.args[0]")
+    @TimeLimiter(name = "future")
     public CompletableFuture<String> future(String breaker, String result) {
       return work(result).toFuture();
     }
