@@ -132,7 +132,7 @@ def await_all(records: list[list[Record]], outcome: str) -> None:
 
 
 def open_by_a_failure(fleet: Fleet) -> float:
-    """Returns when the failure was. One that a stall has made old opens nothing, so another follows."""
+    """Returns when the failure was. If a stall has made it too old to count, another follows."""
     for _ in range(ATTEMPTS):
         with fleet.circuit.guard() as call:
             began = time.monotonic()
