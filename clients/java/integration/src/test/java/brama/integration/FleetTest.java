@@ -26,11 +26,19 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
+import org.springframework.util.ClassUtils;
 
 /** An instance with MVC and one with WebFlux are two replicas of one service. */
 class FleetTest {
   private static final String SCOPE = "shop";
   private static final AtomicInteger STOCK_CALLS = new AtomicInteger();
+
+  /** Resilience4j's module for Boot 3, which Spring Cloud brings, shows no health on Boot 4. */
+  private static final boolean HAS_HEALTH =
+      ClassUtils.isPresent("org.springframework.boot.actuate.health.HealthIndicator", null)
+          || ClassUtils.isPresent(
+              "io.github.resilience4j.springboot.circuitbreaker.autoconfigure.CircuitBreakerAutoConfiguration",
+              null);
 
   private static Logs logs;
   private static HttpServer stock;
@@ -127,7 +135,9 @@ class FleetTest {
     }
     await("rejected", () -> webFlux.get("/mono/bank/mistake"));
     for (Instance instance : List.of(mvc, webFlux)) {
-      awaitPart("CIRCUIT_OPEN", () -> instance.get("/actuator/health"));
+      if (HAS_HEALTH) {
+        awaitPart("CIRCUIT_OPEN", () -> instance.get("/actuator/health"));
+      }
       awaitPart("\"state\":\"OPEN\"", () -> instance.get("/actuator/circuitbreakers"));
       awaitPart("STATE_TRANSITION", () -> instance.get("/actuator/circuitbreakerevents/bank"));
       awaitPart("name=\"bank\",state=\"open\"} 1", () -> instance.get("/actuator/prometheus"));
