@@ -26,11 +26,19 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
+import org.springframework.util.ClassUtils;
 
 /** An instance with MVC and one with WebFlux are two replicas of one service. */
 class FleetTest {
   private static final String SCOPE = "shop";
   private static final AtomicInteger STOCK_CALLS = new AtomicInteger();
+
+  /** Resilience4j's module for Boot 3, which Spring Cloud brings, shows no health on Boot 4. */
+  private static final boolean HAS_HEALTH =
+      ClassUtils.isPresent("org.springframework.boot.actuate.health.HealthIndicator", null)
+          || ClassUtils.isPresent(
+              "io.github.resilience4j.springboot.circuitbreaker.autoconfigure.CircuitBreakerAutoConfiguration",
+              null);
 
   private static Logs logs;
   private static HttpServer stock;
@@ -93,6 +101,12 @@ class FleetTest {
 
   private static void shares(String style) throws Exception {
     String path = "/" + style + "/" + style + "/";
+    // On an event loop, only a publisher can wait for the first state or for a permit.
+    boolean waits = List.of("mono", "flux", "reactive-cloud").contains(style);
+    if (!waits) {
+      webFlux.breaker(style);
+      await(true, () -> webFlux.circuit(SCOPE, style).snapshot().shared());
+    }
     for (Instance instance : List.of(mvc, mvc, webFlux, webFlux)) {
       assertEquals("failed", instance.get(path + "mistake"));
       assertEquals("failed", instance.get(path + "fail"));
@@ -102,10 +116,14 @@ class FleetTest {
       assertEquals("rejected", instance.get(path + "ok"));
       assertEquals(2, instance.breaker(style).getMetrics().getNumberOfFailedCalls());
     }
-    // A blocking call cannot wait for its permit on an event loop.
-    boolean blocks = style.equals("blocking") || style.equals("cloud");
     halfOpen(style);
-    assertEquals("ok", (blocks ? mvc : webFlux).get(path + "ok"));
+    if (waits) {
+      assertEquals("ok", webFlux.get(path + "ok"));
+    } else if (style.equals("future")) {
+      await("ok", () -> webFlux.get(path + "ok"));
+    } else {
+      assertEquals("ok", mvc.get(path + "ok"));
+    }
     await(CLOSED, mvc.breaker(style)::getState);
     await(CLOSED, webFlux.breaker(style)::getState);
   }
@@ -117,7 +135,9 @@ class FleetTest {
     }
     await("rejected", () -> webFlux.get("/mono/bank/mistake"));
     for (Instance instance : List.of(mvc, webFlux)) {
-      awaitPart("CIRCUIT_OPEN", () -> instance.get("/actuator/health"));
+      if (HAS_HEALTH) {
+        awaitPart("CIRCUIT_OPEN", () -> instance.get("/actuator/health"));
+      }
       awaitPart("\"state\":\"OPEN\"", () -> instance.get("/actuator/circuitbreakers"));
       awaitPart("STATE_TRANSITION", () -> instance.get("/actuator/circuitbreakerevents/bank"));
       awaitPart("name=\"bank\",state=\"open\"} 1", () -> instance.get("/actuator/prometheus"));
@@ -172,12 +192,13 @@ class FleetTest {
     List<CompletableFuture<String>> calls = new ArrayList<>();
     link.set(Condition.HANGS);
     try {
-      for (String style : List.of("mono", "flux", "future", "reactive-cloud")) {
+      for (String style : List.of("mono", "flux", "reactive-cloud")) {
         calls.add(Http.getAsync(webFlux.port(), "/" + style + "/waiting/ok"));
         calls.add(Http.getAsync(webFlux.port(), "/" + style + "/new-" + style + "/ok"));
       }
       assertEquals("rejected", webFlux.get("/blocking/waiting/ok"));
       assertEquals("ok", webFlux.get("/blocking/new/ok"));
+      assertEquals("ok", webFlux.get("/future/new-future/ok"));
       assertTrue(webFlux.get("/thread").startsWith("reactor-http-"));
       assertFalse(calls.get(0).isDone());
     } finally {
