@@ -42,7 +42,9 @@ pub(super) async fn run(Arguments { seconds, percent }: Arguments) -> Result<Fin
     let mut findings = Findings::default();
     // The groups are dropped last: a group with processes cannot be removed.
     let mut groups = Vec::new();
-    let cluster = Setup::plain(1).writer_every(WRITE_INTERVAL).start().await?;
+    // At the end of its first minute, the history opens a store of 20 MiB, which is no leak.
+    let setup = Setup::plain(1).set("history", "keep", "off");
+    let cluster = setup.writer_every(WRITE_INTERVAL).start().await?;
     let term = async || anyhow::Ok(cluster.status(cluster.leader().await?).await?.term);
     sleep(Duration::from_secs(3)).await;
     let (before, sent_before, from) = (term().await?, cluster.history.ops().len(), cluster.clock.now());
