@@ -306,7 +306,9 @@ class Cluster:
         self.expect_members(voters={1, 2, 3})
 
     def install_with_assigned_user(self) -> None:
-        [flag] = re.findall(r"--set podSecurityContext\S+", (PROJECT / "docs/operate/kubernetes.md").read_text())
+        [flag] = re.findall(
+            r"--set podSecurityContext\S+", (PROJECT / "docs/operate/kubernetes.md").read_text()
+        )
         values = "tls.secretName=brama-tls,config.backup.dir=/var/lib/brama/backups"
         variable = "extraEnv[0].name=BRAMA_BACKUP__KEEP,extraEnv[0].value=17"
         notes = sh(f"helm install any {CHART} {flag} --set {values} --set-string '{variable}'")
