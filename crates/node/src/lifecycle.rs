@@ -56,8 +56,9 @@ use crate::server::{self, GrpcService, Services, accept};
 use crate::system_clock::SystemClock;
 use crate::{timers, webhooks};
 
-/// The time between two runs of the health checks.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(50);
+/// The time between two runs of the health checks: while the node is ready, and while it is not.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
+const UNREADY_INTERVAL: Duration = Duration::from_millis(50);
 const CLOSE_HISTORY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The services that `grpc.health.v1` reports: the node as a whole, and each service by name. A
 /// client that watches the health of the service it calls connects only if that service is listed.
@@ -478,7 +479,7 @@ async fn monitor_health(
                 set_status(&health, status).await;
                 set_ready.send_replace(ready);
             }
-            tokio::time::sleep(HEALTH_INTERVAL).await;
+            tokio::time::sleep(if ready { HEALTH_INTERVAL } else { UNREADY_INTERVAL }).await;
         }
     };
     tokio::select! {

@@ -92,6 +92,10 @@ impl EventNotifier {
     /// Reads new events from the log. The result says whether subscribers must be notified, and
     /// whether a circuit has changed its state.
     fn read_log(&self, replica: &Replica, (mut pending, mut urgent): (bool, bool)) -> (bool, bool) {
+        let newest = replica.read(|machine| machine.revision());
+        if self.watchers.lock().skip_if_unwatched(newest) {
+            return (pending, urgent);
+        }
         loop {
             let position = self.watchers.lock().position();
             let page = replica.read(|machine| {

@@ -220,6 +220,14 @@ impl WatcherIndex {
         }
     }
 
+    /// Without subscribers, nobody needs the events up to `position`. Returns whether that is so.
+    pub(super) fn skip_if_unwatched(&mut self, position: u64) -> bool {
+        if self.wakers.is_empty() {
+            self.skip_to(position);
+        }
+        self.wakers.is_empty()
+    }
+
     /// Continues at another position of the log. The events in between are not cached.
     pub(super) fn skip_to(&mut self, position: u64) {
         self.position = position;

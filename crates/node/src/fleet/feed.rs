@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind, EventSubkind};
 
 use super::SMALL_FLEET;
@@ -29,6 +30,8 @@ pub(super) struct Feed {
     /// Of the last view.
     pub(super) has_call_window: bool,
     pub(super) is_adaptive: bool,
+    /// Whether the circuit was closed, and had consecutive failures after its last event.
+    pub(super) has_run: bool,
     /// The epoch of the last event, if the circuit had no consecutive failures after it.
     without_run: Option<u32>,
 }
@@ -125,6 +128,7 @@ impl Feed {
     pub(super) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);
+        self.has_run = event.failure_count > 0 && event.new_state == Some(StateName::Closed);
         if event.is_report() {
             news.changes_view |= !self.picks_calls() && (had_run || event.failure_count > 0);
             news.has_run = self.is_large && event.failure_count > 0;

@@ -78,6 +78,8 @@ pub(super) struct Feeds {
     /// The marks include the events up to this revision.
     position: u64,
     has_quorum: bool,
+    /// Whether new events have a failure, or change what a client must do.
+    has_trouble: bool,
 }
 
 /// What a stream has to send.
@@ -113,6 +115,7 @@ impl Feeds {
             next_id: 0,
             position: 0,
             has_quorum: false,
+            has_trouble: false,
         }
     }
 
@@ -231,6 +234,7 @@ impl Feeds {
         self.position = self.position.max(newest);
         if has_new_policies || has_lost_events {
             self.epoch = self.epoch.wrapping_add(1);
+            self.has_trouble = true;
             self.forget_views();
             self.unrefreshed = self.streams.keys().copied().collect();
             // A lost event can be an opening.
@@ -250,6 +254,8 @@ impl Feeds {
             if admitted != told {
                 set_share(&mut self.shedding, &name, admitted);
             }
+            self.has_trouble |=
+                news.changes_view || news.has_run || admitted != told || !news.stopped.is_empty();
             if news.changes_view || admitted != told {
                 feed.mark(&mut self.streams, Deliver::Now);
             } else if !news.stopped.is_empty() {
@@ -265,6 +271,26 @@ impl Feeds {
                 self.waiting.entry(name).or_default();
             }
         }
+    }
+
+    /// Whether events since the last call have a failure, or change what a client must do.
+    pub(super) fn take_trouble(&mut self) -> bool {
+        std::mem::take(&mut self.has_trouble)
+    }
+
+    /// Whether nothing waits for this batch, or for the next one of its client. That is so if the
+    /// batch ends no run of failures, and the client reports nothing early but picked calls.
+    pub(super) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
+        let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
+        let watched = ids.iter().filter_map(|id| self.streams.get(id));
+        let mut watched = watched.flat_map(|watcher| &watcher.circuits);
+        let has_no_run = |name| {
+            let feed = self.circuits.get(name);
+            feed.is_some_and(|feed| feed.is_large && !feed.has_run)
+        };
+        !ids.is_empty()
+            && (batch.items.iter()).all(|item| item.summary.slow == 0 && has_no_run(&item.name))
+            && watched.all(|watched| watched.known.only_picks)
     }
 
     /// Wakes streams that have not seen the last epoch, until they have so many circuits together.

@@ -58,6 +58,7 @@ pub(crate) struct Fleet {
     pace: Mutex<Pace>,
     reports: ReportQueue,
     memory: MemoryLimit,
+    started_at: Instant,
 }
 
 /// What a request says about its batch.
@@ -86,6 +87,7 @@ impl Fleet {
             pace: Mutex::new(Pace::new(Instant::now())),
             reports,
             memory,
+            started_at: Instant::now(),
         });
         let follow = fleet.clone().follow(quorum);
         let task = async move {
@@ -108,7 +110,7 @@ impl Fleet {
         loop {
             let needs_fast_tick = self.feeds.lock().needs_fast_tick();
             tokio::select! {
-                Ok(()) = applied.changed() => self.feeds.lock().read_events(&self.replica),
+                Ok(()) = applied.changed() => self.change_feeds(|feeds| feeds.read_events(&self.replica)),
                 Ok(()) = quorum.changed() => {
                     let has_quorum = *quorum.borrow_and_update();
                     lost_at = (!has_quorum).then(|| Instant::now() + self.pace.lock().quorum_grace());
@@ -141,10 +143,13 @@ impl Fleet {
         self.change_feeds(|feeds| feeds.tick(&self.replica, keep, is_slow || !has_quorum, now));
     }
 
-    /// Changes the feeds, and passes the new number of clients to the pace.
+    /// Changes the feeds. Passes the new number of clients to the pace, and trouble to the queue.
     fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
         let mut feeds = self.feeds.lock();
         let result = change(&mut feeds);
+        if feeds.take_trouble() {
+            self.reports.hurry();
+        }
         let mut pace = self.pace.lock();
         (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
         result
@@ -159,34 +164,36 @@ impl Fleet {
     ) -> Answer {
         let began = Instant::now();
         let max_share = self.pace().max_share;
-        self.change_feeds(|feeds| feeds.count_calls(&self.replica, instance, &mut batch, max_share, began));
+        let is_quiet = self.change_feeds(|feeds| {
+            feeds.count_calls(&self.replica, instance, &mut batch, max_share, began);
+            options.can_wait && feeds.is_quiet(instance, &batch)
+        });
         if !self.replica.read(Machine::feature_level).has_fleet_rules() {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));
         }
         let priority = Priority::of(&batch, options.can_wait);
-        let hold = if options.can_wait {
+        let delay = if options.can_wait {
             self.pace.lock().count_report(&batch, began)
         } else {
             Duration::ZERO
         };
-        if !hold.is_zero() {
+        if !delay.is_zero() {
             for item in &mut batch.items {
                 item.details.get_or_insert_default().shares_events = true;
             }
         }
-        let answer = self
+        let (answer, took) = self
             .reports
             .propose(Report {
                 batch,
                 options,
                 priority,
-                hold,
+                delay,
+                is_quiet,
             })
             .await;
-        self.pace
-            .lock()
-            .count_latency(began.elapsed().saturating_sub(hold));
+        self.pace.lock().count_latency(took);
         answer
     }
 

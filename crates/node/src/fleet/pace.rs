@@ -28,7 +28,7 @@ const HEARTBEATS: Budget = Budget {
 };
 const RECONNECTS: Budget = Budget {
     per_second: 1000,
-    max_ms: 4000,
+    max_ms: 1600,
 };
 const PERMIT_REQUESTS: Budget = Budget {
     per_second: 200,
@@ -45,10 +45,10 @@ const STREAMS_OF_CLIENT: usize = 8;
 /// A client without a stream counts for this long after its next regular report was due.
 const SYNCING_TIME: Duration = Duration::from_secs(5);
 /// With fewer reports a second, each is proposed at once.
-const MIN_HELD_RATE: f64 = 40.0;
-/// A report is held this long for each client and each report a second, up to [`MAX_HOLD`].
-const HOLD_STEP: Duration = Duration::from_micros(200);
-const MAX_HOLD: Duration = Duration::from_millis(100);
+const MIN_DELAYED_RATE: f64 = 40.0;
+/// A report is delayed this long for each client and each report a second, up to [`MAX_DELAY`].
+const DELAY_STEP: Duration = Duration::from_micros(200);
+const MAX_DELAY: Duration = Duration::from_millis(100);
 /// If reports take longer, the interval of regular ones grows in proportion.
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 const MAX_SLOWDOWN: f64 = 4.0;
@@ -92,8 +92,8 @@ impl Pace {
             }
         }
         match self.reports.at(now) {
-            rate if rate < MIN_HELD_RATE => Duration::ZERO,
-            rate => HOLD_STEP.mul_f64(rate + self.reporters() as f64).min(MAX_HOLD),
+            rate if rate < MIN_DELAYED_RATE => Duration::ZERO,
+            rate => DELAY_STEP.mul_f64(rate + self.reporters() as f64).min(MAX_DELAY),
         }
     }
 

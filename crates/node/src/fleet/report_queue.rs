@@ -1,14 +1,18 @@
-//! Holds reports that can wait, so that they share a log entry.
+//! Delays reports that can wait, so that they share a log entry.
 //!
-//! A report that cannot wait takes the held ones along, and follows them. If picked failures
+//! A report that cannot wait takes the delayed ones along, and follows them. If picked failures
 //! overtook picked successes, they would look consecutive.
+//!
+//! Successes change a decision only next to a failure. So *quiet* reports, those of a healthy
+//! fleet, stay for as long as further ones keep coming: their senders would bring a failure just as
+//! soon. When any node has counted a failure, [`ReportQueue::hurry`] ends that extra time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use brama_core::Command;
@@ -23,11 +27,15 @@ const CAPACITY: usize = 16 * 1024;
 const UNIT_BYTES: usize = 4096;
 /// The part of the capacity that regular reports cannot use.
 const RESERVED: usize = CAPACITY * 3 / 4;
-/// Held reports of this size are proposed.
+/// Delayed reports of this size are proposed.
 const MAX_GROUP_BYTES: usize = 128 * 1024;
-/// A report with less time is proposed alone, after the held ones: a group has its earliest
+/// A report with less time is proposed alone, after the delayed ones: a group has its earliest
 /// deadline.
 const MIN_TIME: Duration = Duration::from_secs(1);
+/// The longest delay of a quiet report. Its client sends nothing else meanwhile.
+const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
+/// So many reports get no extra time. In an outage, their answers would delay the opening.
+const MAX_QUIET_REPORTS: usize = 20;
 
 pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
 
@@ -63,35 +71,115 @@ pub(super) struct Report {
     pub(super) options: BatchOptions,
     pub(super) priority: Priority,
     /// How long it waits for others, unless it is urgent.
-    pub(super) hold: Duration,
+    pub(super) delay: Duration,
+    /// Whether it can wait for longer: see the top of this file.
+    pub(super) is_quiet: bool,
 }
 
 struct Queued {
     report: Report,
-    reply: oneshot::Sender<Answer>,
+    /// Also gets `due_at`.
+    reply: oneshot::Sender<(Answer, Instant)>,
+    /// When it arrived, plus the time for which it was delayed on purpose.
+    due_at: Instant,
     room: OwnedSemaphorePermit,
 }
 
 pub(super) struct ReportQueue {
     sender: mpsc::Sender<Queued>,
     room: Arc<Semaphore>,
+    hurry: Arc<Notify>,
+}
+
+/// The reports that wait for one log entry.
+struct Group {
+    reports: Vec<Queued>,
+    bytes: usize,
+    /// When the group is proposed, unless its reports are quiet.
+    due_at: Instant,
+    /// The latest time for that. It is `due_at` or earlier once the group has to hurry.
+    latest_at: Instant,
+    /// When it is proposed if nothing else happens.
+    proposes_at: Instant,
+}
+
+impl Group {
+    fn new(delay: Duration, now: Instant) -> Self {
+        Self {
+            reports: Vec::new(),
+            bytes: 0,
+            due_at: now + delay,
+            latest_at: now + delay.max(MAX_QUIET_DELAY),
+            proposes_at: now,
+        }
+    }
+
+    fn add(&mut self, queued: Queued, now: Instant) {
+        let report = &queued.report;
+        self.bytes += report.options.bytes;
+        if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
+            self.latest_at = now;
+        } else if !report.is_quiet {
+            self.latest_at = self.latest_at.min(now + report.delay);
+        }
+        self.proposes_at = self.latest_at.min(now + report.delay);
+        self.reports.push(queued);
+        if self.reports.len() >= MAX_QUIET_REPORTS {
+            self.hurry();
+        }
+    }
+
+    /// A node that is too busy to propose in time does not delay reports on purpose.
+    fn into_reports(mut self) -> Vec<Queued> {
+        let held_until = self.proposes_at.min(Instant::now());
+        for queued in &mut self.reports {
+            queued.due_at = held_until.clamp(queued.due_at, queued.due_at + MAX_QUIET_DELAY);
+        }
+        self.reports
+    }
+
+    fn hurry(&mut self) {
+        self.latest_at = self.latest_at.min(self.due_at);
+        self.proposes_at = self.proposes_at.min(self.latest_at);
+    }
 }
 
 impl ReportQueue {
     /// Also returns the task that proposes the reports.
     pub(super) fn new(replica: Replica) -> (Self, impl Future<Output = ()>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
+        let hurry = Arc::new(Notify::new());
         (
             Self {
                 sender,
                 room: Arc::new(Semaphore::new(CAPACITY)),
+                hurry: hurry.clone(),
             },
-            async move { run(receiver, |group| propose(&replica, group)).await },
+            async move { run(receiver, &hurry, |group| propose(&replica, group)).await },
         )
     }
 
-    /// Waits until the report is applied, at most until its deadline.
-    pub(super) async fn propose(&self, report: Report) -> Answer {
+    /// Delays the quiet reports that are waiting no longer than others.
+    pub(super) fn hurry(&self) {
+        self.hurry.notify_one();
+    }
+
+    /// Waits until the report is applied, at most until its deadline. Also returns how long that
+    /// took without its delay.
+    pub(super) async fn propose(&self, report: Report) -> (Answer, Duration) {
+        let answer = match self.enqueue(report) {
+            Ok(answer) => answer.await.map_err(|_| ProposeError::Unknown {
+                cause: "this node is stopping".to_owned(),
+            }),
+            Err(refusal) => Err(refusal),
+        };
+        match answer {
+            Ok((answer, due_at)) => (answer, due_at.elapsed()),
+            Err(error) => (Err(error), Duration::ZERO),
+        }
+    }
+
+    fn enqueue(&self, report: Report) -> Result<oneshot::Receiver<(Answer, Instant)>, ProposeError> {
         if report.priority == Priority::Regular && self.room.available_permits() <= RESERVED {
             return Err(ProposeError::Overloaded);
         }
@@ -103,50 +191,50 @@ impl ReportQueue {
             .map_err(|_| ProposeError::Overloaded)?;
         let (reply, answer) = oneshot::channel();
         self.sender
-            .try_send(Queued { report, reply, room })
-            .map_err(|_| ProposeError::Stopping)?;
-        answer.await.unwrap_or_else(|_| {
-            Err(ProposeError::Unknown {
-                cause: "this node is stopping".to_owned(),
+            .try_send(Queued {
+                report,
+                reply,
+                due_at: Instant::now(),
+                room,
             })
-        })
+            .map_err(|_| ProposeError::Stopping)?;
+        Ok(answer)
     }
 }
 
 /// Passes groups of reports to `propose`, in the order in which the reports came.
-async fn run<F: Future<Output = ()>>(mut queue: mpsc::Receiver<Queued>, propose: impl Fn(Vec<Queued>) -> F) {
+async fn run<F: Future<Output = ()>>(
+    mut queue: mpsc::Receiver<Queued>,
+    hurry: &Notify,
+    propose: impl Fn(Vec<Queued>) -> F,
+) {
     let mut in_flight = FuturesUnordered::new();
-    let (mut held, mut bytes) = (Vec::new(), 0);
+    let mut delayed: Option<Group> = None;
     let mut due = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
     loop {
         tokio::select! {
             biased;
             Some(()) = in_flight.next() => continue,
-            () = &mut due, if !held.is_empty() => {}
+            () = &mut due, if delayed.is_some() => {}
             queued = queue.recv() => {
                 let Some(queued) = queued else { return };
                 let (report, now) = (&queued.report, Instant::now());
                 if report.options.deadline < now + MIN_TIME {
-                    if !held.is_empty() {
-                        bytes = 0;
-                        in_flight.push(propose(std::mem::take(&mut held)));
-                    }
+                    in_flight.extend(delayed.take().map(|group| propose(group.into_reports())));
                     in_flight.push(propose(vec![queued]));
                     continue;
                 }
-                bytes += report.options.bytes;
-                let waits = report.priority != Priority::Urgent && !report.hold.is_zero() && bytes < MAX_GROUP_BYTES;
-                if waits && held.is_empty() {
-                    due.as_mut().reset(now + report.hold);
-                }
-                held.push(queued);
-                if waits {
-                    continue;
-                }
+                delayed.get_or_insert_with(|| Group::new(report.delay, now)).add(queued, now);
             }
+            // After the queue, so that it also concerns the reports in there.
+            () = hurry.notified() => delayed.iter_mut().for_each(Group::hurry),
         }
-        bytes = 0;
-        in_flight.push(propose(std::mem::take(&mut held)));
+        match delayed.take_if(|group| group.proposes_at <= Instant::now()) {
+            Some(group) => in_flight.push(propose(group.into_reports())),
+            None => delayed
+                .iter()
+                .for_each(|group| due.as_mut().reset(group.proposes_at)),
+        }
     }
 }
 
@@ -155,21 +243,26 @@ async fn propose(replica: &Replica, group: Vec<Queued>) {
     let Some(deadline) = group.iter().map(|queued| queued.report.options.deadline).min() else {
         return;
     };
-    let split = |Queued { report, reply, room }| {
+    let split = |Queued {
+                     report,
+                     reply,
+                     due_at,
+                     room,
+                 }| {
         (
             (Command::Report(report.batch), report.options.token),
-            (reply, room),
+            (reply, due_at, room),
         )
     };
     let (commands, callers): (Vec<_>, Vec<_>) = group.into_iter().map(split).unzip();
-    for (answer, (reply, _room)) in replica
+    for (answer, (reply, due_at, _room)) in replica
         .propose_for_callers(commands, deadline)
         .await
         .into_iter()
         .zip(callers)
     {
         // The caller may have given up.
-        let _ = reply.send(answer);
+        let _ = reply.send((answer, due_at));
     }
 }
 
@@ -182,10 +275,11 @@ mod tests {
     fn queue() -> (ReportQueue, mpsc::Receiver<Queued>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
         let room = Arc::new(Semaphore::new(CAPACITY));
-        (ReportQueue { sender, room }, receiver)
+        let hurry = Arc::default();
+        (ReportQueue { sender, room, hurry }, receiver)
     }
 
-    fn report(priority: Priority, time: Duration, hold: Duration) -> Report {
+    fn report(priority: Priority, time: Duration, delay: Duration) -> Report {
         Report {
             batch: ReportBatch {
                 session: None,
@@ -199,7 +293,8 @@ mod tests {
                 deadline: Instant::now() + time,
             },
             priority,
-            hold,
+            delay,
+            is_quiet: false,
         }
     }
 
@@ -217,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_report_with_little_time_follows_the_held_ones() {
+    async fn a_report_with_little_time_follows_the_delayed_ones() {
         let (queue, receiver) = queue();
         let minute = Duration::from_secs(60);
         for (priority, time) in [(Priority::Picked, minute), (Priority::Urgent, MIN_TIME / 2)] {
@@ -230,11 +325,68 @@ mod tests {
         }
         drop(queue);
         let groups = parking_lot::Mutex::new(Vec::new());
-        run(receiver, async |group: Vec<Queued>| {
+        run(receiver, &Notify::new(), async |group: Vec<Queued>| {
             let priorities: Vec<_> = group.iter().map(|queued| queued.report.priority).collect();
             groups.lock().push(priorities);
         })
         .await;
         assert_eq!(*groups.lock(), [[Priority::Picked], [Priority::Urgent]]);
+    }
+
+    /// When the first group is proposed, in milliseconds. `next` runs every 20 ms, and can add a
+    /// report with a delay of 50 ms.
+    async fn first_proposal_ms(next: impl Fn(u128, &ReportQueue) -> Option<(Priority, bool)>) -> u128 {
+        let ((queue, receiver), began) = (queue(), Instant::now());
+        let (proposed, mut times) = mpsc::unbounded_channel();
+        let clients = async {
+            loop {
+                if let Some((priority, is_quiet)) = next(began.elapsed().as_millis(), &queue) {
+                    let report = report(priority, 2 * MIN_TIME, Duration::from_millis(50));
+                    queue.propose(Report { is_quiet, ..report }).now_or_never();
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            time = times.recv() => time.unwrap(),
+            () = run(receiver, &queue.hurry, async |_| proposed.send(began.elapsed().as_millis()).unwrap()) => 0,
+            never = clients => never,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quiet_reports_wait_while_more_come_and_nothing_fails() {
+        let (quiet, other) = (Some((Priority::Picked, true)), Some((Priority::Regular, false)));
+        assert_eq!(first_proposal_ms(|_, _| other).await, 50);
+        assert_eq!(first_proposal_ms(|_, _| quiet).await, 250);
+        assert_eq!(first_proposal_ms(|ms, _| quiet.filter(|_| ms <= 100)).await, 150);
+        let at_100 = |report| move |ms, _: &_| if ms == 100 { report } else { quiet };
+        assert_eq!(first_proposal_ms(at_100(other)).await, 150);
+        assert_eq!(
+            first_proposal_ms(at_100(Some((Priority::Urgent, true)))).await,
+            100
+        );
+        let with_crowd = |_, queue: &ReportQueue| {
+            for _ in 0..4 {
+                let report = report(Priority::Picked, 2 * MIN_TIME, Duration::from_millis(50));
+                queue
+                    .propose(Report {
+                        is_quiet: true,
+                        ..report
+                    })
+                    .now_or_never();
+            }
+            quiet
+        };
+        assert_eq!(first_proposal_ms(with_crowd).await, 60);
+        for (failure_ms, expected) in [(20, 50), (100, 100)] {
+            let with_failure = |ms, queue: &ReportQueue| {
+                if ms == failure_ms {
+                    queue.hurry();
+                }
+                quiet
+            };
+            assert_eq!(first_proposal_ms(with_failure).await, expected);
+        }
     }
 }

@@ -13,7 +13,7 @@ use brama_proto::v1;
 use super::clients::ClientId;
 use super::feeds::StreamId;
 use super::memory::{MemoryFull, Reservation};
-use super::{Fleet, Wanted};
+use super::{Fleet, TICK, Wanted};
 
 /// After so many bytes, a stream lets its connection take them. tonic would collect 32 KiB, and
 /// keep a buffer of twice that size.
@@ -83,6 +83,14 @@ impl Fleet {
         };
         Ok((stream, names))
     }
+
+    /// A time after 80 to 100 % of the interval. It has jitter, because a transition makes all
+    /// streams send at once. Streams share their times, so that the node wakes less often.
+    fn next_heartbeat(&self, interval: Duration, now: Instant) -> Instant {
+        let latest = now + interval.mul_f64(rand::random_range(0.9..1.0));
+        let step = (interval / 10).min(TICK).as_nanos().max(1);
+        latest - Duration::from_nanos(((latest - self.started_at).as_nanos() % step) as u64)
+    }
 }
 
 impl ViewStream {
@@ -125,9 +133,8 @@ impl ViewStream {
             if is_new || (self.more && !more) || now >= self.heartbeat_at {
                 let pace = fleet.pace.lock().message(self.options.heartbeat_ms, now);
                 fleet.feeds.lock().on_max_share(self.id, pace.max_share);
-                // With jitter, because a transition makes all streams send at the same time.
-                self.heartbeat_at = now
-                    + Duration::from_millis(pace.heartbeat_ms.into()).mul_f64(rand::random_range(0.8..1.0));
+                self.heartbeat_at =
+                    fleet.next_heartbeat(Duration::from_millis(pace.heartbeat_ms.into()), now);
                 (self.has_quorum, self.more) = (changes.has_quorum, more);
                 let defaults = || fleet.replica.read(|machine| (&machine.global_config().1).into());
                 return v1::SyncResponse {

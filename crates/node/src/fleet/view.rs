@@ -44,6 +44,8 @@ pub(super) struct View {
     pub(super) has_call_window: bool,
     pub(super) is_strained: bool,
     pub(super) is_adaptive: bool,
+    /// See [`Known::only_picks`].
+    only_picks: bool,
     pub(super) built_at: Instant,
 }
 
@@ -66,6 +68,8 @@ pub(super) struct Known {
     picks: Option<(f32, f32)>,
     /// Whether its view has a suspension from the replicated state.
     pub(super) has_suspension: bool,
+    /// Whether its view admits all calls or none, and asks for early reports only of picked calls.
+    pub(super) only_picks: bool,
 }
 
 /// The number that a tag of [`view::tag`] spells.
@@ -82,6 +86,7 @@ impl Wanted {
                 seen: if seen > 0 { seen } else { u64::MAX },
                 picks: None,
                 has_suspension: false,
+                only_picks: false,
             },
             has_any_view: !tag.is_empty(),
         }
@@ -137,6 +142,7 @@ impl Known {
             .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
         let suspended = view.suspended(replica, name, sessions);
         self.has_suspension = suspended.is_some();
+        self.only_picks = view.only_picks && suspended.is_none();
         if self.has_tag(&suspended.as_ref().unwrap_or(&view.message).tag) {
             return None;
         }
@@ -178,6 +184,16 @@ impl View {
     }
 }
 
+fn has_only_picks(view: &v1::CircuitView) -> bool {
+    let is_picked = |report: v1::Reporting| {
+        report.share.is_some()
+            && !(report.failures || report.rates || report.slow_calls || report.retry_after)
+    };
+    matches!(view.admit(), v1::Admit::All | v1::Admit::None)
+        && view.ramp.is_none()
+        && view.report.is_some_and(is_picked)
+}
+
 /// The view by the local state.
 pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) -> View {
     let now = replica.now();
@@ -199,6 +215,7 @@ pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) ->
             call_window::relax(&mut message, machine, name);
         }
         let built = View {
+            only_picks: context.is_large && has_only_picks(&message),
             unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),
             message,
             status: None,

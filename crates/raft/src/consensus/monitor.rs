@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::check_quorum::{QuorumLoss, step_down};
 use super::leader::LeaderWatch;
 use super::quorum::Quorum;
+use super::ticks::{Duty, Ticks};
 use crate::context::NodeContext;
 use crate::membership::REMOVED;
 use crate::membership::bootstrap::NO_LEADER;
@@ -20,7 +21,7 @@ use crate::stats::LeaderStats;
 use crate::storage::state_store::{MembershipStatus, SharedState};
 use crate::types::RaftHandle;
 
-/// How often the leader checks that it has a majority, if no metric changes earlier.
+/// How often a node without a majority checks its state, if no metric changes earlier.
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 pub(crate) struct ConsensusMonitor {
@@ -51,8 +52,9 @@ impl ConsensusMonitor {
         let mut newest_candidacy = metrics.borrow_watched().vote.leader_id.term;
         let mut quorum_loss = QuorumLoss::default();
         let mut changes = ChangeLogger::default();
+        let mut ticks = Ticks::new(&node.options.timing);
         loop {
-            let fatal = {
+            let (fatal, duty) = {
                 let metrics = metrics.borrow_and_update();
                 let membership = metrics.membership_config.membership();
                 let known = metrics
@@ -94,7 +96,15 @@ impl ConsensusMonitor {
                 }
                 quorum.set_leader(leads && has_majority);
                 quorum_loss.update(leads && !has_majority);
-                metrics.running_state.clone().err()
+                let duty = match (metrics.state, quorum.silence().filter(|_| leader_now.is_some())) {
+                    (ServerState::Leader, _) if has_majority => Duty::Leads,
+                    (ServerState::Follower | ServerState::Learner, Some(silence)) => Duty::Follows(silence),
+                    _ => Duty::Searches,
+                };
+                (metrics.running_state.clone().err(), duty)
+            };
+            let Some(check_at) = node.stop.run_until_cancelled(ticks.update(duty, &raft)).await else {
+                return;
             };
             if quorum_loss.duration() > node.options.timing.election_max && step_down(&node, &raft).await {
                 quorum_loss = QuorumLoss::default();
@@ -116,7 +126,7 @@ impl ConsensusMonitor {
             tokio::select! {
                 () = node.stop.cancelled() => return,
                 changed = metrics.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = tokio::time::sleep_until(check_at) => {}
             }
         }
     }

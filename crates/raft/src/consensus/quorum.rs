@@ -50,6 +50,11 @@ impl Quorum {
         *self.heard.lock() = Some(Instant::now());
     }
 
+    /// The time since [`Quorum::heard_leader`].
+    pub(crate) fn silence(&self) -> Option<Duration> {
+        self.heard.lock().map(|heard| heard.elapsed())
+    }
+
     /// What the leader has said about the committed log.
     pub(crate) fn lag(&self) -> MutexGuard<'_, LagTracker> {
         self.lag.lock()
@@ -57,10 +62,6 @@ impl Quorum {
 
     /// Whether this node is connected to a majority.
     pub(crate) fn has_it(&self) -> bool {
-        self.leader_has_it()
-            || self
-                .heard
-                .lock()
-                .is_some_and(|heard| heard.elapsed() <= self.patience)
+        self.leader_has_it() || self.silence().is_some_and(|silence| silence <= self.patience)
     }
 }

@@ -64,7 +64,15 @@ impl Replica {
                 self.parts.quorum.lag().record(asked_at, index);
                 // The result must not depend on how often others ask for it.
                 self.lag();
-                PROBE_EVERY.saturating_sub(asked_at.elapsed())
+                // All nodes ask at the same cluster times, so that the leader wakes less often.
+                let every_us = PROBE_EVERY.as_micros() as u64;
+                let shared = Duration::from_micros(every_us - self.now().as_micros() % every_us);
+                let latest = PROBE_EVERY.saturating_sub(asked_at.elapsed());
+                if shared > RETRY_PAUSE {
+                    shared.min(latest)
+                } else {
+                    latest
+                }
             }
             Ok(None) | Err(_) => RETRY_PAUSE,
         };

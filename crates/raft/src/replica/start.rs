@@ -329,8 +329,12 @@ impl Parts {
             disk: self.disk.clone(),
         };
         self.spawn("disk monitor", disk_monitor.run());
-        let clock_offset =
-            clock_offset::run(self.clock.clone(), self.data_dir.clone(), self.node.stop.clone());
+        let clock_offset = clock_offset::run(
+            self.clock.clone(),
+            self.data_dir.clone(),
+            self.leader.clone(),
+            self.node.stop.clone(),
+        );
         self.spawn("clock offset", clock_offset);
     }
 }

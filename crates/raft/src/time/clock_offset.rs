@@ -3,13 +3,19 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::cluster_clock::ClusterClock;
+use crate::consensus::leader::LeaderWatch;
 use crate::storage::data_dir::{DataDir, DataDirError, DataDirHandle, WriteError};
 
-/// Short, so that a cluster that fails again soon after a restart does not end openings early.
+/// The time between two checks after a change of the leader, which can set the cluster time. It is
+/// short, so that a cluster that fails again soon after a restart does not end openings early.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
+/// After so long with one leader, only a change of the wall clock changes the value.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+const SETTLED_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Limits the writes if the wall clock runs at a wrong speed.
 const PAUSE_AFTER_WRITE: Duration = Duration::from_millis(200);
 /// Largest error of the stored value, in microseconds. A leader corrects its clock by at most 0.2
@@ -27,16 +33,28 @@ pub(crate) fn stored_us(data_dir: &DataDir) -> Result<i64, DataDirError> {
 }
 
 /// Keeps the stored value up to date until the node stops.
-pub(crate) async fn run(clock: ClusterClock, data_dir: DataDirHandle, stop: CancellationToken) {
+pub(crate) async fn run(
+    clock: ClusterClock,
+    data_dir: DataDirHandle,
+    leader: LeaderWatch,
+    stop: CancellationToken,
+) {
     let mut stored: Option<i64> = None;
     let mut has_failed = false;
     let mut pause = CHECK_EVERY;
+    let (mut leader, mut settles_at) = (leader.subscribe(), Instant::now() + SETTLE_TIME);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
+            Ok(()) = leader.changed() => settles_at = Instant::now() + SETTLE_TIME,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = CHECK_EVERY;
+        let is_settled = stored.is_some() && Instant::now() >= settles_at;
+        pause = if is_settled {
+            SETTLED_CHECK_EVERY
+        } else {
+            CHECK_EVERY
+        };
         let Some(ahead) = clock.ahead_of_wall_us() else {
             continue;
         };
