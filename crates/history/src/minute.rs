@@ -14,6 +14,8 @@ const SEPARATOR: char = '\0';
 /// The largest encoding of a minute of one circuit, without its slices. sled stores large values
 /// as files.
 const MAX_CELL_BYTES: usize = 6 * 1024;
+/// Most minutes of a circuit fit into this, with their slices.
+const USUAL_CELL_BYTES: usize = 128;
 
 /// What happened to one circuit in a minute, apart from its events.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -80,7 +82,8 @@ impl CircuitMinute {
         if *self == Self::default() {
             return Vec::new();
         }
-        let bytes = encoded(self);
+        let mut bytes = Vec::with_capacity(USUAL_CELL_BYTES);
+        append_encoded(self, &mut bytes);
         if bytes.len() <= MAX_CELL_BYTES {
             return self.with_slices(bytes);
         }
@@ -102,7 +105,10 @@ impl CircuitMinute {
     /// The slices come last, where version 0.6 ignores them.
     fn with_slices(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         for outcomes in &self.outcomes {
-            bytes.extend(encoded(&outcomes.slices.to_bytes()));
+            // As postcard encodes a list of bytes, but at once.
+            let slices = outcomes.slices.as_bytes();
+            append_encoded(&slices.len(), &mut bytes);
+            bytes.extend_from_slice(slices);
         }
         bytes
     }
@@ -135,6 +141,11 @@ impl CircuitMinute {
 pub(crate) fn encoded<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     // This fails only for types that postcard does not support.
     postcard::to_stdvec(value).expect("stored types have an encoding")
+}
+
+/// Appends that encoding to `bytes`.
+pub(crate) fn append_encoded<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
+    *bytes = postcard::to_extend(value, std::mem::take(bytes)).expect("stored types have an encoding");
 }
 
 /// The part of a minute's hash that a circuit contributes. The parts are added, so the hash does

@@ -297,7 +297,11 @@ impl RunningCircuit {
         match outcomes.last_mut() {
             Some(last) if last.merges_exactly(report) => last.add(report),
             Some(last) if count >= MAX_OUTCOMES => last.add_inexactly(&Outcomes::new(report)),
-            _ => outcomes.push(Outcomes::new(report)),
+            _ => {
+                // Most circuits need space for only one.
+                outcomes.reserve_exact(1);
+                outcomes.push(Outcomes::new(report));
+            }
         }
     }
 

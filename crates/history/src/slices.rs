@@ -80,112 +80,165 @@ impl Slice {
         counts.fold(self.late.calls, u64::max)
     }
 
-    /// How much is lost if both become one. The order of different outcomes counts most.
-    fn loss(&self, next: &Self) -> u32 {
-        let length = u32::from(next.last_ms.saturating_sub(self.first_ms));
-        let only_fail = self.ended.successes == 0 && next.ended.successes == 0;
-        if only_fail { length } else { 2 * length + 500 }
-    }
-
     fn tenth(&self) -> u16 {
         self.last_ms / TENTH_MS
     }
 }
 
+/// What decides whether a slice of the newest tenth is merged.
+#[derive(Clone, Copy, Debug, Default)]
+struct Mark {
+    /// The length of its encoding.
+    bytes: u16,
+    first_ms: u16,
+    last_ms: u16,
+    has_successes: bool,
+    is_notable: bool,
+}
+
+impl Mark {
+    /// Appends the encoding of the slice to `bytes`.
+    fn write(slice: &Slice, bytes: &mut Vec<u8>) -> Self {
+        let start = bytes.len();
+        encoding::write(slice, bytes);
+        Self {
+            bytes: (bytes.len() - start) as u16,
+            first_ms: slice.first_ms,
+            last_ms: slice.last_ms,
+            has_successes: slice.ended.successes > 0,
+            is_notable: slice.notable() > 0,
+        }
+    }
+
+    /// How much is lost if both become one. The order of different outcomes counts most.
+    fn loss(self, next: Self) -> u32 {
+        let length = u32::from(next.last_ms.saturating_sub(self.first_ms));
+        let only_fail = !self.has_successes && !next.has_successes;
+        if only_fail { length } else { 2 * length + 500 }
+    }
+}
+
 /// The slices of [`Outcomes`](crate::Outcomes). Minutes that version 0.6 recorded have none.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct Slices {
-    /// In their encoding, which is much smaller.
-    earlier: Vec<u8>,
-    /// Those of the newest tenth, while they are recorded.
-    current: Vec<Slice>,
+    /// Their encoding. It is much smaller, so thousands of circuits fit into the processor's cache.
+    bytes: Vec<u8>,
+    /// The first `marked` of these describe the newest tenth, while it is recorded.
+    marks: [Mark; MAX_PER_TENTH],
+    marked: usize,
+}
+
+impl PartialEq for Slices {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
 }
 
 impl Slices {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Self {
         Self {
-            earlier: bytes.to_vec(),
-            current: Vec::new(),
+            bytes: bytes.to_vec(),
+            ..Self::default()
         }
     }
 
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = self.earlier.clone();
-        self.current
-            .iter()
-            .for_each(|slice| encoding::write(slice, &mut bytes));
-        bytes
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.earlier.is_empty() && self.current.is_empty()
+        self.bytes.is_empty()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Slice> {
-        let mut rest = self.earlier.as_slice();
-        std::iter::from_fn(move || encoding::read(&mut rest)).chain(self.current.iter().copied())
+        decoded(&self.bytes)
     }
 
     /// Adds the next reports. `began_ms` is the time of the first slice.
     pub(crate) fn push(&mut self, next: Slice, began_ms: u16) {
         self.resume();
-        if self
-            .current
-            .last()
-            .is_some_and(|last| last.tenth() != next.tenth())
-        {
+        let is_past = |last: &Mark| last.last_ms / TENTH_MS != next.tenth();
+        if self.current().last().is_some_and(is_past) {
             self.end_tenth(began_ms);
         }
-        let current = &mut self.current;
-        if let Some(last) = current
-            .last_mut()
-            .filter(|last| last.notable() == 0 && next.notable() == 0)
-        {
-            *last = last.then(&next);
-            return;
+        if next.notable() == 0 && self.current().last().is_some_and(|last| !last.is_notable) {
+            let start = self.start_of(self.marked - 1);
+            let merged = decoded(&self.bytes[start..]).fold(next, |next, last| last.then(&next));
+            self.bytes.truncate(start);
+            self.marked -= 1;
+            return self.append(&merged);
         }
-        // The newest report stays apart: it can be the one that opens the circuit.
-        if current.len() >= MAX_PER_TENTH
-            && let Some(i) = (1..current.len()).min_by_key(|i| current[i - 1].loss(&current[*i]))
-        {
-            let second = current.remove(i);
-            current[i - 1] = current[i - 1].then(&second);
-        }
-        // Most circuits need space for only one.
-        current.reserve_exact(1);
-        current.push(next);
+        self.append(&next);
     }
 
     /// No further report belongs to the newest tenth.
     pub(crate) fn end_tenth(&mut self, began_ms: u16) {
         self.resume();
-        let Some(mut all) = self.current.iter().copied().reduce(|all, next| all.then(&next)) else {
+        let start = self.start_of(0);
+        self.marked = 0;
+        let Some(mut all) = decoded(&self.bytes[start..]).reduce(|all, next| all.then(&next)) else {
             return;
         };
         // After a pause, a window has so few calls that their order decides.
         let follows_pause = began_ms > REPORT_INTERVAL_MS && all.first_ms.saturating_sub(began_ms) < TENTH_MS;
         if all.notable() == 0 || (!follows_pause && all.notable() < all.calls.calls / CALM) {
             all.is_rounded = encoding::can_round(&all);
-            self.current.clear();
-            self.current.push(all);
+            self.bytes.truncate(start);
+            encoding::write(&all, &mut self.bytes);
         }
-        self.current
-            .drain(..)
-            .for_each(|slice| encoding::write(&slice, &mut self.earlier));
+    }
+
+    fn current(&self) -> &[Mark] {
+        &self.marks[..self.marked]
+    }
+
+    /// The offset of this slice of the newest tenth.
+    fn start_of(&self, index: usize) -> usize {
+        let later = self.current()[index..].iter().map(|mark| usize::from(mark.bytes));
+        self.bytes.len() - later.sum::<usize>()
+    }
+
+    /// The newest report stays apart: it can be the one that opens the circuit.
+    fn append(&mut self, slice: &Slice) {
+        if self.marked == MAX_PER_TENTH {
+            self.merge_closest();
+        }
+        self.marks[self.marked] = Mark::write(slice, &mut self.bytes);
+        self.marked += 1;
+    }
+
+    /// Merges the two neighbours of the newest tenth that lose the least by it.
+    fn merge_closest(&mut self) {
+        let loss = |i: &usize| self.marks[i - 1].loss(self.marks[*i]);
+        let second = (1..self.marked).min_by_key(loss).unwrap_or(1);
+        let pair = self.start_of(second - 1)..self.start_of(second + 1);
+        let merged = decoded(&self.bytes[pair.clone()]).reduce(|first, second| first.then(&second));
+        let mark = Mark::write(&merged.unwrap_or_default(), &mut self.bytes);
+        self.bytes[pair.end..].rotate_right(mark.bytes.into());
+        self.bytes.drain(pair);
+        self.marks[second - 1] = mark;
+        self.marks.copy_within(second + 1.., second);
+        self.marked -= 1;
     }
 
     /// After [`Slices::from_bytes`], continues as if there had been no restart.
     fn resume(&mut self) {
-        if !self.current.is_empty() {
+        if self.marked > 0 {
             return;
         }
         let all: Vec<_> = std::mem::take(self).iter().collect();
+        let newest = all.last().map(Slice::tenth);
         for slice in &all {
-            if all.last().is_some_and(|last| last.tenth() == slice.tenth()) {
-                self.current.push(*slice);
+            if newest == Some(slice.tenth()) {
+                self.append(slice);
             } else {
-                encoding::write(slice, &mut self.earlier);
+                self.marked = 0;
+                encoding::write(slice, &mut self.bytes);
             }
         }
     }
+}
+
+fn decoded(mut bytes: &[u8]) -> impl Iterator<Item = Slice> {
+    std::iter::from_fn(move || encoding::read(&mut bytes))
 }

@@ -10,7 +10,7 @@
 use brama_core::report::{Sample, Summary};
 
 use super::{Slice, TENTH_MS};
-use crate::minute::encoded;
+use crate::minute::append_encoded;
 
 const TENTHS: u64 = 10;
 /// In groups of three, the most frequent first.
@@ -28,19 +28,25 @@ pub(super) fn can_round(slice: &Slice) -> bool {
 }
 
 pub(super) fn write(slice: &Slice, bytes: &mut Vec<u8>) {
-    let mut add = |number: u64| bytes.extend(encoded(&number));
+    let mut add = |number: u64| append_encoded(&number, bytes);
     if slice.is_rounded && can_round(slice) {
         add(slice.tenth().into());
         return add(slice.ended.successes);
     }
     let fields = fields(slice);
-    let set = fields
-        .as_flattened()
-        .iter()
-        .enumerate()
-        .filter(|(_, field)| **field != 0);
-    add(TENTHS + set.clone().map(|(i, _)| 1 << i).sum::<u64>());
-    set.for_each(|(_, field)| add(*field));
+    let fields = fields.as_flattened();
+    let set = (fields.iter().rev()).fold(0, |set, field| set << 1 | u64::from(*field != 0));
+    add(TENTHS + set);
+    bits(set).for_each(|i| add(fields[i]));
+}
+
+/// The indexes of the fields whose bits are set.
+fn bits(mut set: u64) -> impl Iterator<Item = usize> {
+    std::iter::from_fn(move || {
+        let lowest = set.trailing_zeros() as usize;
+        set &= set.wrapping_sub(1);
+        (lowest < size_of::<Fields>() / size_of::<u64>()).then_some(lowest)
+    })
 }
 
 /// `None`: there is no further slice.
@@ -55,10 +61,8 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
         return Some(rounded(first as u16, next()?));
     };
     let mut fields = Fields::default();
-    for (i, field) in fields.as_flattened_mut().iter_mut().enumerate() {
-        if set >> i & 1 == 1 {
-            *field = next()?;
-        }
+    for i in bits(set) {
+        fields.as_flattened_mut()[i] = next()?;
     }
     let [
         [first_ms, length, successes],
