@@ -147,5 +147,31 @@ fn closed(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, closed);
+/// Each failure is followed by a success, so that no circuit opens.
+fn failing(criterion: &mut Criterion) {
+    const REASON: &str = "connect to https://payments.example/charge?id=7: connection refused";
+    let ours = ours();
+    let _runtime = ours.runtime.enter();
+    let mut group = criterion.benchmark_group("failure and success");
+    let service = service_fn(|fails: bool| async move { if fails { Err(REASON) } else { Ok(()) } });
+
+    let mut guarded = ours.circuit.wrap(service);
+    group.bench_function("brama tower", |bencher| {
+        bencher.iter(|| {
+            futures::executor::block_on(guarded.call(true)).unwrap_err();
+            futures::executor::block_on(guarded.call(false)).unwrap();
+        });
+    });
+    let layer = CircuitBreakerLayer::builder().failure_rate_threshold(0.9);
+    let mut guarded = layer.build().unwrap().layer(service);
+    group.bench_function("tower-resilience", |bencher| {
+        bencher.iter(|| {
+            futures::executor::block_on(guarded.call(true)).unwrap_err();
+            futures::executor::block_on(guarded.call(false)).unwrap();
+        });
+    });
+    group.finish();
+}
+
+criterion_group!(benches, closed, failing);
 criterion_main!(benches);

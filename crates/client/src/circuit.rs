@@ -169,11 +169,11 @@ impl Circuit {
             .as_ref()
             .and_then(|details| details.classes.first());
         let clean = |text: &Arc<str>| {
-            self.client
-                .state()
-                .reason(text, class.map(|(name, _)| name.as_str()))
+            let kind = class.map(|(name, _)| name.as_str());
+            let reason = self.client.state().reason(text, kind);
+            reason.and_then(|reason| reason.into_public()).unwrap_or_default()
         };
-        item.0.reason = item.0.reason.as_ref().map(clean).map(Arc::from);
+        item.0.reason = item.0.reason.as_ref().map(clean);
         match self.client.reports().report(item, self.client.timeout()).await? {
             ItemReply::NotFound => Err(not_registered(&self.name)),
             counted => Ok(counted),

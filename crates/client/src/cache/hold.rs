@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::outcomes::Outcomes;
 use super::{CachedCircuit, LockedState};
 use crate::connectivity::OnUnreachable;
+use crate::outcome::secrets::Reason;
 
 impl CachedCircuit {
     /// Counts a failure of the current generation, after it was added to the pending outcomes.
@@ -37,7 +38,7 @@ impl CachedCircuit {
         }
         self.announce(pending);
         if self.on_unreachable() != OnUnreachable::Allow {
-            let reason = failure.reason.clone();
+            let reason = failure.reason.clone().and_then(Reason::into_public);
             locked.admission.begin_hold(
                 Instant::now() + self.client.acquire_timeout,
                 reason.unwrap_or_else(|| "the last calls of this client have failed".into()),

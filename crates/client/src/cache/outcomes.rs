@@ -1,6 +1,5 @@
 //! Records the outcomes of calls until they are reported.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -19,13 +18,14 @@ use super::rate_sample::ReportKind;
 use super::slow_calls::EndedCall;
 use super::{CachedCircuit, LockedState};
 use crate::hooks::CallOutcome;
+use crate::outcome::secrets::Reason;
 use crate::reports::item::{Item, fitting_reason};
 
 /// Outcomes of calls, with what the last failed call says.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcomes {
     pub(crate) summary: Summary,
-    pub(crate) reason: Option<Arc<str>>,
+    pub(crate) reason: Option<Reason>,
     pub(crate) class: Option<Name>,
     pub(crate) retry_after_ms: Option<u64>,
     /// The failure has no class, but its text may be that of a timeout.
@@ -52,10 +52,10 @@ impl From<Outcome> for Outcomes {
 }
 
 impl Outcomes {
-    /// A failed call. An empty reason says nothing.
+    /// A failed call whose reason has no secrets. An empty reason says nothing.
     pub(crate) fn failure(reason: &str, class: Option<Name>, retry_after: Option<Duration>) -> Self {
         Self {
-            reason: (!reason.is_empty()).then(|| fitting_reason(reason)),
+            reason: (!reason.is_empty()).then(|| Reason::Public(fitting_reason(reason))),
             class,
             retry_after_ms: retry_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX)),
             ..Outcome::Failure.into()
@@ -69,7 +69,7 @@ impl Outcomes {
             ..Summary::default()
         };
         Self {
-            reason: Some(format!("took longer than {limit:?}").into()),
+            reason: Some(Reason::Public(format!("took longer than {limit:?}").into())),
             ..summary.into()
         }
     }

@@ -1,13 +1,12 @@
 //! A report item to which further outcomes can be added.
 
-use std::sync::Arc;
-
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
 use brama_core::report::{CallResults, Order, ReportDetails, Summary};
 use brama_core::{CircuitName, Metadata};
 
 use super::outcomes::Outcomes;
+use crate::outcome::secrets::Reason;
 use crate::reports::details::joined_order;
 
 /// Outcomes of calls that were admitted in the same generation.
@@ -21,7 +20,7 @@ pub(super) struct PendingItem {
     pub(super) results: CallResults,
     /// The picked calls. `None`: all results count for consecutive failures.
     pub(super) picked: Option<Summary>,
-    reason: Option<Arc<str>>,
+    reason: Option<Reason>,
     retry_after_ms: Option<u64>,
 }
 
@@ -99,7 +98,7 @@ impl PendingItem {
             generation: self.generation,
             permit: self.permit,
             summary: self.calls.summary,
-            reason: self.reason,
+            reason: self.reason.and_then(Reason::into_public),
             metadata: Metadata::new(),
             details: details.boxed(),
         }

@@ -7,7 +7,9 @@ use brama_proto::convert::class_name;
 
 use crate::cache::client_state::ClientState;
 use crate::cache::outcomes::Outcomes;
-use crate::outcome::{class, secrets};
+use crate::outcome::class;
+use crate::outcome::secrets::Reason;
+use crate::reports::item::fitting_reason;
 
 /// What the fleet learns about a failure; see
 /// [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
@@ -91,16 +93,17 @@ impl ClientState {
         let failure = self.hooks.describe(circuit, failure);
         let reason = self.reason(&failure.reason, error_type.or(failure.class.as_deref()));
         Outcomes {
+            reason,
             may_be_timeout: may_be_timeout && failure.class.is_none(),
-            ..Outcomes::failure(&reason, failure.class, failure.retry_after)
+            ..Outcomes::failure("", failure.class, failure.retry_after)
         }
     }
 
     /// The reason for a text. `kind`: the type of the error, or the class of the failure.
-    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> String {
+    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> Option<Reason> {
         match self.reasons {
-            Reasons::Text => secrets::removed(text),
-            Reasons::Type => kind.unwrap_or("failure").to_owned(),
+            Reasons::Text => Reason::of_text(text),
+            Reasons::Type => Some(Reason::Public(fitting_reason(kind.unwrap_or("failure")))),
         }
     }
 }

@@ -2,7 +2,7 @@
 //! says.
 
 use std::borrow::Cow;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use brama_core::limits::MAX_REASON_BYTES;
 use brama_core::name::cut;
@@ -66,6 +66,37 @@ static EXPRESSIONS: LazyLock<[Regex; 6]> = LazyLock::new(|| {
         Regex::new(&PARTS.iter().fold(label.to_owned(), expand)).expect("the expressions are valid")
     })
 });
+
+/// The reason of a failure. Most reasons are never reported, so secrets are removed at the report.
+#[derive(Clone, Debug)]
+pub(crate) enum Reason {
+    /// The fleet may read it.
+    Public(Arc<str>),
+    /// A short text of the program, which can have secrets.
+    Private(Arc<str>),
+}
+
+impl Reason {
+    /// `None`: the text is blank.
+    pub(crate) fn of_text(text: &str) -> Option<Self> {
+        if text.trim_ascii().is_empty() {
+            None
+        } else if text.len() > MAX_LINE_BYTES {
+            Some(Self::Public(removed(text).into()))
+        } else {
+            Some(Self::Private(text.into()))
+        }
+    }
+
+    /// The text that the fleet may read. `None`: nothing is left of it.
+    pub(crate) fn into_public(self) -> Option<Arc<str>> {
+        let text = match self {
+            Self::Public(text) => text,
+            Self::Private(text) => removed(&text).into(),
+        };
+        (!text.is_empty()).then_some(text)
+    }
+}
 
 /// The first line of `text` without secrets, in at most 1 KiB.
 pub(crate) fn removed(text: &str) -> String {

@@ -22,6 +22,9 @@ const NETWORKS: [&str; 4] = ["@tcp(", "@tcp4(", "@tcp6(", "@unix("];
 pub(crate) fn removed(text: &str) -> String {
     let beginning = cut(text, MAX_TEXT_BYTES);
     let is_complete = beginning.len() == text.len();
+    if is_complete && !text.bytes().any(|byte| matches!(byte, b'/' | b'%' | b'@')) {
+        return text.to_owned();
+    }
     let is_space = |character| matches!(character, ' ' | '\t' | '\r' | '\n');
     let mut cleaned = String::with_capacity(beginning.len());
     for part in beginning.split_inclusive(is_space) {
