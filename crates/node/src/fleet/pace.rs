@@ -19,7 +19,7 @@ struct Budget {
 }
 
 const REGULAR_REPORTS: Budget = Budget {
-    per_second: 50,
+    per_second: 25,
     max_ms: 20_000,
 };
 const HEARTBEATS: Budget = Budget {
@@ -198,11 +198,11 @@ mod tests {
         };
         assert_eq!(
             [3, 300, 30_000].map(|clients| report_ms(clients, 5)),
-            [0, 6000, 20_000]
+            [0, 12_000, 20_000]
         );
         assert_eq!(
             [400, 9000].map(|latency| report_ms(300, latency)),
-            [12_000, 24_000]
+            [24_000, 48_000]
         );
     }
 }
