@@ -27,6 +27,29 @@ need_brama() {
   export BRAMA_BIN=${BRAMA_BIN:-$target/debug/brama}
 }
 
+# `build_commit HASH BUILD`: sets `commit_binary` to the program of that commit, which it builds once.
+# BUILD is `debug` or a profile. The profiles are those of this checkout, so only the code differs.
+build_commit() {
+  local kept=$target/released
+  local source=$kept/$1/source flags=(--profile "${2/debug/dev}")
+  commit_binary=$kept/$1/$2/brama
+  [ ! -x "$commit_binary" ] || return 0
+  echo "building ${1:0:7} ($2) ..."
+  rm -rf "$source"
+  mkdir -p "$source" "$kept/$1/$2"
+  # With the times of the commit, Cargo would take the build of another commit as current.
+  git archive "$1" | tar -x --touch -C "$source" || return
+  sed -i '/^\[profile\./,$d' "$source/Cargo.toml"
+  sed -n '/^\[profile\./,$p' Cargo.toml >> "$source/Cargo.toml"
+  # The selection of the current build, so that both use the same compiled dependencies.
+  if [ "$2" = debug ] && [ -e "$source/crates/demo/tests/start.rs" ]; then flags+=(--test start); fi
+  # The wrapper gives the old crates other file names than the current ones, even with one version.
+  (cd "$source" && CARGO_BUILD_BUILD_DIR=$target RUSTC_WORKSPACE_WRAPPER=/usr/bin/env \
+    cargo build --workspace --bin brama "${flags[@]}" --locked --quiet --target-dir "$kept/target") || return
+  rm -rf "$source"
+  mv "$kept/target/$2/brama" "$commit_binary"
+}
+
 # `skip NAME REASON`: records a test that does not run. scripts/test lists these at its end.
 skip() {
   echo "SKIPPED: $1: $2"
