@@ -34,9 +34,8 @@ const MAX_GROUP_BYTES: usize = 128 * 1024;
 const MIN_TIME: Duration = Duration::from_secs(1);
 /// The longest delay of a quiet report. Its client sends nothing else meanwhile.
 const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
-/// If a group with more reports has to hurry, its quiet reports are answered at the end of their
-/// longest delay. In an outage, so many answers at once would delay the opening.
-const MAX_HURRIED_ANSWERS: usize = 20;
+/// So many reports get no extra time. In an outage, their answers would delay the opening.
+const MAX_QUIET_REPORTS: usize = 20;
 
 pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
 
@@ -81,7 +80,7 @@ struct Queued {
     report: Report,
     /// Also gets `due_at`.
     reply: oneshot::Sender<(Answer, Instant)>,
-    /// When it arrived, plus the time for which it is delayed on purpose. It gets no answer before.
+    /// When it arrived, plus the time for which it was delayed on purpose.
     due_at: Instant,
     room: OwnedSemaphorePermit,
 }
@@ -102,7 +101,6 @@ struct Group {
     latest_at: Instant,
     /// When it is proposed if nothing else happens.
     proposes_at: Instant,
-    has_hurried: bool,
 }
 
 impl Group {
@@ -113,14 +111,12 @@ impl Group {
             due_at: now + delay,
             latest_at: now + delay.max(MAX_QUIET_DELAY),
             proposes_at: now,
-            has_hurried: false,
         }
     }
 
     fn add(&mut self, queued: Queued, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
-        self.has_hurried |= report.priority == Priority::Urgent;
         if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
             self.latest_at = now;
         } else if !report.is_quiet {
@@ -128,25 +124,21 @@ impl Group {
         }
         self.proposes_at = self.latest_at.min(now + report.delay);
         self.reports.push(queued);
+        if self.reports.len() >= MAX_QUIET_REPORTS {
+            self.hurry();
+        }
     }
 
     /// A node that is too busy to propose in time does not delay reports on purpose.
     fn into_reports(mut self) -> Vec<Queued> {
-        let delayed_until = self.proposes_at.min(Instant::now());
-        let spreads_answers = self.has_hurried && self.reports.len() > MAX_HURRIED_ANSWERS;
-        for Queued { report, due_at, .. } in &mut self.reports {
-            let latest = *due_at + MAX_QUIET_DELAY;
-            *due_at = if spreads_answers && report.is_quiet && report.priority != Priority::Urgent {
-                latest
-            } else {
-                delayed_until.clamp(*due_at, latest)
-            };
+        let held_until = self.proposes_at.min(Instant::now());
+        for queued in &mut self.reports {
+            queued.due_at = held_until.clamp(queued.due_at, queued.due_at + MAX_QUIET_DELAY);
         }
         self.reports
     }
 
     fn hurry(&mut self) {
-        self.has_hurried = true;
         self.latest_at = self.latest_at.min(self.due_at);
         self.proposes_at = self.proposes_at.min(self.latest_at);
     }
@@ -182,13 +174,7 @@ impl ReportQueue {
             Err(refusal) => Err(refusal),
         };
         match answer {
-            Ok((answer, due_at)) => {
-                let took = due_at.elapsed();
-                if took.is_zero() && answer.is_ok() {
-                    tokio::time::sleep_until(due_at).await;
-                }
-                (answer, took)
-            }
+            Ok((answer, due_at)) => (answer, due_at.elapsed()),
             Err(error) => (Err(error), Duration::ZERO),
         }
     }
@@ -380,6 +366,19 @@ mod tests {
             first_proposal_ms(at_100(Some((Priority::Urgent, true)))).await,
             100
         );
+        let with_crowd = |_, queue: &ReportQueue| {
+            for _ in 0..4 {
+                let report = report(Priority::Picked, 2 * MIN_TIME, Duration::from_millis(50));
+                queue
+                    .propose(Report {
+                        is_quiet: true,
+                        ..report
+                    })
+                    .now_or_never();
+            }
+            quiet
+        };
+        assert_eq!(first_proposal_ms(with_crowd).await, 60);
         for (failure_ms, expected) in [(20, 50), (100, 100)] {
             let with_failure = |ms, queue: &ReportQueue| {
                 if ms == failure_ms {
@@ -389,26 +388,5 @@ mod tests {
             };
             assert_eq!(first_proposal_ms(with_failure).await, expected);
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_failure_is_answered_before_many_quiet_reports() {
-        let answers_ms = async |quiet_reports| {
-            let ((queue, mut receiver), began) = (queue(), Instant::now());
-            let delay = Duration::from_millis(50);
-            let mut group = Group::new(delay, began);
-            for priority in std::iter::repeat_n(Priority::Picked, quiet_reports).chain([Priority::Urgent]) {
-                let report = Report {
-                    is_quiet: true,
-                    ..report(priority, 2 * MIN_TIME, delay)
-                };
-                queue.propose(report).now_or_never();
-                group.add(receiver.recv().await.unwrap(), began);
-            }
-            let reports = group.into_reports();
-            [0, quiet_reports].map(|i| (reports[i].due_at - began).as_millis())
-        };
-        assert_eq!(answers_ms(5).await, [0, 0]);
-        assert_eq!(answers_ms(50).await, [250, 0]);
     }
 }
