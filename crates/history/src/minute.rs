@@ -144,7 +144,7 @@ pub(crate) fn encoded<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 }
 
 /// Appends that encoding to `bytes`.
-pub(crate) fn append_encoded<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
+fn append_encoded<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
     *bytes = postcard::to_extend(value, std::mem::take(bytes)).expect("stored types have an encoding");
 }
 

@@ -10,7 +10,6 @@
 use brama_core::report::{Sample, Summary};
 
 use super::{Slice, TENTH_MS};
-use crate::minute::append_encoded;
 
 const TENTHS: u64 = 10;
 /// In groups of three, the most frequent first.
@@ -28,7 +27,14 @@ pub(super) fn can_round(slice: &Slice) -> bool {
 }
 
 pub(super) fn write(slice: &Slice, bytes: &mut Vec<u8>) {
-    let mut add = |number: u64| append_encoded(&number, bytes);
+    // A varint, as postcard reads it. Its serializer is slow for single numbers.
+    let mut add = |mut number: u64| {
+        while number >= 0x80 {
+            bytes.push(number as u8 | 0x80);
+            number >>= 7;
+        }
+        bytes.push(number as u8);
+    };
     if slice.is_rounded && can_round(slice) {
         add(slice.tenth().into());
         return add(slice.ended.successes);
