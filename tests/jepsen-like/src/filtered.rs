@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_util::sync::CancellationToken;
-use tonic::Code;
 
 use crate::circuits::{Circuits, TEAM_KEY};
 use crate::findings::Findings;
 use crate::ledger::SeenEvent;
 use crate::rpc::Nodes;
 use crate::speed::Speed as _;
+use crate::subscriber::is_wrong_refusal;
 
 /// The nodes of a run send progress at least every half second, so a stream that is silent for
 /// longer belongs to a paused node.
@@ -197,12 +197,8 @@ impl FilteredSubscriber {
     }
 
     fn refused(&self, status: &tonic::Status) {
-        // These codes mean that the request is wrong or that events were compacted. Neither is the
-        // case.
-        if matches!(
-            status.code(),
-            Code::InvalidArgument | Code::OutOfRange | Code::NotFound | Code::Internal
-        ) {
+        // No events are compacted in these runs.
+        if is_wrong_refusal(status) {
             let what = format!("a subscriber to {} was refused: {status:?}", self.filter.name);
             self.received.lock().findings.broken("G7", what);
         }

@@ -151,8 +151,7 @@ impl Subscriber {
         let reason = rpc::reason(status);
         match (status.code(), reason.as_deref()) {
             (Code::OutOfRange, Some("EVENTS_COMPACTED")) => self.fall_behind(status),
-            // The request is valid, so no node may refuse it.
-            (Code::InvalidArgument | Code::OutOfRange | Code::NotFound | Code::Internal, _) => {
+            _ if is_wrong_refusal(status) => {
                 let what = format!("subscriber {} was refused: {status:?}", self.id);
                 self.ledger.broken("G7", what);
             }
@@ -268,4 +267,29 @@ async fn newest_of(nodes: &Nodes, position: usize) -> u64 {
 /// to check that a refusal skips only events that were compacted.
 pub(crate) fn revision_of(cursor: &str) -> Option<u64> {
     u64::from_str_radix(cursor.get(34..50)?, 16).ok()
+}
+
+/// Whether a node has refused a subscription in a way that a valid request must not get.
+///
+/// tonic also gives the code `Internal` to an error of the connection, such as the `GOAWAY` of a
+/// node that stops. Only such a status has a source.
+pub(crate) fn is_wrong_refusal(status: &tonic::Status) -> bool {
+    match status.code() {
+        Code::InvalidArgument | Code::OutOfRange | Code::NotFound => true,
+        Code::Internal => std::error::Error::source(status).is_none(),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_connection_is_no_refusal() {
+        let mut status = tonic::Status::internal("h2 protocol error");
+        assert!(is_wrong_refusal(&status));
+        status.set_source(Arc::new(std::io::Error::other("GOAWAY")));
+        assert!(!is_wrong_refusal(&status));
+    }
 }
