@@ -27,7 +27,7 @@ need_brama() {
   export BRAMA_BIN=${BRAMA_BIN:-$target/debug/brama}
 }
 
-# `build_commit HASH BUILD`: sets `commit_binary` to the program of that commit, which it builds once.
+# `build_commit HASH BUILD`: builds the program of that commit once, and sets `commit_binary`.
 # BUILD is `debug` or a profile. The profiles are those of this checkout, so only the code differs.
 build_commit() {
   local kept=$target/released
