@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use brama_harness::ports::Port;
 use brama_harness::processes::{self, Cluster, Options};
+use brama_harness::spec::ElectionTimeout;
 use serde_json::Value;
 
 use crate::Load;
@@ -60,6 +61,7 @@ fn start_brama(load: &Load) -> anyhow::Result<Servers> {
     let cluster = Cluster::start(&Options {
         binary: processes::find_binary()?,
         nodes: 3,
+        election_timeout: ElectionTimeout::Production,
         file: String::new(),
         join: Vec::new(),
     });

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use brama_client::{Circuit, Client, Policy};
 use brama_harness::processes::{self, Cluster, Options};
+use brama_harness::spec::ElectionTimeout;
 use brama_outages::scenario::Scenario;
 use brama_outages::world::{Ending, RETRY_PAUSE, Request, World};
 use futures::future::{join_all, try_join_all};
@@ -24,6 +25,7 @@ pub(crate) fn start_cluster(expiry: f64, flags: &[String]) -> anyhow::Result<Clu
     let cluster = Cluster::start(&Options {
         binary: binary.clone(),
         nodes: 3,
+        election_timeout: ElectionTimeout::Production,
         file: String::new(),
         join: Vec::new(),
     });

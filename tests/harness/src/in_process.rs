@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::certificates::Certificates;
 use crate::link::Link;
 use crate::ports::Port;
-use crate::spec::{NodeSpec, Origin};
+use crate::spec::{ElectionTimeout, NodeSpec, Origin};
 use crate::within;
 
 /// The longest time for stopping a node.
@@ -28,6 +28,8 @@ const ATTEMPTS: u32 = 3;
 pub struct Options {
     /// The number of nodes that create the cluster.
     pub nodes: u64,
+    /// Overrides the timeouts in `file`.
+    pub election_timeout: ElectionTimeout,
     /// The text of a configuration file for all nodes. The sections `node` and `cluster` are
     /// completed for each node.
     pub file: String,
@@ -42,10 +44,11 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// Three nodes with default settings.
+    /// One node with default settings, but without elections.
     fn default() -> Self {
         Self {
-            nodes: 3,
+            nodes: 1,
+            election_timeout: ElectionTimeout::Long,
             file: String::new(),
             settings: Vec::new(),
             links: false,
@@ -243,6 +246,7 @@ impl Member {
         certificates: &Certificates,
     ) -> Self {
         let mut file = options.file.parse().expect("a valid file");
+        options.election_timeout.apply(&mut file);
         if let Some(mode) = options.security {
             certificates.secure(&mut file, spec.id, mode);
         }

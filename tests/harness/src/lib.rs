@@ -8,6 +8,8 @@
 //! Both use free ports, write a configuration file for each node, wait until the cluster is ready,
 //! and end all nodes when the test ends or panics. The data is temporary.
 //!
+//! By default, a cluster has no election after the first: see [`spec::ElectionTimeout`].
+//!
 //! The fault suite (`tests/jepsen-like`) has its own cluster, with disks and network namespaces. It
 //! consists of the same parts: [`ports`], [`spec`] and [`processes::Node`].
 //!
@@ -25,14 +27,17 @@ pub mod ports;
 pub mod process_stats;
 pub mod processes;
 pub mod rpc;
+pub mod size;
 pub mod spec;
+pub mod speed;
 
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::time::Duration;
 
-/// The timeout for what takes milliseconds, or at most a few seconds, on an idle machine.
-pub const TIMEOUT: Duration = Duration::from_secs(15);
+/// The timeout for what takes milliseconds, or at most a few seconds, on an idle machine. It is
+/// shorter than [`spec::ElectionTimeout::Long`], so no test passes by waiting for that election.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of `future`. Panics if it is not ready within [`TIMEOUT`]. `what` describes it.
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {

@@ -32,6 +32,38 @@ pub enum Origin {
     Join(Vec<SocketAddr>),
 }
 
+/// How long followers wait for their leader before they elect another one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ElectionTimeout {
+    /// Longer than any wait of a test, so a busy machine causes no election. A new cluster has a
+    /// leader at once all the same, and a leader that stops hands over.
+    #[default]
+    Long,
+    /// At most two seconds, for a test that kills or cuts off a leader, or restarts a majority.
+    /// Such a test must not assume that a leader stays.
+    Short,
+    /// The default of the product, for benchmarks.
+    Production,
+}
+
+impl ElectionTimeout {
+    /// The keys of the section `raft`, with their values.
+    pub fn settings(self) -> &'static [(&'static str, &'static str)] {
+        match self {
+            Self::Long => &[("election_timeout_min", "45s"), ("election_timeout_max", "60s")],
+            Self::Short => &[("election_timeout_min", "1500ms"), ("election_timeout_max", "2s")],
+            Self::Production => &[],
+        }
+    }
+
+    /// Sets these timeouts in a configuration.
+    pub fn apply(self, file: &mut Table) {
+        for (key, value) in self.settings() {
+            set(file, "raft", key, *value);
+        }
+    }
+}
+
 impl NodeSpec {
     /// A node with free ports on loopback. Its folder is `node<id>` in `folder`. The ports are
     /// reserved as long as the returned [`Port`]s exist.

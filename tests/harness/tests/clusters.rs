@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use brama_harness::ports::Port;
+use brama_harness::spec::ElectionTimeout;
 use brama_harness::{in_process, processes};
 
 fn is_free(address: SocketAddr) -> bool {
@@ -22,7 +23,6 @@ fn a_reserved_port_is_free_for_a_node_and_for_no_other_test() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_in_the_process_restarts_and_another_one_joins() {
     let options = in_process::Options {
-        nodes: 1,
         file: "[limits]\nmax_events = 50\nmax_connections = 7".to_owned(),
         links: true,
         ..Default::default()
@@ -50,7 +50,11 @@ fn nodes_in_the_process_end_when_the_test_panics() {
         // As in `#[tokio::test]`, the runtime is dropped after the panic.
         let runtime = runtime;
         runtime.block_on(async {
-            let cluster = in_process::Cluster::start(in_process::Options::default()).await;
+            let cluster = in_process::Cluster::start(in_process::Options {
+                nodes: 3,
+                ..Default::default()
+            })
+            .await;
             for i in 0..3 {
                 let node = &cluster.config(i).node;
                 addresses.extend([node.client_listen, node.peer_listen]);
@@ -72,6 +76,7 @@ fn processes_restart_and_end_when_the_test_panics() {
         let options = processes::Options {
             binary,
             nodes: 3,
+            election_timeout: ElectionTimeout::Short,
             file: "log.format = 'json'".to_owned(),
             join: Vec::new(),
         };

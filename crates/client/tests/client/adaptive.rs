@@ -1,7 +1,5 @@
 //! An adaptive circuit with real nodes and several clients.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use brama_client::{CallError, Circuit, CircuitStatus, Policy};

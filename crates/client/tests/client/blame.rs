@@ -1,7 +1,5 @@
 //! Only what the dependency did counts against it.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::fmt;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Guarded calls of several clients that share a circuit.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

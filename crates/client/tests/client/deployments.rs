@@ -1,7 +1,5 @@
 //! Policies that follow a deployment. tests/conformance has the cases with several processes.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use brama_client::testing::FakeCluster;

@@ -1,8 +1,6 @@
 //! The client at the edges of a service's life: it starts without the cluster, an address is wrong,
 //! the cluster is replaced, the runtime ends.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};

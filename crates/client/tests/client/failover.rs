@@ -1,7 +1,5 @@
 //! Clients when connections break and nodes stop.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, fragile, within};

@@ -1,7 +1,5 @@
 //! The fake cluster behaves as a real one, at times that the test chooses.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use brama_client::testing::FakeCluster;

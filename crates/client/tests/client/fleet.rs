@@ -1,7 +1,5 @@
 //! Large fleets, and a client's own failures.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use brama_client::{CallError, Circuit, Client, Decision, Mode, OnUnreachable, Policy};

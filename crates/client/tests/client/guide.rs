@@ -1,7 +1,5 @@
 //! The snippets of docs/service/rust.md are part of the examples or of this file, so they compile.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use brama_client::testing::{FakeCluster, with_client};

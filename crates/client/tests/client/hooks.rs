@@ -1,7 +1,5 @@
 //! What a program learns about its calls and its client.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! All ways to guard a call have the same effect in the cluster.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Functions behind `#[circuit_breaker]` compile without warnings, however they are written.
 
 #![deny(warnings)]
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use brama_client::testing::{FakeCluster, with_client};
 use brama_client::{NotMade, circuit_breaker};

@@ -2,8 +2,12 @@
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
 mod adaptive;
+mod allocations;
 mod blame;
+mod blocking;
 mod calls;
 mod deployments;
 mod edges;
@@ -18,6 +22,7 @@ mod macros;
 mod modes;
 mod opossum;
 mod own_delay;
+mod parallel;
 mod peer_bugs;
 mod rates;
 mod reasons;

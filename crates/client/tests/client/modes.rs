@@ -1,7 +1,5 @@
 //! Modes, bulk commands and profiles.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::{Duration, Instant};
 
 use crate::support::{Cluster, within};

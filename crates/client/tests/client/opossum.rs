@@ -4,8 +4,6 @@
 //! `tests/opossum` recorded when opossum opens. It decides after each failed call, Brama after each
 //! report, here two for each bucket. So the times differ a little.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::iter::Peekable;
 use std::time::Duration;
 

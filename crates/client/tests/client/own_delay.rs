@@ -1,7 +1,5 @@
 //! Neither the caller nor the dependency pays for the delays of the client or of its runtime.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::future::pending;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};

@@ -1,8 +1,6 @@
 //! Faults of other circuit breakers that a shared one must not have. Each test has the name of the
 //! circuit breaker.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

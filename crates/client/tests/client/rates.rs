@@ -1,7 +1,5 @@
 //! Rates of a fleet, whose clients report failures earlier than successes.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! Reasons of failures, which the whole fleet gets.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::io;
 use std::sync::Arc;
 

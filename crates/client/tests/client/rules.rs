@@ -1,7 +1,5 @@
 //! Circuits that open by rates, slow calls, classes and several reporters.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 mod same_decisions;
 
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! A dependency that hangs opens its circuit, also if the caller gives up before the call ends.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::future::pending;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! The client with encryption and tokens.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use brama_client::{Client, ClientBuilder, Error, Policy, Subscription};
 use brama_harness::in_process::{Cluster, Options};
 use brama_harness::within;

@@ -1,7 +1,5 @@
 //! Calls are made while the cluster does not have their circuit.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::{Duration, Instant};
 
 use brama_client::testing::FakeCluster;

@@ -1,7 +1,5 @@
 //! Who sees what of the audit and of the history.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use brama_harness::in_process::{Cluster, Options};
 use brama_proto::authorization::{Authorized, BearerToken};
 use brama_proto::v1::{self, AccessRole, EventType as Type};

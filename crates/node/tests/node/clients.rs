@@ -1,7 +1,5 @@
 //! What clients in all languages rely on: reflection, and errors that fit into their header limits.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -1,7 +1,5 @@
 //! Modes, bulk commands, profiles and selectors.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Policies that follow deployments, and the layers that hide them.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use serde_json::{Value, json};
 
 use crate::common::http::{get, send_json};

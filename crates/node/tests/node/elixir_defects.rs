@@ -2,8 +2,6 @@
 //! Each test fails with the behaviour of that library. `docs/service/migrating-from-elixir.md`
 //! lists the defects by number.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use futures::future::join_all;

@@ -1,7 +1,5 @@
 //! Invalid requests: every node returns the exact code, reason and field, and nothing changes.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeMap;
 
 use prost::Message as _;

@@ -1,7 +1,5 @@
 //! The protocol of deciding clients.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 mod pacing;
 mod streams;
 

@@ -1,7 +1,5 @@
 //! HTTP/JSON and server-sent events, as programs and browsers use them.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use serde_json::{Value, json};

@@ -1,7 +1,5 @@
 //! What HTTP libraries and load balancers do: they keep connections, and write `null`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use brama_proto::v1;

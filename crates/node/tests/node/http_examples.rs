@@ -1,7 +1,5 @@
 //! Runs the `curl` commands of `docs/reference/http.md`, in order.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::process::Stdio;
 
 use tokio::io::{AsyncBufReadExt as _, BufReader};

@@ -2,6 +2,8 @@
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
 mod audit;
 mod clients;
 mod common;
@@ -25,3 +27,4 @@ mod sick_clients;
 mod states;
 mod subscriptions;
 mod sync_warnings;
+mod task_failure;

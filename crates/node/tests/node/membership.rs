@@ -1,7 +1,5 @@
 //! Membership changes, through any node.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeSet;
 
 use tonic::Code;

@@ -1,8 +1,6 @@
 //! What operators see: all metrics in `docs/reference/metrics.md` with plausible values, and the
 //! health checks.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Export, diff and apply in JSON.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use brama_proto::v1;
 use serde_json::{Map, Value, json};
 

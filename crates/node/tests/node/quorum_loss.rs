@@ -1,7 +1,5 @@
 //! A node without a majority reports that, changes nothing, and continues when the others are back.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::time::Duration;
 
 use tokio::time::Instant;

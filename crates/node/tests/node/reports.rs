@@ -1,8 +1,6 @@
 //! Reports: a stream responds in order, a session counts each batch once, reads with a minimum
 //! revision see them, and an overloaded node refuses some.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,6 @@
 //! Openings by failure rates, slow calls and error classes, reporters, the ramp, and who sent a
 //! manual command, over gRPC.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeMap;
 
 use crate::common::{Subscriber, TestCluster, micros, ms, name};

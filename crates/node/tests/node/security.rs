@@ -1,7 +1,5 @@
 //! Nodes with `[security]`: who gets in, who sees what, and who did it.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 mod audit;
 mod credentials;
 mod entries;

@@ -1,7 +1,5 @@
 //! What nodes tell a client whose failures are its own. The tests of the core cover the rules.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use brama_proto::v1;
 use brama_proto::v1::fleet_client::FleetClient;
 use serde_json::{Value, json};

@@ -1,7 +1,5 @@
 //! The state transitions and all policy options, over gRPC. Each step uses a different node.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Subscriptions: all nodes send the same events, without gaps or duplicates.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

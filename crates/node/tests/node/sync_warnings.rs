@@ -1,7 +1,5 @@
 //! What `Sync` says about entries that it cannot read, and about a full table of sessions.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use brama_proto::v1;
 use serde_json::{Value, json};
 

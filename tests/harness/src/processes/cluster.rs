@@ -10,14 +10,12 @@ use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
 
 use super::{Node, PortTaken, START_ATTEMPTS, wait_until_ready};
+use crate::TIMEOUT;
 use crate::ports::Port;
-use crate::spec::{NodeSpec, Origin};
+use crate::spec::{ElectionTimeout, NodeSpec, Origin};
 
 /// How long a cluster may take to start, and a node to write a line of its log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a node may take to end, after SIGTERM or after it has failed. The documented time is 5
-/// seconds.
-const STOP_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often a condition is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -28,6 +26,8 @@ pub struct Options {
     pub binary: PathBuf,
     /// The number of nodes.
     pub nodes: u64,
+    /// Overrides the timeouts in `file`.
+    pub election_timeout: ElectionTimeout,
     /// The text of a configuration file for all nodes, e.g. `limits.max_events = 5`. The sections
     /// `node` and `cluster` are completed for each node.
     pub file: String,
@@ -74,7 +74,8 @@ impl Cluster {
             [] => Origin::members(&specs),
             seeds => Origin::Join(seeds.to_vec()),
         };
-        let file = options.file.parse().expect("a valid file");
+        let mut file = options.file.parse().expect("a valid file");
+        options.election_timeout.apply(&mut file);
         let node = |spec: NodeSpec| {
             spec.write_config(&origin, &file).expect("a file");
             Node::new(options.binary.clone(), spec)
@@ -143,7 +144,7 @@ impl Cluster {
 
     /// Stops a node with SIGTERM.
     pub fn stop_node(&self, i: usize) -> ExitStatus {
-        let stopped = self.runtime.block_on(self.nodes[i].stop(STOP_TIMEOUT));
+        let stopped = self.runtime.block_on(self.nodes[i].stop(TIMEOUT));
         stopped.expect("the node stops")
     }
 
@@ -153,10 +154,10 @@ impl Cluster {
         killed.expect("the node ends");
     }
 
-    /// Waits until a node has ended by itself, at most 6 seconds.
+    /// Waits until a node has ended by itself.
     #[track_caller]
     pub fn wait_for_exit(&self, i: usize) -> ExitStatus {
-        self.poll(i, "exit", STOP_TIMEOUT, || {
+        self.poll(i, "exit", TIMEOUT, || {
             self.nodes[i].exit_status().expect("a child")
         })
     }

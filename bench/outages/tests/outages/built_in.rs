@@ -1,0 +1,247 @@
+//! The outages against the real state machine, in simulated time.
+
+use brama_core::FeatureLevel;
+use brama_core::policy::Policy;
+use brama_outages::fleet::{self, Decisions};
+use brama_outages::local::Local;
+use brama_outages::scenario::{Fault, Parameters, Scenario};
+use brama_outages::score::{Baseline, Score};
+
+/// The means of the seeds.
+#[derive(Debug)]
+struct Compared {
+    brama: Score,
+    /// With a breaker in each process.
+    local: Score,
+    /// Of each seed.
+    decisions: Vec<Decisions>,
+}
+
+fn compare_at(level: FeatureLevel, seeds: u64, scenario: &Scenario) -> Compared {
+    let (mut brama, mut local, mut decisions) = (Vec::new(), Vec::new(), Vec::new());
+    for seed in 1..=seeds {
+        let scenario = scenario.clone().for_seed(seed);
+        let baseline = Baseline::new(&scenario, seed);
+        let (run, decided) = fleet::run(&scenario, seed, level, &Policy::new());
+        brama.push(baseline.score(&run));
+        local.push(baseline.score(&Local::Consecutive.run(&scenario, seed)));
+        decisions.push(decided);
+    }
+    let (brama, local) = (Score::mean(&brama), Score::mean(&local));
+    let Parameters { replicas, rate, .. } = scenario.parameters;
+    let figures = |score: Score| format!("{:5.1} / {:5.0}", score.good, score.wasted);
+    let openings: Vec<_> = decisions.iter().map(|decided| decided.openings).collect();
+    println!(
+        "{:14} {replicas:4} x {rate:5.1}: {}, local {}, opened {openings:?}",
+        scenario.name,
+        figures(brama),
+        figures(local)
+    );
+    Compared {
+        brama,
+        local,
+        decisions,
+    }
+}
+
+/// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
+fn compare(scenario: &Scenario) -> Compared {
+    compare_at(FeatureLevel::NEWEST, 3, scenario)
+}
+
+fn named(name: &str) -> Scenario {
+    Scenario::named(name, &Parameters::default()).unwrap()
+}
+
+fn fleet_of(replicas: usize, rate: f64) -> Parameters {
+    Parameters {
+        replicas,
+        rate,
+        canaries: (replicas / 20).clamp(1, 30),
+        ..Parameters::default()
+    }
+}
+
+#[test]
+fn the_default_fleet_reaches_its_targets() {
+    for (name, good, wasted) in [
+        ("canary", 97.0, 100.0),
+        ("canary-retry", 97.0, 100.0),
+        ("poison", 97.0, 100.0),
+        ("busy-sick", 90.0, 100.0),
+        ("sick-probe", 90.0, 150.0),
+        ("slow-api", 80.0, 300.0),
+        ("down", 75.0, 100.0),
+        ("busy", 75.0, 100.0),
+        ("quiet", 70.0, 100.0),
+        ("hang", 70.0, 750.0),
+    ] {
+        let Compared { brama, .. } = compare(&named(name));
+        assert!(brama.good >= good && brama.wasted <= wasted, "{name}: {brama:?}");
+    }
+}
+
+#[test]
+fn sick_replicas_cost_little_with_an_expiry_of_a_minute() {
+    for name in ["canary", "canary-retry", "poison"] {
+        let scenario = named(name).with(|s| (s.parameters.expiry, s.parameters.length) = (60.0, 90.0));
+        let Compared { brama, .. } = compare(&scenario);
+        assert!(brama.good >= 97.0 && brama.wasted <= 100.0, "{name}: {brama:?}");
+    }
+}
+
+/// Calls from before the stop succeed while the replica is stopped.
+#[test]
+fn a_stopped_replica_with_slow_calls_returns_soon() {
+    let parameters = Parameters {
+        latency: 0.5,
+        timeout: 5.0,
+        expiry: 60.0,
+        length: 60.0,
+        ..fleet_of(10, 10.0)
+    };
+    let Compared { brama, .. } = compare(&Scenario::named("busy-sick", &parameters).unwrap());
+    assert!(brama.recover.is_some_and(|seconds| seconds < 15.0), "{brama:?}");
+}
+
+/// Also shows that the model has the faults that the rules correct.
+#[test]
+fn no_scenario_is_worse_than_without_the_rules_for_fleets() {
+    // A probe that fails by chance would cost a whole open period, at either level.
+    let parameters = Parameters {
+        noise: 0.0,
+        ..Parameters::default()
+    };
+    for scenario in Scenario::all(&parameters) {
+        let [before, now] =
+            [FeatureLevel::SEVENTH, FeatureLevel::NEWEST].map(|level| compare_at(level, 1, &scenario).brama);
+        // Where the circuit opens by chance, single runs differ by that much.
+        assert!(
+            now.good >= before.good - 8.0,
+            "{}: {now:?}, {before:?}",
+            scenario.name
+        );
+        if ["canary-retry", "busy-sick", "sick-probe"].contains(&scenario.name) {
+            assert!(before.good < 70.0, "{}: {before:?}", scenario.name);
+        }
+    }
+}
+
+/// The ways in which a few replicas are sick, while the dependency works.
+fn sick_replicas(parameters: &Parameters) -> Vec<Scenario> {
+    let named = |name| Scenario::named(name, parameters).unwrap();
+    let few = parameters.canaries;
+    let variant = |of, name, during| named(of).with(|s| (s.name, s.during) = (name, during));
+    let mut scenarios = vec![
+        variant("canary", "few-hang", Fault::Hanging(few)),
+        variant("canary-retry", "few-flaky", Fault::Flaky(few, 0.6)),
+        variant("busy-sick", "busy-hangs", Fault::Hanging(1)),
+        variant("busy-sick", "busy-flaky", Fault::Flaky(1, 0.6)),
+    ];
+    scenarios.extend(["canary", "canary-retry", "poison", "busy-sick"].map(named));
+    scenarios
+}
+
+fn assert_as_good_as_local(replicas: usize, rate: f64) {
+    let parameters = fleet_of(replicas, rate);
+    let scenarios = sick_replicas(&parameters);
+    let is_worse = |scenario: &&Scenario| {
+        let Compared { brama, local, .. } = compare(scenario);
+        brama.good < local.good - 4.0
+    };
+    let worse: Vec<_> = scenarios
+        .iter()
+        .filter(is_worse)
+        .map(|scenario| scenario.name)
+        .collect();
+    assert_eq!(worse, [""; 0], "{replicas} replicas, {rate} requests a second");
+}
+
+#[test]
+fn few_sick_replicas_of_a_small_fleet_cost_no_more_than_with_local_breakers() {
+    for (replicas, rate) in [(3, 10.0), (3, 100.0), (9, 3.0), (9, 10.0), (24, 20.0)] {
+        assert_as_good_as_local(replicas, rate);
+    }
+}
+
+#[test]
+fn few_sick_replicas_of_a_large_fleet_cost_no_more_than_with_local_breakers() {
+    for (replicas, rate) in [(30, 1.0), (60, 10.0), (300, 3.0)] {
+        assert_as_good_as_local(replicas, rate);
+    }
+}
+
+#[test]
+fn few_sick_replicas_of_3000_cost_no_more_than_with_local_breakers() {
+    assert_as_good_as_local(3000, 0.5);
+}
+
+/// A shared circuit stays open for its expiry, also where the breakers of quiet replicas would
+/// never have opened. So this compares with the same outage without a sick replica.
+#[test]
+fn a_sick_replica_does_not_prolong_an_outage() {
+    for (replicas, rate) in [(3, 10.0), (9, 3.0), (30, 1.0), (300, 3.0), (3000, 0.5)] {
+        let sick = Scenario::named("sick-probe", &fleet_of(replicas, rate)).unwrap();
+        let healthy = sick.clone().with(|s| s.after = Fault::None);
+        let [sick, healthy] = [sick, healthy].map(|scenario| compare(&scenario).brama);
+        assert!(
+            sick.good >= healthy.good - 4.0,
+            "{replicas} replicas: {sick:?}, {healthy:?}"
+        );
+    }
+}
+
+#[test]
+fn a_dead_dependency_opens_the_circuit_and_gets_few_probes() {
+    for (replicas, rate) in [
+        (3, 10.0),
+        (3, 200.0),
+        (9, 10.0),
+        (30, 100.0),
+        (300, 3.0),
+        (3000, 0.5),
+    ] {
+        for name in ["down", "hang", "busy"] {
+            let scenario = Scenario::named(name, &fleet_of(replicas, rate)).unwrap();
+            let compared = compare_at(FeatureLevel::NEWEST, 1, &scenario);
+            let inherent = if name == "hang" {
+                replicas as f64 * rate
+            } else {
+                0.0
+            };
+            assert!(
+                compared.brama.wasted <= inherent + 0.5 * replicas as f64 * rate + 30.0,
+                "{name}: {compared:?}"
+            );
+            assert!(
+                replicas < 9 || compared.brama.wasted < compared.local.wasted,
+                "{name}: {compared:?}"
+            );
+            for decided in &compared.decisions {
+                assert_eq!(decided.openings, 1, "{name}: {compared:?}");
+                assert!(
+                    decided.probes <= 3 * decided.half_openings,
+                    "{name}: {compared:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_slow_api_with_quick_errors_stays_closed_after_an_outage() {
+    for (replicas, rate, noise) in [(3, 50.0, 0.05), (60, 10.0, 0.02), (1000, 1.0, 0.02)] {
+        let parameters = Parameters {
+            slow_api: 4.0,
+            noise,
+            lasts: 40.0,
+            length: 55.0,
+            ..fleet_of(replicas, rate)
+        };
+        let compared = compare(&Scenario::named("slow-api", &parameters).unwrap());
+        assert!(
+            compared.decisions.iter().all(|decided| decided.openings == 1),
+            "{compared:?}"
+        );
+    }
+}

@@ -1,0 +1,8 @@
+//! Outages against the real state machine, in simulated time.
+//!
+//! The files are one program: linking a program for each of them takes minutes.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod adaptive;
+mod built_in;

@@ -1,0 +1,258 @@
+//! Modes, profiles and bulk commands: JSON, many circuits, and unknown outcomes. The text output is
+//! in `golden/control.trycmd` and `golden/profile.trycmd`.
+
+mod generated_policies;
+mod policy_files;
+
+use crate::support::proxy::DroppingProxy;
+use crate::support::{CommandOutput, DevCluster, eventually};
+use brama_proto::v1;
+use brama_proto::v1::circuits_client::CircuitsClient;
+use futures::StreamExt as _;
+use serde_json::{Value, json};
+
+/// More than one step of a bulk command changes, and more than one page of a dry run has.
+const MANY: usize = 1200;
+
+/// Registers circuits `c0000`, `c0001` and so on.
+fn register_many(endpoint: &str) {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(async {
+        let client = CircuitsClient::connect(format!("http://{endpoint}"))
+            .await
+            .expect("a connection");
+        let registrations = (0..MANY).map(|number| {
+            let mut client = client.clone();
+            async move {
+                let request = v1::RegisterRequest {
+                    name: Some(v1::CircuitName {
+                        scope: Some("many".into()),
+                        identifier: format!("c{number:04}"),
+                    }),
+                    ..Default::default()
+                };
+                client.register(request).await.expect("registered");
+            }
+        });
+        // All at once would keep a debug build from its heartbeats and deadlines.
+        futures::stream::iter(registrations)
+            .for_each_concurrent(16, |registration| registration)
+            .await;
+    });
+}
+
+fn identifiers<'a>(circuits: impl IntoIterator<Item = &'a Value>) -> Vec<Value> {
+    let circuits = circuits.into_iter();
+    circuits
+        .map(|circuit| circuit["name"]["identifier"].clone())
+        .collect()
+}
+
+#[test]
+fn a_bulk_command_changes_what_its_dry_run_lists() {
+    let cluster = DevCluster::start(&[]);
+    register_many(&cluster.endpoints[0]);
+    cluster.run(&["register", "other"]).expect(0);
+    cluster.run(&["open", "c0007", "--scope", "many"]).expect(0);
+
+    let open = [
+        "mode",
+        "--select",
+        "scope=many,name=c*,state=closed",
+        "forced_open",
+        "--reason",
+        "moved",
+        "--json",
+    ];
+    let dry_run = cluster.run(&[&open[..], &["--dry-run"]].concat()).expect(0);
+    let pages = dry_run.json_lines();
+    assert!(pages.len() > 1, "{} pages", pages.len());
+    let listed = pages
+        .iter()
+        .flat_map(|page| identifiers(page["circuits"].as_array().expect("a list")));
+    let listed: Vec<_> = listed.collect();
+    assert_eq!(listed.len(), MANY - 1);
+    let modes = |text: &str| {
+        let list = ["list", "--json", "--select", text];
+        identifiers(&cluster.run(&list).json_lines())
+    };
+    assert_eq!(
+        modes("mode=forced_open"),
+        [] as [Value; 0],
+        "a dry run changes nothing"
+    );
+
+    let result = cluster.run(&open).expect(0).json();
+    let figures = ["matched", "changed", "refused"].map(|field| result[field].clone());
+    assert_eq!(figures, [json!(MANY - 1), json!(MANY - 1), json!(0)]);
+    assert_eq!(modes("mode=forced_open"), listed);
+    assert_eq!(modes("mode=normal"), [json!("other"), json!("c0007")]);
+    cluster.run(&["available", "c1199", "--scope", "many"]).expect(5);
+
+    // `top` shows circuits with a mode, also if they are closed.
+    cluster.run(&["mode", "other", "metrics_only"]).expect(0);
+    let close = ["mode", "--select", "scope=many", "normal"];
+    let closed = cluster.run(&close).expect(0);
+    assert_eq!(
+        closed.out,
+        "1200 circuits matched, 1199 changed, 1 already as requested\n"
+    );
+    let top = cluster.run(&["top"]).expect(0).out;
+    assert!(top.contains("closed (metrics_only, no end set)"), "{top}");
+}
+
+#[test]
+fn a_bulk_command_with_an_unknown_outcome_prints_what_a_retry_needs() {
+    let cluster = DevCluster::start(&[]);
+    for name in ["a", "b"] {
+        cluster.run(&["register", name]).expect(0);
+    }
+    let proxy = DroppingProxy::before(&cluster.endpoints[0]);
+    let open = ["open", "--select", "name=*", "--expiry", "never"];
+    let through_proxy = ["--endpoints", &proxy.address, "--timeout", "1s"];
+    let unknown = cluster.run(&[&open[..], &through_proxy].concat()).expect(7);
+    let id = unknown.err.split_once("--command-id ");
+    let id = id
+        .and_then(|(_, rest)| rest.get(..32))
+        .unwrap_or_else(|| panic!("no id: {}", unknown.err));
+
+    let retry = [&open[..], &["--command-id", id]].concat();
+    let result = "2 circuits matched, 2 changed\n";
+    assert_eq!(cluster.run(&retry).expect(0).out, result);
+    let generations = || -> Vec<Value> {
+        let list = cluster.run(&["list", "--json"]).expect(0).json_lines();
+        list.iter().map(|circuit| circuit["generation"].clone()).collect()
+    };
+    let before = generations();
+    assert_eq!(cluster.run(&retry).expect(0).out, result, "the same result");
+    assert_eq!(generations(), before, "no circuit opens twice");
+    // With a node that responds, the command succeeds at the first attempt.
+    let endpoints = format!("{},{}", proxy.address, cluster.endpoints[1]);
+    let both = [&open[..], &["--endpoints", &endpoints]].concat();
+    assert_eq!(cluster.run(&both).expect(0).out, result);
+}
+
+#[test]
+fn modes_and_profiles_print_json() {
+    let cluster = DevCluster::start(&[]);
+    let run = |args: &[&str], code: i32| -> CommandOutput {
+        cluster.run(&[args, &["--json"]].concat()).expect(code)
+    };
+    run(&["register", "a", "--max-attempts", "1"], 0);
+    let set = run(
+        &[
+            "mode",
+            "a",
+            "forced_closed",
+            "--for",
+            "1h",
+            "--reason",
+            "wrong",
+            "--actor",
+            "bob",
+        ],
+        0,
+    );
+    let circuit = &set.json()["circuit"];
+    let mode = &circuit["mode"];
+    assert_eq!(
+        [
+            &mode["mode"],
+            &mode["reason"],
+            &mode["actor"],
+            &mode["underlying_state"]
+        ],
+        ["forced_closed", "wrong", "bob", "closed"]
+    );
+    assert!(mode["ends_at"].is_string(), "{mode}");
+    run(&["failure", "a"], 0);
+    let status = run(&["status", "a"], 0).json()["circuit"].clone();
+    assert_eq!(
+        [&status["state"], &status["mode"]["underlying_state"]],
+        ["closed", "open"]
+    );
+    run(&["available", "a"], 0);
+    // The mode ends by itself, and clients obey the state underneath.
+    run(&["mode", "a", "normal"], 0);
+    run(&["mode", "a", "forced_closed", "--for", "100ms"], 0);
+    let ended = eventually(|| {
+        let status = run(&["status", "a"], 0).json()["circuit"].clone();
+        status.get("mode").is_none().then_some(status)
+    });
+    assert_eq!(ended["state"], json!("open"));
+
+    let put = run(&["profile", "set", "p", "--expiry", "2s", "--bind", "all"], 0).json();
+    assert_eq!(put["changed"], json!(true));
+    let shown = run(&["profile", "show", "p"], 0).json();
+    assert_eq!(shown["revision"], put["revision"]);
+    assert_eq!(shown["policy"], json!({ "expiry": { "ms": 2000 } }));
+    assert_eq!(run(&["profile", "list"], 0).json(), shown);
+    let policy = run(&["policy", "a"], 0).json()["policy"].clone();
+    assert_eq!(
+        [&policy["profile"], &policy["inherited"][0]["profile"]],
+        ["p", "p"]
+    );
+    assert_eq!(policy["inherited"][0]["options"], json!(["expiry"]));
+    let configured = run(
+        &["configure", "a", "--max-attempts", "2", "--if-revision", "0"],
+        0,
+    );
+    let revision = configured.json()["policy"]["revision"].to_string();
+    run(
+        &["configure", "a", "--max-attempts", "3", "--if-revision", "0"],
+        9,
+    );
+    run(
+        &[
+            "configure",
+            "a",
+            "--max-attempts",
+            "3",
+            "--if-revision",
+            &revision,
+        ],
+        0,
+    );
+    assert_eq!(run(&["profile", "remove", "p"], 0).json()["existed"], json!(true));
+    run(&["profile", "show", "p"], 3);
+
+    let none = run(&["reset", "--select", "name=nothing*"], 3);
+    assert_eq!(none.json()["matched"], json!(0));
+    assert!(
+        none.err.contains("no circuit matches name=nothing*"),
+        "{}",
+        none.err
+    );
+}
+
+#[test]
+fn texts_of_users_are_printed_safely() {
+    let cluster = DevCluster::start(&[]);
+    let (name, reason) = ("a\u{202e}b", "\u{1b}[31mred");
+    cluster.run(&["register", name, "--metadata", "k=a,b*"]).expect(0);
+    let mode = ["mode", name, "forced_open", "--reason", reason, "--actor", name];
+    cluster.run(&mode).expect(0);
+    let bind = format!(r"name={name},metadata.k=a\,b\*");
+    cluster.run(&["profile", "set", name, "--bind", &bind]).expect(0);
+    for args in [
+        &["status", name][..],
+        &["list"],
+        &["list", "--select", r"metadata.k=a\,b\*"],
+        &["top"],
+        &["mode", "--select", &bind, "metrics_only", "--dry-run"],
+        &["policy", name],
+        &["profile", "list"],
+        &["profile", "show", name],
+        &["events", "--from", "oldest", "--count", "3"],
+        &["close", name],
+        &["profile", "remove", name],
+    ] {
+        let output = cluster.run(args).expect(0);
+        let shown = output.out + &output.err;
+        assert!(shown.contains(r"a\u{202e}b"), "{args:?}: {shown}");
+        assert!(!shown.contains(['\u{1b}', '\u{202e}']), "{args:?}: {shown}");
+    }
+    let missing = cluster.run(&["open", "--select", &format!("name={name}x")]);
+    let error = missing.expect(3).err;
+    assert!(error.contains(r"name=a\u{202e}bx"), "{error}");
+}

@@ -1,0 +1,21 @@
+//! The program `brama`, as its users run it.
+//!
+//! The files are one program: linking a program for each of them takes minutes.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod commands;
+mod consistency;
+mod control;
+mod endpoints;
+mod golden;
+mod history_repair;
+mod monitor;
+mod offline;
+mod overview;
+mod processes;
+mod released_data;
+mod released_interfaces;
+mod security;
+mod support;
+mod systemd;

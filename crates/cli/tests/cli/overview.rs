@@ -1,0 +1,98 @@
+//! `brama top`, and the simulated services of `brama dev --demo`.
+
+use brama_harness::processes::Cluster;
+
+use self::support::{CommandOutput, DevCluster, brama, eventually, three_nodes};
+
+/// The cells of the line of a circuit.
+fn cells<'a>(shown: &'a str, name: &str) -> Option<Vec<&'a str>> {
+    let line = shown.lines().find(|line| line.starts_with(name))?;
+    let cells = line.split("  ").map(str::trim);
+    Some(cells.filter(|cell| !cell.is_empty()).collect())
+}
+
+#[test]
+fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
+    let cluster = DevCluster::start(&["--demo", "--set", "raft.election_timeout_max=5s"]);
+    let shown = eventually(|| {
+        let shown = cluster.run(&["top"]).expect(0).out;
+        let parts = ["closed but failing", "503", "no route to host"];
+        parts.iter().all(|part| shown.contains(part)).then_some(shown)
+    });
+    let search = cells(&shown, "shop / search").expect("a line");
+    assert_eq!(
+        [search[1], search[5]],
+        ["closed", "503 Service Unavailable"],
+        "{shown}"
+    );
+    assert!(search[3].parse::<f64>().expect("a rate") > 0.0, "{shown}");
+
+    let shown = eventually(|| {
+        let shown = cluster.run(&["top"]).expect(0).out;
+        (shown.contains("1 circuit open") && shown.contains("postgres")).then_some(shown)
+    });
+    let position = |name| shown.find(name).expect("a line");
+    assert!(
+        ["payment_api", "search", "postgres"].map(position).is_sorted(),
+        "{shown}"
+    );
+    let payments = cells(&shown, "shop / payment_api").expect("a line");
+    assert!(payments[5].starts_with("connection refused"), "{shown}");
+    assert_eq!(cells(&shown, "shop / postgres").expect("a line")[4..], ["0%"]);
+    let elsewhere = cluster.run(&["top", "--scope", "sh*"]).expect(0).out;
+    assert!(!elsewhere.contains("shop /"), "{elsewhere}");
+
+    let shows =
+        |command, part| eventually(|| cluster.run(&[command]).expect(0).out.contains(part).then_some(()));
+    shows("top", "stopped: checkout-3, storefront-3");
+    shows("incidents", "shop / suggestions");
+
+    let clients = cluster.run(&["clients"]).expect(0).out;
+    for host in ["storefront-3", "checkout-2", "billing-1"] {
+        assert!(clients.contains(host), "{clients}");
+    }
+    assert!(cluster.interrupt().0.success());
+}
+
+#[test]
+fn top_works_without_a_majority() {
+    // An election on a busy machine would leave the outcome of a command unknown.
+    let cluster = Cluster::start(&three_nodes("raft.election_timeout_max = \"5s\""));
+    let run = |args: &[&str], endpoints: &[String]| {
+        let mut command = brama();
+        command.args(args).env("BRAMA_TIMEOUT", "30s");
+        let output = command.env("BRAMA_ENDPOINTS", endpoints.join(",")).output();
+        CommandOutput::of(args, &output.expect("brama runs"))
+            .expect(0)
+            .out
+    };
+    let endpoints = cluster.endpoints();
+    run(&["register", "stock"], &endpoints);
+    run(
+        &["open", "stock", "--expiry", "never", "--reason", "moved"],
+        &endpoints,
+    );
+    // After this read, the first node has applied the change.
+    let shown = run(&["top"], &endpoints[..1]);
+    assert!(
+        shown.contains("moved") && !shown.contains("no majority"),
+        "{shown}"
+    );
+
+    cluster.kill_node(1);
+    cluster.kill_node(2);
+    let shown = eventually(|| {
+        let shown = run(&["top", "--once"], &endpoints);
+        shown.contains("no leader").then_some(shown)
+    });
+    assert!(
+        shown.starts_with("warning: no majority: circuits are as node 1"),
+        "{shown}"
+    );
+    assert!(
+        endpoints.iter().all(|endpoint| shown.contains(endpoint)),
+        "{shown}"
+    );
+    let stock = cells(&shown, "stock").expect("a line");
+    assert_eq!([stock[1], stock[5]], ["open", "moved; until closed manually"]);
+}

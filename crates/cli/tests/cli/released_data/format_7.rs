@@ -1,0 +1,60 @@
+//! What the data of 0.7.0 adds: webhooks, incidents, the audit and a backup. Its webhooks are
+//! paused, so the nodes send nothing.
+
+use std::fs;
+
+use brama_harness::spec::Origin;
+
+use crate::released_data::{Cluster, READY_TIMEOUT};
+use crate::support::{CommandOutput, brama, run_with_timeout};
+
+/// The only node of the restored cluster. The data has no node with this id.
+const RESTORED: u64 = 4;
+
+impl Cluster {
+    pub(crate) fn compare_monitoring(&self, node: u64) {
+        self.compare_webhooks(node);
+        self.compare_audit(node);
+        let since = self.history_start();
+        let incidents = self.run(node, &["incidents", "--since", &since]);
+        self.compare(node, "incidents", &self.expected["incidents"], &incidents.into());
+    }
+
+    /// Restores the backup as a cluster of one node, and compares it with the release's responses.
+    pub(crate) fn check_backup(&mut self) {
+        let spec = self.spec(RESTORED);
+        fs::create_dir(&spec.folder).expect("a folder");
+        let origin = Origin::Members(vec![(RESTORED, spec.peer)]);
+        let node = self.configure(spec, &origin);
+        let mut restore = brama();
+        restore
+            .arg("restore")
+            .arg(self.folder.join("cluster.backup"))
+            .arg("--config")
+            .arg(node.config_path())
+            .envs(self.clock());
+        CommandOutput::of(&["restore"], &run_with_timeout(&mut restore, READY_TIMEOUT)).expect(0);
+        node.start().expect("brama starts");
+        self.running.insert(RESTORED, node);
+        self.await_running();
+        assert_eq!(self.circuits(RESTORED).len(), self.listed("circuits").len());
+        self.compare_tables(RESTORED);
+        self.compare_webhooks(RESTORED);
+        self.compare_audit(RESTORED);
+        // A backup has only complete minutes of history, so it lacks incidents that ended later.
+        self.compare_history(RESTORED);
+        self.stop();
+    }
+
+    fn compare_audit(&self, node: u64) {
+        // The upgrade and the commands of this test add entries.
+        let mut audit = self.run(node, &["audit", "--since", &self.history_start()]);
+        audit.truncate(self.listed("audit").len());
+        self.compare(node, "audit", &self.expected["audit"], &audit.into());
+    }
+
+    fn compare_webhooks(&self, node: u64) {
+        let webhooks = self.run(node, &["webhook", "list"]);
+        self.compare(node, "webhooks", &self.expected["webhooks"][0], &webhooks[0]);
+    }
+}

@@ -1,0 +1,279 @@
+//! Bulk commands for many circuits: they change them in steps, between other commands.
+
+use std::time::{Duration, Instant};
+
+use brama_core::bulk::{Bulk, BulkAction, BulkStatus};
+use brama_core::circuit::StateName;
+use brama_core::codec::encode_command;
+use brama_core::command::Due;
+use brama_core::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
+use brama_core::mode::Mode;
+use brama_core::policy::Policy;
+use brama_core::reply::{Refusal, Reply};
+use brama_core::selector::{Pattern, Selector};
+use brama_core::snapshot::Frozen;
+use brama_core::{Command, FeatureLevel, Machine, Metadata};
+
+use crate::support::{Driver, TERM, item, register, session_report, unregister};
+
+const CIRCUITS: u64 = 10_000;
+
+fn driver() -> Driver {
+    driver_at(FeatureLevel::NEWEST)
+}
+
+/// Half of the circuits are in the scope `shop`.
+fn driver_at(level: FeatureLevel) -> Driver {
+    let mut driver = Driver::new();
+    driver.ok(Command::RaiseFeatureLevel { level });
+    for n in 0..CIRCUITS {
+        driver.ok(register(&format!("shop/{n:05}"), Policy::default()));
+        driver.ok(register(&format!("web/{n:05}"), Policy::default()));
+    }
+    driver
+}
+
+fn force_open(id: u128) -> Bulk {
+    Bulk {
+        id,
+        selector: Selector {
+            scope: Some("shop".into()),
+            ..Selector::default()
+        },
+        action: BulkAction::SetMode {
+            mode: Mode::ForcedOpen,
+            duration_ms: Some(60_000),
+        },
+        reason: Some("maintenance".into()),
+        caller: Default::default(),
+    }
+}
+
+fn start(driver: &mut Driver, bulk: Bulk) -> BulkStatus {
+    match driver.ok(Command::Bulk(Box::new(bulk))) {
+        Reply::Bulk(status) => status,
+        other => panic!("a bulk command was answered with {other:?}"),
+    }
+}
+
+/// Applies the next step.
+fn step(driver: &mut Driver) {
+    assert_eq!(driver.machine.next_due(), Some(driver.machine.time()));
+    let due = driver.machine.due(driver.now(), 1);
+    assert_eq!(due, [Due::Bulk]);
+    driver.ok(Command::Fire { term: TERM, due });
+}
+
+#[test]
+fn all_circuits_change_in_short_steps_between_reports_and_across_leaders() {
+    change_all_circuits(FeatureLevel::FIFTH, MAX_FIRE);
+    change_all_circuits(FeatureLevel::SIXTH, MAX_BULK_STEP);
+}
+
+#[test]
+fn many_circuits_are_removed_in_short_steps_and_across_leaders() {
+    let mut driver = driver();
+    driver.ok(crate::support::open("shop/05000"));
+    let bulk = Bulk {
+        action: BulkAction::Unregister { force: false },
+        ..force_open(1)
+    };
+    let mut status = start(&mut driver, bulk);
+    // The next step begins after a name that no longer exists.
+    let mut snapshot = Vec::new();
+    driver.machine.freeze().write_to(&mut snapshot).unwrap();
+    driver.machine = Machine::thaw(Frozen::read_from(&mut &snapshot[..]).unwrap());
+    driver.ok(register("shop/later", Policy::default()));
+    while !status.is_done {
+        let before = driver.machine.circuit_count();
+        step(&mut driver);
+        assert!(before - driver.machine.circuit_count() <= MAX_BULK_STEP as u64);
+        status = driver.machine.bulk_status(1).unwrap();
+    }
+    assert_eq!(
+        (status.matched, status.changed, status.refused),
+        (CIRCUITS, CIRCUITS - 1, 1)
+    );
+    assert_eq!(driver.machine.circuit_count(), CIRCUITS + 2);
+}
+
+fn change_all_circuits(level: FeatureLevel, max_step: usize) {
+    let mut driver = driver_at(level);
+    let bulk = force_open(1);
+    let entry = encode_command(FeatureLevel::NEWEST, &Command::Bulk(Box::new(bulk.clone())));
+    assert!(entry.len() < 100, "{} bytes", entry.len());
+
+    let mut status = start(&mut driver, bulk);
+    let mut steps = 1;
+    while !status.is_done {
+        let before = driver.machine.revision();
+        driver.advance(5);
+        step(&mut driver);
+        assert!(driver.machine.revision() - before <= max_step as u64);
+        status = driver.machine.bulk_status(1).unwrap();
+        steps += 1;
+        match steps {
+            3 => {
+                // Another leader, which installed a snapshot, continues with the next step.
+                let mut snapshot = Vec::new();
+                driver.machine.freeze().write_to(&mut snapshot).unwrap();
+                driver.machine = Machine::thaw(Frozen::read_from(&mut &snapshot[..]).unwrap());
+            }
+            4 => {
+                driver.ok(register("shop/00000a", Policy::default()));
+                driver.ok(register("shop/09999a", Policy::default()));
+                driver.ok(unregister("shop/09000"));
+            }
+            _ => {
+                // A circuit that has not had its turn, and one that has.
+                driver.ok(session_report(
+                    steps,
+                    1,
+                    vec![item("shop/09999", "S"), item("shop/00000", "S")],
+                ));
+            }
+        }
+    }
+    assert_eq!(steps, u128::from(CIRCUITS) / max_step as u128);
+    assert_eq!(
+        (status.matched, status.changed, status.refused),
+        (CIRCUITS - 1, CIRCUITS - 1, 0)
+    );
+    assert_eq!(driver.machine.circuit_counts().forced_open, CIRCUITS - 1);
+    assert_eq!(
+        driver.status("shop/09999a").state,
+        StateName::Closed,
+        "registered later"
+    );
+    assert_eq!(driver.status("web/00001").state, StateName::Closed);
+    // The end is counted from the command, also for the last circuits.
+    let ends_at = crate::support::START.plus_ms(60_000);
+    for n in [0, CIRCUITS / 2, CIRCUITS - 1] {
+        let status = driver.status(&format!("shop/{n:05}"));
+        assert_eq!(
+            (status.state, status.expires_at),
+            (StateName::Open, Some(ends_at))
+        );
+    }
+    assert_eq!(driver.machine.next_due(), Some(ends_at));
+    driver.run(60_000);
+    assert_eq!(driver.machine.circuit_counts().open, 0);
+    assert_eq!(driver.machine.circuit_counts().forced_open, 0);
+}
+
+#[test]
+fn commands_are_applied_one_after_the_other_and_a_limited_number_waits() {
+    let mut driver = driver();
+    let limit = MAX_BULK_COMMANDS as u128;
+    for id in 1..=limit {
+        assert!(!start(&mut driver, force_open(id)).is_done);
+    }
+    let refused = driver.apply(Command::Bulk(Box::new(force_open(99)))).unwrap_err();
+    assert_eq!(refused, Refusal::TooManyBulkCommands { limit: limit as u64 });
+    // A retry is no new command.
+    assert!(!start(&mut driver, force_open(limit)).is_done);
+    while !driver.machine.bulk_status(1).unwrap().is_done {
+        assert_eq!(driver.machine.bulk_status(2).unwrap().matched, 0);
+        step(&mut driver);
+    }
+    assert!(!start(&mut driver, force_open(99)).is_done);
+    driver.fire_due();
+    for id in (1..=limit).chain([99]) {
+        let status = driver.machine.bulk_status(id).unwrap();
+        assert!(status.is_done && status.changed == CIRCUITS, "{status:?}");
+    }
+}
+
+#[test]
+fn the_results_of_the_last_64_commands_are_kept() {
+    let mut driver = Driver::newest();
+    for id in 1..=65 {
+        assert!(start(&mut driver, force_open(id)).is_done);
+    }
+    assert_eq!(driver.machine.bulk_status(1), None);
+    assert!(driver.machine.bulk_status(2).unwrap().is_done);
+}
+
+/// Prints how long steps take, also with selectors that are expensive to compare.
+///
+/// `cargo test --release -p brama-core --test bulk -- --ignored --nocapture`
+#[test]
+#[ignore = "a measurement"]
+fn measure_steps() {
+    let mut driver = Driver::newest();
+    let metadata = Metadata::from([("team", "payments".to_owned()), ("text", "a".repeat(1000) + "b")]);
+    for n in 0..CIRCUITS {
+        for scope in ["shop", "web"] {
+            let mut command = register(&format!("{scope}/{n:05}"), Policy::default());
+            if let Command::Register(register) = &mut command {
+                register.metadata.clone_from(&metadata);
+            }
+            driver.ok(command);
+        }
+    }
+    let mode = |mode| BulkAction::SetMode {
+        mode,
+        duration_ms: None,
+    };
+    let configure = |max_attempts| BulkAction::Configure {
+        set: Box::new(Policy::new().max_attempts(max_attempts)),
+        clear: Vec::new(),
+        clear_added: Vec::new(),
+    };
+    let by_metadata = |key: &str, pattern: &str, conditions| Selector {
+        metadata: vec![(key.into(), Pattern::new(pattern)); conditions],
+        ..Selector::default()
+    };
+    // It is found only at the end of the text.
+    let slow = format!("*{}b*", "a".repeat(250));
+    let selected = |pattern: &str| Selector {
+        identifier: Some(Pattern::new(pattern)),
+        ..Selector::default()
+    };
+    for (id, (what, selector, action)) in (1..).zip([
+        ("mode", Selector::default(), mode(Mode::ForcedOpen)),
+        ("normal", selected("*0*"), mode(Mode::Normal)),
+        ("open", Selector::default(), BulkAction::Open { expiry: None }),
+        ("close", Selector::default(), BulkAction::Close),
+        ("reset, no change", Selector::default(), BulkAction::Reset),
+        ("configure", by_metadata("team", "pay*", 1), configure(3)),
+        ("configure, no change", Selector::default(), configure(3)),
+        ("no match", by_metadata("team", "ship*", 1), BulkAction::Close),
+        (
+            "no change, slow",
+            by_metadata("text", &slow, 8),
+            BulkAction::Close,
+        ),
+    ]) {
+        let bulk = Bulk {
+            selector,
+            action,
+            ..force_open(id)
+        };
+        let mut times: Vec<Duration> = Vec::new();
+        let began = Instant::now();
+        let mut status = start(&mut driver, bulk);
+        times.push(began.elapsed());
+        while !status.is_done {
+            let began = Instant::now();
+            step(&mut driver);
+            times.push(began.elapsed());
+            status = driver.machine.bulk_status(status.id).unwrap();
+        }
+        times.sort();
+        let at = |percent| times[(times.len() - 1) * percent / 100];
+        println!(
+            "{what}: {} steps, {:?}, 90 %: {:?}, longest {:?}; {} of {} changed",
+            times.len(),
+            at(50),
+            at(90),
+            at(100),
+            status.changed,
+            status.matched
+        );
+    }
+    let items = (0..1000).map(|n| item(&format!("shop/{n:05}"), "F")).collect();
+    let began = Instant::now();
+    driver.ok(session_report(1, 1, items));
+    println!("1000 report items: {:?}", began.elapsed());
+}

@@ -1,0 +1,23 @@
+//! The state machine, through its public interface.
+//!
+//! The files are one program: linking a program for each of them takes minutes.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod apply_counters;
+mod bulk;
+mod elixir_defects;
+mod equivalence;
+mod exact;
+mod expiry_changes;
+mod fleet;
+mod golden;
+mod hashes;
+mod incidents;
+mod model;
+mod peer_bugs;
+mod profiles;
+mod report_costs;
+mod snapshot;
+mod summary;
+mod support;
