@@ -1,29 +1,39 @@
 //! A TCP proxy in front of a node, which can break its connections.
 
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A TCP proxy to one node. It can break connections, lose a response, or stop forwarding. Dropping
-/// it ends all connections.
+/// A TCP proxy to one node. It can break connections, lose requests or a response, or stop
+/// forwarding. Dropping it ends all connections.
 #[derive(Debug)]
 pub struct Link {
     address: SocketAddr,
     /// The number of cuts. Each cut ends the connections that exist.
     cuts: watch::Sender<u64>,
-    /// 1 until the next response is lost: then its connection breaks.
-    lose: Arc<AtomicU64>,
+    lose: Arc<Losses>,
     /// While true, nothing is forwarded and connections stay open, as if SIGSTOP had stopped the
     /// node.
     frozen: watch::Sender<bool>,
     /// While true, connections are closed at once.
     down: watch::Sender<bool>,
     _task: JoinSet<()>,
+}
+
+/// What a link loses. Each loss breaks its connection.
+#[derive(Debug, Default)]
+struct Losses {
+    /// 1 until the next response is lost.
+    response: AtomicU64,
+    /// Requests that contain this text are lost.
+    text: OnceLock<&'static str>,
+    /// The number of lost requests.
+    requests: AtomicU64,
 }
 
 impl Link {
@@ -37,7 +47,7 @@ impl Link {
         let address = listener.local_addr().expect("an address");
         let listener = tokio::net::TcpListener::from_std(listener).expect("a runtime");
         let cuts = watch::Sender::new(0);
-        let lose = Arc::new(AtomicU64::new(0));
+        let lose = Arc::new(Losses::default());
         let mut task = JoinSet::new();
         let (frozen, down) = (watch::Sender::new(false), watch::Sender::new(false));
         let (is_frozen, is_down) = (frozen.clone(), down.clone());
@@ -92,12 +102,26 @@ impl Link {
 
     /// Breaks the connection of the next response before the response arrives.
     pub fn lose_a_response(&self) {
-        self.lose.store(1, Ordering::SeqCst);
+        self.lose.response.store(1, Ordering::SeqCst);
     }
 
     /// Whether the response of [`Link::lose_a_response`] was lost.
     pub fn has_lost_a_response(&self) -> bool {
-        self.lose.load(Ordering::SeqCst) == 0
+        self.lose.response.load(Ordering::SeqCst) == 0
+    }
+
+    /// Breaks the connection of each request that contains this text, before the node has the
+    /// request. Needs connections without encryption.
+    ///
+    /// # Panics
+    /// If the link has such a text already.
+    pub fn lose_requests_with(&self, text: &'static str) {
+        self.lose.text.set(text).expect("only one text");
+    }
+
+    /// The number of requests that [`Link::lose_requests_with`] has lost.
+    pub fn lost_requests(&self) -> u64 {
+        self.lose.requests.load(Ordering::SeqCst)
     }
 }
 
@@ -105,7 +129,7 @@ async fn serve(
     listener: tokio::net::TcpListener,
     node: SocketAddr,
     cuts: watch::Sender<u64>,
-    lose: Arc<AtomicU64>,
+    lose: Arc<Losses>,
     frozen: watch::Sender<bool>,
     down: watch::Sender<bool>,
 ) {
@@ -132,7 +156,7 @@ async fn serve(
     }
 }
 
-async fn forward(near: TcpStream, far: TcpStream, lose: &AtomicU64, frozen: watch::Receiver<bool>) {
+async fn forward(near: TcpStream, far: TcpStream, lose: &Losses, frozen: watch::Receiver<bool>) {
     let thawed = async |frozen: &watch::Receiver<bool>| {
         let _ = frozen.clone().wait_for(|frozen| !frozen).await;
     };
@@ -144,6 +168,7 @@ async fn forward(near: TcpStream, far: TcpStream, lose: &AtomicU64, frozen: watc
             // Shorter data is HTTP/2 control frames, not a response.
             if n > 30
                 && lose
+                    .response
                     .compare_exchange(1, 0, Ordering::SeqCst, Ordering::SeqCst)
                     .is_ok()
             {
@@ -158,6 +183,14 @@ async fn forward(near: TcpStream, far: TcpStream, lose: &AtomicU64, frozen: watc
     let forth = async {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(n @ 1..) = near_read.read(&mut buffer).await {
+            if let Some(text) = lose.text.get()
+                && buffer[..n]
+                    .windows(text.len())
+                    .any(|part| part == text.as_bytes())
+            {
+                lose.requests.fetch_add(1, Ordering::SeqCst);
+                return;
+            }
             thawed(&frozen).await;
             if far_write.write_all(&buffer[..n]).await.is_err() {
                 return;
