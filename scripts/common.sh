@@ -9,21 +9,40 @@ last_release=9cdf7ae3
 #
 # It selects the whole workspace, and callers select at least one test. With another selection,
 # dependencies get other features and are compiled again. Clippy compiles our own crates, so that
-# lints need no second pass over all code.
+# lints need no second pass over all code. Failpoints do nothing unless FAILPOINTS is set.
 debug_cargo() {
   local wrapper=
   if clippy-driver --version > /dev/null 2>&1; then wrapper=clippy-driver; fi
-  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$1" --workspace --locked "${@:2}"
+  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$1" --workspace --locked --features brama-cli/failpoints "${@:2}"
 }
 
-# Builds the programs in $target/debug, unless BRAMA_BUILT says that scripts/test has done so.
+# `build_programs NAME..`: builds them in $target/debug, unless BRAMA_BUILT says that scripts/test
+# has done so.
 build_programs() {
-  [ -n "${BRAMA_BUILT:-}" ] || debug_cargo build --bins --test start
+  [ -n "${BRAMA_BUILT:-}" ] || debug_cargo build --test start "${@/#/--bin=}"
+}
+
+# `build_product_tests [PROGRAM..]`: builds the tests of the product's crates, and these programs.
+build_product_tests() {
+  record_tests product build --tests "${@/#/--bin=}"
+}
+
+# The tests of the fault suite, the simulation and the benchmarks, which `--tests` does not select.
+tool_tests=(--lib --bin brama-faults --bin brama-bench --test faults --test outages --test simulation)
+
+build_tool_tests() {
+  record_tests tools test --no-run "${tool_tests[@]}"
+}
+
+# `record_tests NAME COMMAND ARGUMENT..`: `debug_cargo`, which records test programs for run-tests.
+record_tests() {
+  mkdir -p "$target"
+  debug_cargo "${@:2}" --message-format=json-render-diagnostics > "$target/tests-$1.json"
 }
 
 # Exports BRAMA_BIN. If it is not set, it becomes the debug build.
 need_brama() {
-  [ -n "${BRAMA_BIN:-}" ] || build_programs
+  [ -n "${BRAMA_BIN:-}" ] || build_programs brama
   export BRAMA_BIN=${BRAMA_BIN:-$target/debug/brama}
 }
 
@@ -75,7 +94,9 @@ have() {
     is_installed "$package" && continue
     [ "${BRAMA_INSTALL:-}" != no ] && [ "$(id -u)" = 0 ] && is_installed apt-get || return 1
     echo "installing $package (apt-get install) ..."
-    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq "$package"; } > /dev/null || return 1
+    # The two lanes of scripts/test install at the same time, and apt-get does not wait.
+    DEBIAN_FRONTEND=noninteractive flock /var/lib/apt sh -c 'apt-get update -qq && apt-get install -y -qq "$0"' \
+      "$package" > /dev/null || return 1
   done
 }
 
@@ -109,12 +130,6 @@ unpack_clients() {
   git -C "$(git rev-parse --show-toplevel)" archive "$release" "${@:3}" | tar -x -C "$2" || exit
 }
 
-# `record_tests COMMAND ARGUMENT..`: `debug_cargo`, which records test programs for run-tests.
-record_tests() {
-  mkdir -p "$target"
-  debug_cargo "$@" --message-format=json-render-diagnostics > "$target/tests.json"
-}
-
 # Exports TMPDIR as a new folder, which the caller removes. It is in memory if 2 GiB are free there:
 # on a disk, a compiler can delay the `fsync` of a node for longer than an election timeout.
 new_tmpdir() {
@@ -122,14 +137,4 @@ new_tmpdir() {
   if [ -w /dev/shm ] && (($(df -k --output=avail /dev/shm | tail -n 1) >= 2 << 20)); then parent=/dev/shm; fi
   TMPDIR=$(mktemp -d "$parent/brama.XXXXXX")
   export TMPDIR
-}
-
-# Sets `processor_seconds`: the processor time of all children of this shell that have ended.
-count_processor_time() {
-  local file
-  file=$(mktemp)
-  times > "$file"
-  # shellcheck disable=SC2034 # the caller reads it
-  processor_seconds=$(LC_ALL=C awk -F '[ms ]' 'END { printf "%.1f", ($1 + $4) * 60 + $2 + $5 }' "$file")
-  rm "$file"
 }

@@ -2,8 +2,8 @@
 # after scripts/common.sh and without `set -e`: a step runs although an earlier one failed.
 
 new_tmpdir
-export BRAMA_SKIPPED=$TMPDIR/skipped BRAMA_FAILED=$TMPDIR/failed
-touch "$BRAMA_SKIPPED" "$BRAMA_FAILED"
+export BRAMA_SKIPPED=$TMPDIR/skipped
+touch "$BRAMA_SKIPPED" "$TMPDIR"/{steps,failed}
 
 clean_up() {
   local code=$? job
@@ -13,19 +13,46 @@ clean_up() {
 trap clean_up EXIT
 trap 'exit 130' INT TERM
 
-# `step NAME COMMAND..`
+# `step NAME COMMAND..`: if it fails, the summary has the commands that COMMAND has written to the
+# file $BRAMA_FAILED, or else COMMAND itself.
 step() {
   local began=$SECONDS code result=ok used
-  used=$(mktemp)
+  local -x BRAMA_FAILED
+  used=$(mktemp) BRAMA_FAILED=$(mktemp)
   printf '\n== %s\n' "$1"
   (
     trap 'count_processor_time; echo "$processor_seconds" > "$used"' EXIT
     (set -e; "${@:2}")
   )
   code=$?
-  if [ "$code" != 0 ]; then result=FAILED; fi
+  if [ "$code" != 0 ]; then
+    result=FAILED
+    [ -s "$BRAMA_FAILED" ] || command_line "${@:2}" > "$BRAMA_FAILED"
+    cat "$BRAMA_FAILED" >> "$TMPDIR/failed"
+  fi
   printf '%-6s %5d s  processor %6s s  %s\n' "$result" $((SECONDS - began)) "$(< "$used")" "$1" >> "$TMPDIR/steps"
   return "$code"
+}
+
+# Sets `processor_seconds`: the processor time of all children of this shell that have ended.
+count_processor_time() {
+  local file
+  file=$(mktemp)
+  times > "$file"
+  processor_seconds=$(LC_ALL=C awk -F '[ms ]' 'END { printf "%.1f", ($1 + $4) * 60 + $2 + $5 }' "$file")
+  rm "$file"
+}
+
+# `command_line COMMAND..`: prints it as a user can type it. It may be a function of common.sh.
+command_line() {
+  local line
+  printf -v line ' %q' "$@"
+  if [ "$(type -t "$1")" = function ]; then echo "bash -c '. scripts/common.sh;$line'"; else echo "${line# }"; fi
+}
+
+# `after NAME`: waits for the end of a step that runs in the background.
+after() {
+  until grep -q " s  $1\$" "$TMPDIR/steps"; do sleep 1; done
 }
 
 # `in_background COMMAND..`: await_background prints its output.
@@ -35,17 +62,10 @@ in_background() {
   set +m
 }
 
-# `alongside NAME COMMAND..`: a step in the background, for what needs little processor time.
-alongside() { in_background step "$@"; }
-
-# `meanwhile NAME COMMAND..`: a step in the background, which only gets idle processor time. It
-# delays no other test, and may stand still for minutes: nothing in it may have a deadline.
-meanwhile() { in_background idle_step "$@"; }
-
-idle_step() {
-  chrt --idle --pid 0 "$BASHPID" 2> /dev/null || renice -n 19 -p "$BASHPID" > /dev/null
-  export BRAMA_TEST_TIMEOUT=1h
-  step "$@"
+# `with_low_priority COMMAND..`, for the background: it gets the processor time that others leave.
+with_low_priority() {
+  renice -n 19 -p "$BASHPID" > /dev/null
+  "$@"
 }
 
 # Waits for the steps in the background, and prints their output.
@@ -58,6 +78,7 @@ await_background() {
 }
 
 only_expected_skips() {
+  echo "CI=true scripts/test ${size:-}" > "$BRAMA_FAILED"
   ! grep -vE -f <(grep '^[^#]' .ci/expected-skips) "$BRAMA_SKIPPED"
 }
 
@@ -69,7 +90,10 @@ finish() {
   printf '\n== summary\n'
   cat "$TMPDIR/steps"
   sed 's/^/skipped: /; s/\t/: /' "$BRAMA_SKIPPED"
-  sed 's/^/failed: /' "$BRAMA_FAILED"
+  if [ -s "$TMPDIR/failed" ]; then
+    echo "these commands repeat the failures:"
+    sed 's/^/  /' "$TMPDIR/failed"
+  fi
   local failed
   failed=$(grep -c ^FAILED "$TMPDIR/steps")
   echo "$failed failed steps, $(wc -l < "$BRAMA_SKIPPED") skipped tests, $((SECONDS / 60)) min $((SECONDS % 60)) s"

@@ -1,24 +1,21 @@
 //! Measures a call of a closed circuit, and compares it with other circuit breakers in Rust.
 //!
-//! Run `cargo bench -p brama-client`. The cluster is stopped before the measurements, which need
-//! none.
+//! Run `cargo bench -p brama-fleet-bench --bench hot_path`. The cluster is stopped before the
+//! measurements, which need none.
 
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench may panic")]
-
-#[path = "../tests/client/support/mod.rs"]
-mod support;
 
 use std::hint::black_box;
 use std::sync::Barrier;
 use std::time::{Duration, Instant};
 
 use brama_client::{Circuit, Client, Decision, Policy};
+use brama_harness::in_process::{Cluster, Options};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, Criterion, criterion_group, criterion_main};
 use failsafe::backoff;
 use failsafe::failure_policy::consecutive_failures;
 use recloser::Recloser;
-use support::Cluster;
 use tower::{Layer, Service, service_fn};
 use tower_resilience_circuitbreaker::CircuitBreakerLayer;
 
@@ -35,9 +32,11 @@ struct Ours {
 fn ours() -> Ours {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let (client, circuit) = runtime.block_on(async {
-        let cluster = Cluster::start().await;
-        let settings = cluster.settings(0).unreachable_after(Duration::from_secs(3600));
-        let client = settings
+        let cluster = Cluster::start(Options::default()).await;
+        let client = Client::builder()
+            .endpoints([cluster.address(0).to_string()])
+            .timeout(brama_harness::TIMEOUT)
+            .unreachable_after(Duration::from_secs(3600))
             .report_interval(Duration::from_secs(60))
             .connect_lazy()
             .unwrap();
