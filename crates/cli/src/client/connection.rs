@@ -471,11 +471,15 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn the_timeout_of_the_last_round_does_not_hide_an_earlier_error() {
+    fn connection(endpoints: &str) -> Connection {
         let command = Connection::augment_args(clap::Command::new("brama"));
-        let matches = command.get_matches_from(["brama", "--endpoints", "127.0.0.1:1"]);
-        let connection = Connection::from_arg_matches(&matches).expect("valid flags");
+        let matches = command.get_matches_from(["brama", "--endpoints", endpoints, "--timeout", "5s"]);
+        Connection::from_arg_matches(&matches).expect("valid flags")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_of_the_last_round_does_not_hide_an_earlier_error() {
+        let connection = connection("proxy");
         let deadline = Instant::now() + Duration::from_secs(2);
         let is_first = Cell::new(true);
         let attempt = async |_: &str| -> Attempt<()> {
@@ -487,5 +491,19 @@ mod tests {
         };
         let error = connection.first_success(deadline, false, attempt).await;
         assert!(format!("{error:?}").contains("a proxy answered 503"), "{error:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn silent_nodes_delay_a_command_briefly_and_never_beyond_its_timeout() {
+        let attempt = async |endpoint: &str| match endpoint {
+            "good" => Attempt::Success(()),
+            _ => std::future::pending().await,
+        };
+        for (endpoints, succeeds, ms) in [("silent,good", true, 400), ("silent,silent,silent", false, 5000)] {
+            let (connection, began) = (connection(endpoints), Instant::now());
+            let deadline = began + connection.timeout;
+            let result = connection.first_success(deadline, false, attempt).await;
+            assert_eq!((result.is_ok(), began.elapsed().as_millis()), (succeeds, ms));
+        }
     }
 }

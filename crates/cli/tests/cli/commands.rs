@@ -2,12 +2,13 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
-use crate::support::proxy::DroppingProxy;
 use crate::support::{
-    DevCluster, brama, eventually, send_signal, start_without_majority, three_nodes, wait_for_exit,
+    DevCluster, OneNode, brama, client, eventually, run, send_signal, start_without_majority,
+    three_nodes_with_elections, try_run, wait_for_exit,
 };
+use brama_harness::TIMEOUT;
+use brama_harness::ports::Port;
 use brama_harness::processes::Cluster;
 use serde_json::{Value, json};
 
@@ -248,10 +249,12 @@ fn every_command_prints_json_with_the_field_names_of_the_protocol() {
         .find(|node| node["role"] == json!("follower"))
         .expect("a follower");
     let to = follower["header"]["node_id"].to_string();
-    assert_eq!(
-        run(&["cluster", "transfer-leader", &to], 0).json()["leader_id"].to_string(),
-        to
-    );
+    // The leader refuses while that node is slow to respond.
+    let transfer = eventually(|| {
+        let transfer = cluster.run(&["cluster", "transfer-leader", &to, "--json"]);
+        (!transfer.err.contains("does not respond")).then_some(transfer)
+    });
+    assert_eq!(transfer.expect(0).json()["leader_id"].to_string(), to);
 
     let removed = run(&["unregister", "a", "--scope", "s"], 0).json();
     assert_eq!(
@@ -262,7 +265,7 @@ fn every_command_prints_json_with_the_field_names_of_the_protocol() {
 
 #[test]
 fn a_list_contains_the_circuits_of_all_pages() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start("");
     for number in 0..12 {
         cluster.run(&["register", &format!("c{number:02}")]).expect(0);
     }
@@ -280,7 +283,7 @@ fn a_list_contains_the_circuits_of_all_pages() {
 
 #[test]
 fn requesting_events_that_are_no_longer_kept_exits_with_8_and_names_the_oldest_cursor() {
-    let cluster = DevCluster::start(&["--set", "limits.max_events=5"]);
+    let cluster = OneNode::start("limits.max_events = 5");
     cluster
         .run(&["register", "a", "--max-attempts", "1000"])
         .expect(0);
@@ -307,39 +310,36 @@ fn requesting_events_that_are_no_longer_kept_exits_with_8_and_names_the_oldest_c
         .expect(0);
 }
 
-#[test]
-fn a_change_with_an_unknown_outcome_exits_with_7_and_is_not_retried() {
-    let cluster = DevCluster::start(&[]);
-    cluster.run(&["register", "a"]).expect(0);
-    let proxy = DroppingProxy::before(&cluster.endpoints[0]);
-    let endpoints = format!("{},{}", proxy.address, cluster.endpoints.join(","));
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_with_an_unknown_outcome_exits_with_7_and_is_not_retried() {
+    let node = OneNode::start("");
+    node.run(&["register", "doomed"]).expect(0);
+    let link = node.link_that_loses("doomed");
+    let lossy = link.address().to_string();
 
-    let report = cluster
-        .run(&["failure", "a", "--endpoints", &endpoints])
-        .expect(7);
+    // Both endpoints lose it: a command takes the second one if the first is slow.
+    let report = try_run(&[lossy.clone(), lossy.clone()], &["failure", "doomed"]).expect(7);
     assert!(report.err.contains("the outcome is unknown"), "{}", report.err);
-    let circuit = cluster.run(&["status", "a", "--json"]).expect(0).json();
     assert_eq!(
-        circuit["circuit"]["totals"]["failures"],
-        json!(0),
+        link.lost_requests(),
+        1,
         "the change was not sent to the next node"
     );
 
     // Reads and idempotent changes are retried on the next node.
-    cluster.run(&["status", "a", "--endpoints", &endpoints]).expect(0);
-    cluster
-        .run(&["register", "a", "--if-exists", "keep", "--endpoints", &endpoints])
-        .expect(0);
+    let endpoints = [lossy, node.endpoints[0].clone()];
+    let status = run(&endpoints, &["status", "doomed", "--json"]).json();
+    assert_eq!(status["circuit"]["totals"]["failures"], json!(0));
+    run(&endpoints, &["register", "doomed", "--if-exists", "keep"]);
     // After a failed connection, the change was certainly not applied, so the next node gets it.
-    let endpoints = format!("127.0.0.1:1,{}", cluster.endpoints.join(","));
-    cluster
-        .run(&["failure", "a", "--endpoints", &endpoints])
-        .expect(0);
+    let closed = Port::reserve().expect("a free port");
+    let endpoints = [closed.address().to_string(), node.endpoints[0].clone()];
+    run(&endpoints, &["failure", "doomed"]);
 }
 
 #[test]
 fn a_node_that_is_not_up_to_date_in_time_exits_with_6_and_its_own_message() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start("");
     cluster.run(&["register", "a"]).expect(0);
     let future = ["--consistency", "at-least=1000000", "--timeout", "1s"];
     // On a busy machine, the timeout can expire before the node's response arrives.
@@ -353,7 +353,7 @@ fn a_node_that_is_not_up_to_date_in_time_exits_with_6_and_its_own_message() {
 #[test]
 fn without_a_majority_commands_exit_with_6() {
     let cluster = start_without_majority();
-    for args in [
+    let commands = [
         &["status", "a"][..],
         &["register", "a"],
         &["failure", "a"],
@@ -362,55 +362,22 @@ fn without_a_majority_commands_exit_with_6() {
         &["open", "--select", "all", "--dry-run"],
         &["profile", "set", "a", "--expiry", "5s"],
         &["profile", "list"],
-    ] {
-        let output = brama()
-            .args(args)
-            .args(["--timeout", "1s", "--endpoints", &cluster.endpoints()[0]])
-            .output();
-        let output = output.expect("brama runs");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(6), "{args:?}: {said}");
-    }
+    ];
+    let endpoints = &cluster.endpoints()[..1];
+    std::thread::scope(|threads| {
+        for args in commands {
+            threads.spawn(move || try_run(endpoints, &[args, &["--timeout", "1s"]].concat()).expect(6));
+        }
+    });
 }
 
 #[test]
 fn a_subscriber_resumes_on_another_node_when_its_node_dies() {
-    let cluster = Cluster::start(&three_nodes(""));
-    let all = cluster.endpoints().join(",");
-    let run = |args: &[&str]| {
-        let output = brama()
-            .args(args)
-            .args(["--timeout", "10s"])
-            .env("BRAMA_ENDPOINTS", &all)
-            .output()
-            .expect("brama runs");
-        assert_eq!(
-            output.status.code(),
-            Some(0),
-            "{args:?}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        );
-    };
-    eventually(|| {
-        let output = brama()
-            .args(["register", "a"])
-            .env("BRAMA_ENDPOINTS", &all)
-            .output()
-            .expect("brama runs");
-        output.status.success().then_some(())
-    });
-    let mut subscriber = brama()
-        .args([
-            "events",
-            "--from",
-            "oldest",
-            "--count",
-            "4",
-            "--json",
-            "--timeout",
-            "20s",
-        ])
-        .env("BRAMA_ENDPOINTS", &all)
+    let cluster = Cluster::start(&three_nodes_with_elections(""));
+    let all = cluster.endpoints();
+    run(&all, &["register", "a", "--if-exists", "keep"]);
+    let mut subscriber = client(&all)
+        .args(["events", "--from", "oldest", "--count", "4", "--json"])
         .stdout(Stdio::piped())
         .spawn()
         .expect("brama starts");
@@ -423,15 +390,7 @@ fn a_subscriber_resumes_on_another_node_when_its_node_dies() {
     // The subscriber is connected to the first endpoint.
     cluster.kill_node(0);
     for name in ["b", "c", "d"] {
-        eventually(|| {
-            let args = ["register", name, "--if-exists", "keep", "--timeout", "10s"];
-            let output = brama()
-                .args(args)
-                .env("BRAMA_ENDPOINTS", &all)
-                .output()
-                .expect("brama runs");
-            output.status.success().then_some(())
-        });
+        run(&all, &["register", name, "--if-exists", "keep"]);
     }
     for revision in 2..=4 {
         assert_eq!(
@@ -440,26 +399,18 @@ fn a_subscriber_resumes_on_another_node_when_its_node_dies() {
             "no event is lost or printed twice"
         );
     }
-    assert!(wait_for_exit(&mut subscriber, Duration::from_secs(5)).success());
-    run(&["status", "d"]);
+    assert!(wait_for_exit(&mut subscriber, TIMEOUT).success());
+    run(&all, &["status", "d"]);
 }
 
 /// `watch` has no `--from`, so the user could not resume it.
 #[test]
 fn a_watch_that_falls_behind_prints_the_circuits_again_and_continues() {
-    let cluster = Cluster::start(&three_nodes("limits.max_events = 5"));
-    let all = cluster.endpoints().join(",");
-    let run = |args: &[&str]| {
-        eventually(|| {
-            let mut command = brama();
-            let output = command.args(args).env("BRAMA_ENDPOINTS", &all).output();
-            output.expect("brama runs").status.success().then_some(())
-        });
-    };
-    run(&["register", "a", "--max-attempts", "1000", "--if-exists", "keep"]);
-    let mut watch = brama()
-        .args(["watch", "a", "--json", "--count", "2", "--timeout", "20s"])
-        .env("BRAMA_ENDPOINTS", &all)
+    let node = OneNode::start("limits.max_events = 5");
+    let run = |args: &[&str]| node.run(args).expect(0);
+    run(&["register", "a", "--max-attempts", "1000"]);
+    let mut watch = client(&node.endpoints)
+        .args(["watch", "a", "--json", "--count", "2"])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -472,9 +423,11 @@ fn a_watch_that_falls_behind_prints_the_circuits_again_and_continues() {
     run(&["failure", "a"]);
     assert_eq!(next()["event"]["type"], json!("failure"));
 
-    // While the process is stopped, more events occur than the cluster keeps, and its node dies.
+    // While the process is stopped, its node dies, and more events occur than the cluster keeps.
     send_signal(&watch, "STOP");
-    cluster.kill_node(0);
+    node.process.kill_node(0);
+    node.process.start_node(0);
+    node.process.wait_until_ready();
     for _ in 0..10 {
         run(&["failure", "a"]);
     }
@@ -483,7 +436,7 @@ fn a_watch_that_falls_behind_prints_the_circuits_again_and_continues() {
     assert_eq!(next()["synced"]["circuits"], json!(1));
     run(&["success", "a"]);
     assert_eq!(next()["event"]["type"], json!("success"));
-    assert!(wait_for_exit(&mut watch, Duration::from_secs(5)).success());
+    assert!(wait_for_exit(&mut watch, TIMEOUT).success());
     let mut said = String::new();
     let mut errors = watch.stderr.take().expect("a pipe");
     errors.read_to_string(&mut said).expect("UTF-8");
@@ -497,10 +450,15 @@ fn registering_a_name_that_looks_like_another_prints_a_warning() {
         let endpoint = ["--endpoints", cluster.endpoints[node].as_str()];
         cluster.run(&[args, &endpoint].concat()).expect(0)
     };
+    // A node warns of the names that it has applied. After a read, it has applied all.
+    let at_current = |node: usize, args: &[&str]| {
+        at(node, &["list"]);
+        at(node, args)
+    };
     let first = at(0, &["register", "caf\u{e9}"]);
     assert_eq!(first.err, "");
     // The warning also comes from another node, and after the first registration's event is gone.
-    let warned = at(1, &["register", "cafe\u{301}"]);
+    let warned = at_current(1, &["register", "cafe\u{301}"]);
     assert!(
         warned
             .err
@@ -511,7 +469,7 @@ fn registering_a_name_that_looks_like_another_prints_a_warning() {
     for _ in 0..8 {
         at(2, &["failure", "caf\u{e9}"]);
     }
-    let second = at(1, &["register", "cafe\u{301}\u{200b}", "--json"]);
+    let second = at_current(1, &["register", "cafe\u{301}\u{200b}", "--json"]);
     assert!(
         second.err.contains("cafe\\u{301}\\u{200b} looks"),
         "{}",
@@ -552,7 +510,10 @@ fn registering_a_name_that_looks_like_another_prints_a_warning() {
     assert!(status.contains("\\u{1b}[31mred"), "{status}");
     at(0, &["unregister", "cafe\u{301}"]);
     at(0, &["unregister", "cafe\u{301}\u{200b}"]);
-    assert_eq!(at(1, &["register", "caf\u{e9}", "--if-exists", "keep"]).err, "");
+    assert_eq!(
+        at_current(1, &["register", "caf\u{e9}", "--if-exists", "keep"]).err,
+        ""
+    );
 }
 
 #[test]
@@ -614,7 +575,7 @@ fn top_shows_the_nodes_and_the_circuits_that_are_not_closed() {
         .write_all(b"q")
         .expect("a key");
     out.read_to_end(&mut shown).expect("the end");
-    assert!(wait_for_exit(&mut terminal, Duration::from_secs(10)).success());
+    assert!(wait_for_exit(&mut terminal, TIMEOUT).success());
     assert!(
         shown.windows(8).any(|bytes| bytes == b"\x1b[?1049l"),
         "the terminal is as before"

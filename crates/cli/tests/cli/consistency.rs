@@ -2,26 +2,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use brama_core::snapshot::Frozen;
 use brama_core::{Batch, CircuitName, Machine};
 use brama_harness::processes::Cluster;
 
-use crate::support::{brama, three_nodes};
-
-/// Runs a client command, which must succeed.
-#[track_caller]
-fn run(cluster: &Cluster, args: &[&str]) -> String {
-    let output = brama()
-        .args(args)
-        .env("BRAMA_ENDPOINTS", cluster.endpoints().join(","))
-        .output();
-    let output = output.expect("brama runs");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "brama {args:?}: {errors}");
-    String::from_utf8(output.stdout).expect("UTF-8")
-}
+use crate::support::{brama, eventually, run, three_nodes, try_run};
 
 /// Changes the state in the newest snapshot of a stopped node. The file itself stays valid.
 fn change_snapshot(data_dir: &Path) {
@@ -59,25 +45,20 @@ fn change_snapshot(data_dir: &Path) {
 fn a_node_with_a_different_state_exits_with_1_and_does_not_start_again() {
     let options = three_nodes("raft.compare_interval = '1s'\nraft.snapshot_every = 20");
     let cluster = Cluster::start(&options);
-    let run = |args: &[&str]| run(&cluster, args);
+    let run = |args: &[&str]| run(&cluster.endpoints(), args).out;
     run(&["register", "payment_api"]);
     for _ in 0..30 {
         run(&["failure", "payment_api"]);
     }
     // Wait until the nodes have compared their states.
-    let end = Instant::now() + Duration::from_secs(20);
-    loop {
+    let status = eventually(|| {
         let status = run(&["cluster", "status"]);
-        if status.lines().filter(|line| line.ends_with("  equal")).count() == 2 {
-            assert!(
-                status.contains("COMPARED") && status.contains("STATE"),
-                "{status}"
-            );
-            break;
-        }
-        assert!(Instant::now() < end, "{status}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+        (status.lines().filter(|line| line.ends_with("  equal")).count() == 2).then_some(status)
+    });
+    assert!(
+        status.contains("COMPARED") && status.contains("STATE"),
+        "{status}"
+    );
     let status: Vec<serde_json::Value> = run(&["cluster", "status", "--json"])
         .lines()
         .map(|line| serde_json::from_str(line).expect("JSON"))
@@ -90,6 +71,10 @@ fn a_node_with_a_different_state_exits_with_1_and_does_not_start_again() {
     assert!(status[0]["agreement"]["compared_at"].is_string(), "{status:#?}");
 
     // Change the state of node 3 while it is stopped.
+    eventually(|| {
+        let status = try_run(&cluster.endpoints()[2..], &["cluster", "status", "--json"]);
+        (status.expect(0).json()["snapshot_index"].as_u64() > Some(0)).then_some(())
+    });
     assert_eq!(cluster.stop_node(2).code(), Some(0));
     change_snapshot(&cluster.node(2).data_dir());
     cluster.start_node(2);

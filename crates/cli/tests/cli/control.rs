@@ -4,24 +4,21 @@
 mod generated_policies;
 mod policy_files;
 
-use crate::support::proxy::DroppingProxy;
-use crate::support::{CommandOutput, DevCluster, eventually};
+use crate::support::{CommandOutput, OneNode, eventually, run, try_run};
+use brama_harness::size::size;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-/// More than one step of a bulk command changes, and more than one page of a dry run has.
-const MANY: usize = 1200;
-
 /// Registers circuits `c0000`, `c0001` and so on.
-fn register_many(endpoint: &str) {
+fn register_many(endpoint: &str, many: usize) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
         let client = CircuitsClient::connect(format!("http://{endpoint}"))
             .await
             .expect("a connection");
-        let registrations = (0..MANY).map(|number| {
+        let registrations = (0..many).map(|number| {
             let mut client = client.clone();
             async move {
                 let request = v1::RegisterRequest {
@@ -50,8 +47,10 @@ fn identifiers<'a>(circuits: impl IntoIterator<Item = &'a Value>) -> Vec<Value> 
 
 #[test]
 fn a_bulk_command_changes_what_its_dry_run_lists() {
-    let cluster = DevCluster::start(&[]);
-    register_many(&cluster.endpoints[0]);
+    let cluster = OneNode::start("");
+    // More than one step of a bulk command changes, and more than one page of a dry run has.
+    let many = size(510, 1200);
+    register_many(&cluster.endpoints[0], many);
     cluster.run(&["register", "other"]).expect(0);
     cluster.run(&["open", "c0007", "--scope", "many"]).expect(0);
 
@@ -71,7 +70,7 @@ fn a_bulk_command_changes_what_its_dry_run_lists() {
         .iter()
         .flat_map(|page| identifiers(page["circuits"].as_array().expect("a list")));
     let listed: Vec<_> = listed.collect();
-    assert_eq!(listed.len(), MANY - 1);
+    assert_eq!(listed.len(), many - 1);
     let modes = |text: &str| {
         let list = ["list", "--json", "--select", text];
         identifiers(&cluster.run(&list).json_lines())
@@ -84,10 +83,11 @@ fn a_bulk_command_changes_what_its_dry_run_lists() {
 
     let result = cluster.run(&open).expect(0).json();
     let figures = ["matched", "changed", "refused"].map(|field| result[field].clone());
-    assert_eq!(figures, [json!(MANY - 1), json!(MANY - 1), json!(0)]);
+    assert_eq!(figures, [json!(many - 1), json!(many - 1), json!(0)]);
     assert_eq!(modes("mode=forced_open"), listed);
     assert_eq!(modes("mode=normal"), [json!("other"), json!("c0007")]);
-    cluster.run(&["available", "c1199", "--scope", "many"]).expect(5);
+    let last = format!("c{:04}", many - 1);
+    cluster.run(&["available", &last, "--scope", "many"]).expect(5);
 
     // `top` shows circuits with a mode, also if they are closed.
     cluster.run(&["mode", "other", "metrics_only"]).expect(0);
@@ -95,22 +95,31 @@ fn a_bulk_command_changes_what_its_dry_run_lists() {
     let closed = cluster.run(&close).expect(0);
     assert_eq!(
         closed.out,
-        "1200 circuits matched, 1199 changed, 1 already as requested\n"
+        format!(
+            "{many} circuits matched, {} changed, 1 already as requested\n",
+            many - 1
+        )
     );
     let top = cluster.run(&["top"]).expect(0).out;
     assert!(top.contains("closed (metrics_only, no end set)"), "{top}");
 }
 
-#[test]
-fn a_bulk_command_with_an_unknown_outcome_prints_what_a_retry_needs() {
-    let cluster = DevCluster::start(&[]);
-    for name in ["a", "b"] {
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_command_with_an_unknown_outcome_prints_what_a_retry_needs() {
+    let cluster = OneNode::start("");
+    for name in ["doomed-a", "doomed-b"] {
         cluster.run(&["register", name]).expect(0);
     }
-    let proxy = DroppingProxy::before(&cluster.endpoints[0]);
-    let open = ["open", "--select", "name=*", "--expiry", "never"];
-    let through_proxy = ["--endpoints", &proxy.address, "--timeout", "1s"];
-    let unknown = cluster.run(&[&open[..], &through_proxy].concat()).expect(7);
+    let open = ["open", "--select", "name=doomed*", "--expiry", "never"];
+    let link = cluster.link_that_loses("doomed");
+    let lossy = [link.address().to_string()];
+    let unknown = std::thread::scope(|threads| {
+        let command = threads.spawn(|| try_run(&lossy, &open));
+        // The command repeats the request for as long as it reaches a node.
+        eventually(|| (link.lost_requests() > 1).then_some(()));
+        drop(link);
+        command.join().expect("an output").expect(7)
+    });
     let id = unknown.err.split_once("--command-id ");
     let id = id
         .and_then(|(_, rest)| rest.get(..32))
@@ -127,14 +136,14 @@ fn a_bulk_command_with_an_unknown_outcome_prints_what_a_retry_needs() {
     assert_eq!(cluster.run(&retry).expect(0).out, result, "the same result");
     assert_eq!(generations(), before, "no circuit opens twice");
     // With a node that responds, the command succeeds at the first attempt.
-    let endpoints = format!("{},{}", proxy.address, cluster.endpoints[1]);
-    let both = [&open[..], &["--endpoints", &endpoints]].concat();
-    assert_eq!(cluster.run(&both).expect(0).out, result);
+    let link = cluster.link_that_loses("doomed");
+    let both = [link.address().to_string(), cluster.endpoints[0].clone()];
+    assert_eq!(run(&both, &open).out, result);
 }
 
 #[test]
 fn modes_and_profiles_print_json() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start("");
     let run = |args: &[&str], code: i32| -> CommandOutput {
         cluster.run(&[args, &["--json"]].concat()).expect(code)
     };
@@ -227,7 +236,7 @@ fn modes_and_profiles_print_json() {
 
 #[test]
 fn texts_of_users_are_printed_safely() {
-    let cluster = DevCluster::start(&[]);
+    let cluster = OneNode::start("");
     let (name, reason) = ("a\u{202e}b", "\u{1b}[31mred");
     cluster.run(&["register", name, "--metadata", "k=a,b*"]).expect(0);
     let mode = ["mode", name, "forced_open", "--reason", reason, "--actor", name];

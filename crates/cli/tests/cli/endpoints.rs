@@ -4,12 +4,14 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use crate::support::{
-    CommandOutput, DevCluster, brama, run_with_timeout, start_without_majority, three_nodes,
-};
 use brama_harness::processes::{Cluster, Options};
+use brama_harness::speed::assert_within;
 
-/// Less than half of the default timeout, and much more than a busy machine needs.
+use crate::support::{
+    CommandOutput, DevCluster, OneNode, client, one_node, run_with_timeout, start_without_majority,
+};
+
+/// Less than half of the default timeout.
 const MAX_DURATION: Duration = Duration::from_millis(2400);
 
 /// An endpoint that accepts connections and never responds, like a stopped process.
@@ -22,16 +24,17 @@ fn unresponsive_endpoint() -> (TcpListener, String) {
 /// Runs a command with these endpoints, and measures its duration.
 fn run(endpoints: &str, args: &[&str]) -> (CommandOutput, Duration) {
     let start = Instant::now();
-    let mut command = brama();
-    command.args(args).args(["--endpoints", endpoints]);
-    let output = CommandOutput::of(args, &run_with_timeout(&mut command, Duration::from_secs(30)));
+    let mut command = client(&[endpoints.to_owned()]);
+    let output = CommandOutput::of(
+        args,
+        &run_with_timeout(command.args(args), brama_harness::TIMEOUT),
+    );
     (output, start.elapsed())
 }
 
 #[test]
 fn a_node_that_cannot_respond_does_not_use_up_the_timeout() {
-    let dev = DevCluster::start(&[]);
-    dev.run(&["register", "a", "--max-attempts", "1000"]).expect(0);
+    let node = OneNode::start("");
     let (listener, unresponsive) = unresponsive_endpoint();
     // Without the other nodes of its cluster, it has no leader.
     let alone = start_without_majority();
@@ -39,46 +42,54 @@ fn a_node_that_cannot_respond_does_not_use_up_the_timeout() {
     // It waits until a cluster accepts it.
     let joining = start_joining_node(&listener);
     let joining = &joining.endpoints()[0];
-    for first in [&unresponsive, alone, joining] {
-        let endpoints = format!("{first},{}", dev.endpoints.join(","));
+    let check = |name: &str, first: &str| {
+        node.run(&["register", name, "--max-attempts", "1000"]).expect(0);
+        let endpoints = format!("{first},{}", node.endpoints[0]);
         let commands: [&[&str]; 9] = [
-            &["status", "a"],
+            &["status", name],
             &["list"],
-            &["available", "a"],
-            &["acquire", "a"],
-            &["failure", "a"],
-            &["open", "a"],
-            &["reset", "a"],
+            &["available", name],
+            &["acquire", name],
+            &["failure", name],
+            &["open", name],
+            &["reset", name],
             &["watch", "--snapshot-only"],
             &["events", "--from", "oldest", "--count", "1"],
         ];
         for args in commands {
-            let (output, duration) = run(&endpoints, args);
-            let output = output.expect(0);
-            assert!(
-                duration < MAX_DURATION,
-                "{args:?} after {first}: {duration:?}, {}",
-                output.err
-            );
+            // Even half of this timeout is more than any run accepts.
+            let (output, duration) = run(&endpoints, &[args, &["--timeout", "60s"]].concat());
+            output.expect(0);
+            assert_within(&format!("{args:?}, {name}"), duration, MAX_DURATION);
         }
-    }
-    let failures =
-        dev.run(&["status", "a", "--json"]).expect(0).json()["circuit"]["totals"]["failures"].clone();
-    assert_eq!(failures, serde_json::json!(3), "each failure counts once");
+        let status = node.run(&["status", name, "--json"]).expect(0).json();
+        assert_eq!(
+            status["circuit"]["totals"]["failures"], 1,
+            "a failure counts once"
+        );
 
-    // Without another node, the error says that nothing was changed.
-    for first in [&unresponsive, alone, joining] {
-        for args in [["failure", "a"], ["status", "a"]] {
-            let (output, duration) = run(first, &[&args[..], &["--timeout", "1s"]].concat());
+        // Without another node, the error says that nothing was changed.
+        for command in ["failure", "status"] {
+            let (output, duration) = run(first, &[command, name, "--timeout", "1s"]);
             output.expect(6);
-            assert!(duration < MAX_DURATION, "{args:?} at {first}: {duration:?}");
+            assert_within(&format!("{command} at {name}"), duration, MAX_DURATION);
         }
-    }
+    };
+    std::thread::scope(|threads| {
+        for (name, first) in [
+            ("unresponsive", &unresponsive),
+            ("alone", alone),
+            ("joining", joining),
+        ] {
+            threads.spawn(move || check(name, first));
+        }
+    });
 }
 
 #[test]
 fn the_timeout_limits_the_wait_for_the_first_response_to_a_subscriber() {
-    let unresponsive = [(); 3].map(|()| unresponsive_endpoint());
+    // So many that a wait for each of them takes longer than any run accepts.
+    let unresponsive = [(); 80].map(|()| unresponsive_endpoint());
     let endpoints = unresponsive
         .each_ref()
         .map(|(_, address)| address.as_str())
@@ -87,13 +98,13 @@ fn the_timeout_limits_the_wait_for_the_first_response_to_a_subscriber() {
     for args in commands {
         let (output, duration) = run(&endpoints, &[args, &["--timeout", "1s"]].concat());
         output.expect(6);
-        assert!(duration < Duration::from_secs(2), "{args:?}: {duration:?}");
+        assert_within(&format!("{args:?}"), duration, Duration::from_secs(2));
     }
 }
 
 #[test]
 fn nodes_of_two_clusters_are_shown_separately() {
-    let [one, other] = [DevCluster::start(&[]), DevCluster::start(&[])];
+    let (one, other) = (DevCluster::start(&[]), OneNode::start("cluster.name = 'dev'"));
     one.run(&["register", "a"]).expect(0);
     let endpoints = [&one.endpoints[0], &other.endpoints[0], &one.endpoints[1]].map(String::as_str);
     let endpoints = endpoints.join(",");
@@ -129,9 +140,8 @@ fn nodes_of_two_clusters_are_shown_separately() {
 /// Starts a node that tries to join a cluster through an endpoint that never responds.
 fn start_joining_node(seed: &TcpListener) -> Cluster {
     let cluster = Cluster::prepare(&Options {
-        nodes: 1,
         join: vec![seed.local_addr().expect("an address")],
-        ..three_nodes("")
+        ..one_node("")
     });
     cluster.start_node(0);
     cluster.wait_until_listening(0);

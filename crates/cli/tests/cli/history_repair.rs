@@ -7,23 +7,23 @@ use std::fs::{self, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::support::{CommandOutput, brama, run_with_timeout};
+use crate::support::{eventually, one_node, run, three_nodes, three_nodes_with_elections, try_run};
 use brama_core::command::ClusterId;
 use brama_core::event::{Event, EventKind};
 use brama_core::state::StateName;
 use brama_core::{CircuitName, ClusterTime};
-use brama_harness::processes::{Cluster, Options};
+use brama_harness::processes::Cluster;
+use brama_harness::size::size;
 use brama_history::{Day, History, minute_of};
 use serde_json::Value;
 
 const CIRCUITS: [&str; 3] = ["steady", "flapping", "other"];
 /// The successes of each circuit on the day before.
 const YESTERDAY: u64 = 24 * 60;
-const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the nodes may take until they agree again.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -32,20 +32,24 @@ fn killed_nodes_with_damaged_and_removed_days_get_the_same_history_again() {
     let kills: Option<u32> = std::env::var("BRAMA_KILLS")
         .ok()
         .and_then(|text| text.parse().ok());
-    let cluster = Cluster::start(&Options {
-        binary: env!("CARGO_BIN_EXE_brama").into(),
-        nodes: 3,
-        file: match kills {
-            Some(_) => "limits.max_events = 2000".to_owned(),
-            None => String::new(),
-        },
-        join: Vec::new(),
-    });
+    let cluster = Cluster::start(&three_nodes_with_elections(match kills {
+        Some(_) => "limits.max_events = 2000",
+        None => "",
+    }));
     let endpoints = cluster.endpoints();
     let all = endpoints.join(",");
     for circuit in CIRCUITS {
         json(
-            &["register", circuit, "--max-attempts", "3", "--expiry", "300ms"],
+            &[
+                "register",
+                circuit,
+                "--max-attempts",
+                "3",
+                "--expiry",
+                "300ms",
+                "--if-exists",
+                "keep",
+            ],
             &all,
         );
     }
@@ -68,22 +72,27 @@ fn killed_nodes_with_damaged_and_removed_days_get_the_same_history_again() {
     }
     cluster.wait_until_ready();
 
-    let stop = Arc::new(AtomicBool::new(false));
+    let (stop, reports) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
     let load = {
-        let stop = stop.clone();
-        thread::spawn(move || report_until(&stop, &all))
+        let (stop, reports) = (stop.clone(), reports.clone());
+        thread::spawn(move || report_until(&stop, &reports, &[all]))
     };
-    for kill in 0..kills.unwrap_or(4) {
-        thread::sleep(Duration::from_millis(500));
+    // Waits until each circuit has got a report.
+    let await_reports = || {
+        let before = reports.load(Relaxed);
+        eventually(|| (reports.load(Relaxed) >= before + 3).then_some(()));
+    };
+    for kill in 0..kills.unwrap_or(size(2, 4)) {
+        await_reports();
         let node = (kill % 3) as usize;
         cluster.kill_node(node);
-        thread::sleep(Duration::from_millis(200));
+        await_reports();
         cluster.start_node(node);
         cluster.wait_until_ready();
     }
+    await_reports();
     stop.store(true, Relaxed);
-    let reports = load.join().expect("the load ends");
-    assert!(reports > 20, "{reports}");
+    load.join().expect("the load ends");
 
     let begin = Instant::now();
     loop {
@@ -93,7 +102,7 @@ fn killed_nodes_with_damaged_and_removed_days_get_the_same_history_again() {
         }
         thread::sleep(Duration::from_millis(500));
     }
-    println!("{reports} reports; equal after {:?}", begin.elapsed());
+    println!("{reports:?} reports; equal after {:?}", begin.elapsed());
 
     let tried = json(&["try-policy", "flapping", "--since", "1h"], &endpoints[0]);
     let openings = tried["openings"].as_array().expect("a list");
@@ -137,24 +146,19 @@ fn differences(endpoints: &[String]) -> Option<String> {
     None
 }
 
-/// Reports calls until it has to stop. Returns the number of reports.
-fn report_until(stop: &AtomicBool, endpoints: &str) -> u32 {
-    let mut reports = 0;
+/// Reports calls until it has to stop, and counts the reports that succeed.
+fn report_until(stop: &AtomicBool, reports: &AtomicU32, endpoints: &[String]) {
     while !stop.load(Relaxed) {
         for (circuit, outcomes) in [
             ("steady", ["--success", "40"]),
             ("flapping", ["--failure", "3"]),
             ("other", ["--success", "1"]),
         ] {
-            let mut command = brama();
-            command.args(["report", circuit]).args(outcomes);
-            command.args(["--endpoints", endpoints, "--timeout", "5s"]);
+            let args = [["report", circuit], outcomes, ["--timeout", "5s"]].concat();
             // A report whose node is killed may count or not. The totals say which.
-            run_with_timeout(&mut command, TIMEOUT);
-            reports += 1;
+            reports.fetch_add((try_run(endpoints, &args).code == 0).into(), Relaxed);
         }
     }
-    reports
 }
 
 /// Gives all nodes a day of history. Returns the name of its folder.
@@ -211,12 +215,8 @@ fn damage(path: &Path) {
 }
 
 fn json(arguments: &[&str], endpoints: &str) -> Value {
-    let mut command = brama();
-    command
-        .args(arguments)
-        .args(["--json", "--endpoints", endpoints, "--timeout", "10s"]);
-    let output = CommandOutput::of(arguments, &run_with_timeout(&mut command, TIMEOUT));
-    output.expect(0).json_lines().remove(0)
+    let output = run(&[endpoints.to_owned()], &[arguments, &["--json"]].concat());
+    output.json_lines().remove(0)
 }
 
 fn text(value: &Value) -> String {
@@ -225,12 +225,7 @@ fn text(value: &Value) -> String {
 
 #[test]
 fn a_node_without_history_answers_from_others_and_says_why_it_has_none() {
-    let cluster = Cluster::prepare(&Options {
-        binary: env!("CARGO_BIN_EXE_brama").into(),
-        nodes: 3,
-        file: String::new(),
-        join: Vec::new(),
-    });
+    let cluster = Cluster::prepare(&three_nodes(""));
     let add = |node: usize, settings: &str| {
         let path = cluster.node(node).config_path();
         let text = fs::read_to_string(&path).expect("a configuration");
@@ -262,10 +257,7 @@ fn a_node_without_history_answers_from_others_and_says_why_it_has_none() {
     json(&["status", "a"], &endpoints[1]);
     assert_eq!(json(&["audit"], &endpoints[1])["type"], "circuit_reset");
     cluster.stop_node(0);
-    let mut command = brama();
-    command.args(["history", "a", "--timeout", "2s", "--endpoints", &endpoints[1]]);
-    let output = CommandOutput::of(&["history"], &run_with_timeout(&mut command, TIMEOUT));
-    let output = output.expect(1);
+    let output = try_run(&endpoints[1..2], &["history", "a"]).expect(1);
     assert!(
         output.err.contains("history is off (history.keep)"),
         "{}",
@@ -285,12 +277,7 @@ fn history_is_read_right_after_a_start_and_at_its_size_limit() {
     while seconds() % 86_400 > 86_400 - 60 {
         thread::sleep(Duration::from_secs(1));
     }
-    let cluster = Cluster::start(&Options {
-        binary: env!("CARGO_BIN_EXE_brama").into(),
-        nodes: 1,
-        file: "history.max_bytes = 16777216".to_owned(),
-        join: Vec::new(),
-    });
+    let cluster = Cluster::start(&one_node("history.max_bytes = 16777216"));
     let endpoint = &cluster.endpoints()[0];
     json(&["register", "a"], endpoint);
     json(&["failure", "a"], endpoint);

@@ -6,24 +6,9 @@ mod webhook_deliveries;
 mod webhook_proxy;
 mod webhooks;
 
-use crate::support::{CommandOutput, DevCluster, brama, eventually, http, three_nodes};
+use crate::support::{OneNode, eventually, http, run, three_nodes};
 use brama_harness::processes::Cluster;
 use serde_json::{Value, json};
-
-/// Runs a command that must succeed.
-#[track_caller]
-fn run(endpoints: &[String], args: &[&str]) -> CommandOutput {
-    try_run(endpoints, args).expect(0)
-}
-
-fn try_run(endpoints: &[String], args: &[&str]) -> CommandOutput {
-    let mut command = brama();
-    command
-        .args(args)
-        .env("BRAMA_ENDPOINTS", endpoints.join(","))
-        .env("BRAMA_TIMEOUT", "30s");
-    CommandOutput::of(args, &command.output().unwrap())
-}
 
 #[track_caller]
 fn get(endpoint: &str, path: &str) -> Value {
@@ -52,8 +37,8 @@ fn sync(endpoint: &str, (service, replica): (&str, u8), sequence: u64, circuit: 
 
 #[test]
 fn incidents_are_in_the_status_the_history_and_the_metrics() {
-    let dev = DevCluster::start(&[]);
-    let run = |args: &[&str]| run(&dev.endpoints, args);
+    let node = OneNode::start("");
+    let run = |args: &[&str]| run(&node.endpoints, args);
     let odd = r#"z"} 1 \n <b>"#;
     for circuit in ["a", "b", odd] {
         run(&["register", circuit, "--max-attempts", "2", "--expiry", "1ms"]);
@@ -90,8 +75,14 @@ fn incidents_are_in_the_status_the_history_and_the_metrics() {
     assert_eq!(listed(&["--scope", "shop"]), json!([]));
     assert!(run(&["incidents"]).out.contains(r#"opened manually, "drill""#));
 
-    let scrape =
-        |query: &str| http::request(&dev.endpoints[0], "GET", &format!("/metrics/circuits{query}"), "");
+    let scrape = |query: &str| {
+        http::request(
+            &node.endpoints[0],
+            "GET",
+            &format!("/metrics/circuits{query}"),
+            "",
+        )
+    };
     let labels = r#"{scope="",circuit="z\"} 1 \\n <b>""#;
     let rejected = format!("brama_circuit_calls_total{labels},outcome=\"rejected\"}} 40\n");
     let page = eventually(|| Some(scrape("?limit=1").1).filter(|page| page.contains(&rejected)));

@@ -2,7 +2,7 @@
 
 use brama_harness::processes::Cluster;
 
-use self::support::{CommandOutput, DevCluster, brama, eventually, three_nodes};
+use crate::support::{DevCluster, eventually, run, three_nodes_with_elections, try_run};
 
 /// The cells of the line of a circuit.
 fn cells<'a>(shown: &'a str, name: &str) -> Option<Vec<&'a str>> {
@@ -13,7 +13,7 @@ fn cells<'a>(shown: &'a str, name: &str) -> Option<Vec<&'a str>> {
 
 #[test]
 fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
-    let cluster = DevCluster::start(&["--demo", "--set", "raft.election_timeout_max=5s"]);
+    let cluster = DevCluster::start(&["--demo"]);
     let shown = eventually(|| {
         let shown = cluster.run(&["top"]).expect(0).out;
         let parts = ["closed but failing", "503", "no route to host"];
@@ -56,33 +56,21 @@ fn top_shows_the_outage_and_the_failing_circuits_of_the_demo() {
 
 #[test]
 fn top_works_without_a_majority() {
-    // An election on a busy machine would leave the outcome of a command unknown.
-    let cluster = Cluster::start(&three_nodes("raft.election_timeout_max = \"5s\""));
-    let run = |args: &[&str], endpoints: &[String]| {
-        let mut command = brama();
-        command.args(args).env("BRAMA_TIMEOUT", "30s");
-        let output = command.env("BRAMA_ENDPOINTS", endpoints.join(",")).output();
-        CommandOutput::of(args, &output.expect("brama runs"))
-            .expect(0)
-            .out
-    };
+    let cluster = Cluster::start(&three_nodes_with_elections(""));
     let endpoints = cluster.endpoints();
-    run(&["register", "stock"], &endpoints);
-    run(
-        &["open", "stock", "--expiry", "never", "--reason", "moved"],
-        &endpoints,
-    );
+    run(&endpoints, &["register", "stock", "--if-exists", "keep"]);
+    // An election can leave the outcome of the change unknown, and a read without a majority.
+    let open = ["open", "stock", "--expiry", "never", "--reason", "moved"];
+    eventually(|| (try_run(&endpoints, &open).code == 0).then_some(()));
     // After this read, the first node has applied the change.
-    let shown = run(&["top"], &endpoints[..1]);
-    assert!(
-        shown.contains("moved") && !shown.contains("no majority"),
-        "{shown}"
-    );
+    let shown =
+        eventually(|| Some(run(&endpoints[..1], &["top"]).out).filter(|out| !out.contains("no majority")));
+    assert!(shown.contains("moved"), "{shown}");
 
     cluster.kill_node(1);
     cluster.kill_node(2);
     let shown = eventually(|| {
-        let shown = run(&["top", "--once"], &endpoints);
+        let shown = run(&endpoints, &["top", "--once", "--timeout", "5s"]).out;
         shown.contains("no leader").then_some(shown)
     });
     assert!(

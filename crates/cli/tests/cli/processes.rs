@@ -6,7 +6,9 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::{DevCluster, brama, send_signal, wait_for_exit};
+use brama_harness::TIMEOUT;
 use brama_harness::ports::Port;
+use brama_harness::speed::{assert_within, limit};
 
 /// Ports for clients and for other nodes.
 fn free_ports() -> [Port; 2] {
@@ -48,7 +50,7 @@ fn a_node_stops_within_5_seconds_after_a_signal_and_exits_with_0() {
         log.read_until(r#""ready: "#);
         let begin = Instant::now();
         send_signal(&process, name);
-        let status = wait_for_exit(&mut process, Duration::from_secs(5));
+        let status = wait_for_exit(&mut process, limit(Duration::from_secs(5)));
         log.read_rest();
         assert_eq!(
             status.code(),
@@ -93,7 +95,7 @@ fn two_nodes_never_share_a_data_directory() {
         .output()
         .expect("brama runs");
     send_signal(&first, "TERM");
-    wait_for_exit(&mut first, Duration::from_secs(5));
+    wait_for_exit(&mut first, TIMEOUT);
     let message = String::from_utf8_lossy(&second.stderr);
     assert_eq!(second.status.code(), Some(1), "{message}");
     assert!(
@@ -117,18 +119,15 @@ fn an_invalid_configuration_exits_with_2_and_creates_no_files() {
 fn dev_is_ready_within_three_seconds_and_deletes_its_data() {
     let directory = tempfile::tempdir().expect("a directory");
     let begin = Instant::now();
+    // A start that waits for an election timeout fails here on any machine.
     let dev = DevCluster::start_in(directory.path(), &[]);
-    assert!(
-        begin.elapsed() < Duration::from_secs(3),
-        "ready after {:?}",
-        begin.elapsed()
-    );
+    assert_within("the start", begin.elapsed(), Duration::from_secs(3));
     assert_eq!(dev.endpoints.len(), 3);
     let files = || std::fs::read_dir(directory.path()).expect("readable").count();
     assert_eq!(files(), 1, "all data is in one directory");
     let (status, duration) = dev.interrupt();
     assert_eq!(status.code(), Some(0));
-    assert!(duration < Duration::from_secs(5), "stopped after {duration:?}");
+    assert_within("the stop", duration, Duration::from_secs(5));
     assert_eq!(files(), 0, "the data is deleted");
 }
 
@@ -145,10 +144,7 @@ fn dev_uses_free_ports_if_a_default_port_is_taken() {
     let mut output = LogReader::of(process.stdout.take().expect("a pipe"));
     output.read_until("Press Ctrl-C to stop.");
     send_signal(&process, "INT");
-    assert_eq!(
-        wait_for_exit(&mut process, Duration::from_secs(10)).code(),
-        Some(0)
-    );
+    assert_eq!(wait_for_exit(&mut process, TIMEOUT).code(), Some(0));
     let mut errors = LogReader::of(process.stderr.take().expect("a pipe"));
     errors.read_rest();
     assert!(
@@ -207,14 +203,18 @@ impl<R: Read> LogReader<R> {
 
 #[test]
 fn an_unreachable_cluster_exits_with_6_and_a_hint() {
+    let ports = free_ports();
+    let [first, second] = ports.each_ref().map(Port::address);
     let output = brama()
-        .args(["status", "x", "--endpoints", "127.0.0.1:1,127.0.0.1:2"])
+        .args(["status", "x", "--endpoints", &format!("{first},{second}")])
         .output()
         .expect("brama runs");
     let message = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(6), "{message}");
     assert!(
-        message.contains("127.0.0.1:1: connection refused; 127.0.0.1:2: connection refused"),
+        message.contains(&format!(
+            "{first}: connection refused; {second}: connection refused"
+        )),
         "{message}"
     );
     assert!(message.contains("brama dev"), "{message}");

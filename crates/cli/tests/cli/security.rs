@@ -14,16 +14,19 @@ mod site;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use crate::support::{CommandOutput, brama, eventually, three_nodes};
+use crate::support::{COMMAND_TIMEOUT, CommandOutput, brama, eventually, three_nodes};
 use brama_harness::processes::Cluster;
-use brama_harness::spec::{Origin, set};
+use brama_harness::size::size;
+use brama_harness::spec::{ElectionTimeout, Origin, set};
 use site::Site;
 
 /// Runs a command with these variables.
 fn run(variables: &[(&str, String)], args: &[&str]) -> CommandOutput {
     let output = brama()
         .args(args)
+        .env("BRAMA_TIMEOUT", COMMAND_TIMEOUT)
         .envs(variables.iter().cloned())
         .output()
         .unwrap();
@@ -153,6 +156,7 @@ fn a_running_cluster_gets_certificates_and_tokens_node_after_node() {
     let secured = |i: usize, mode: &str| {
         let specs: Vec<_> = (0..3).map(|i| cluster.node(i).spec.clone()).collect();
         let mut file = toml::Table::new();
+        ElectionTimeout::Long.apply(&mut file);
         set(&mut file, "security", "mode", mode);
         set(&mut file, "security", "ca_file", path("ca.crt"));
         set(
@@ -178,9 +182,10 @@ fn a_running_cluster_gets_certificates_and_tokens_node_after_node() {
             while !stop.load(Ordering::Relaxed) {
                 // The command itself tries all nodes. It does not repeat a report whose outcome is
                 // unknown, because the leader changed (exit code 7): it could count twice.
-                let done = run(&plain, &["success", "payment_api", "--timeout", "20s"]);
+                let done = run(&plain, &["success", "payment_api"]);
                 assert!(matches!(done.code, 0 | 7), "{done:?}");
                 count += 1;
+                std::thread::sleep(Duration::from_millis(size(50, 0)));
             }
             count
         });

@@ -2,23 +2,21 @@
 
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
-use crate::support::{brama, send_signal, wait_for_exit};
-use brama_harness::ports::Port;
+use brama_harness::processes::{Cluster, Node, Options};
+
+use crate::support::{eventually, three_nodes_with_elections};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_node_reports_readiness_status_liveness_and_its_stop() {
     let directory = tempfile::tempdir().expect("a directory");
-    let ports = [(); 4].map(|()| Port::reserve().expect("a free port"));
+    let cluster = two_nodes();
     let path = directory.path().join("notify");
     let mut manager = Manager::at(&path);
-    let mut first = serve(directory.path(), &ports, 1);
-    first.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "400000");
-    let mut first = Process::of(&mut first);
+    let first = serve(&cluster, 0, &path);
 
     // A node without a majority is alive, and not ready.
     manager.wait_for("STATUS=waiting for a majority of the cluster");
@@ -28,8 +26,7 @@ fn a_node_reports_readiness_status_liveness_and_its_stop() {
     }
 
     // A socket that does not exist does not stop a node.
-    let mut second = serve(directory.path(), &ports, 2);
-    let second = Process::of(second.env("NOTIFY_SOCKET", directory.path().join("missing")));
+    let second = serve(&cluster, 1, &directory.path().join("missing"));
     manager.wait_for("STATUS=serving");
     assert_eq!(manager.count("READY=1"), 1);
 
@@ -37,55 +34,43 @@ fn a_node_reports_readiness_status_liveness_and_its_stop() {
     manager.wait_for("STATUS=no majority, or behind: serving only local reads");
     manager.wait_for("WATCHDOG=1");
 
-    send_signal(&first.0, "TERM");
+    first.terminate().expect("it runs");
     manager.wait_for("STOPPING=1");
-    assert_eq!(wait_for_exit(&mut first.0, DEADLINE).code(), Some(0));
+    assert_eq!(
+        eventually(|| first.exit_status().expect("a child")).code(),
+        Some(0)
+    );
     assert_eq!(manager.count("READY=1"), 1);
 }
 
 #[test]
 fn a_node_without_a_majority_does_not_hold_up_the_boot() {
     let directory = tempfile::tempdir().expect("a directory");
-    let ports = [(); 4].map(|()| Port::reserve().expect("a free port"));
+    let cluster = two_nodes();
     let path = directory.path().join("notify");
     let mut manager = Manager::at(&path);
-    let _node = Process::of(serve(directory.path(), &ports, 1).env("NOTIFY_SOCKET", &path));
+    let _node = serve(&cluster, 0, &path);
     manager.wait_for("READY=1");
     assert_eq!(manager.count("STATUS=serving"), 0);
 }
 
-/// `brama serve` for a cluster of two nodes. `ports`: two for nodes, then two for clients.
-fn serve(directory: &Path, ports: &[Port; 4], id: usize) -> Command {
-    let address = |index: usize| ports[index].address().to_string();
-    let mut command = brama();
-    command
-        .args(["serve", "--id", &id.to_string(), "--log-level", "error"])
-        .args([
-            "--peer-listen",
-            &address(id - 1),
-            "--client-listen",
-            &address(id + 1),
-        ])
-        .args(["--members", &format!("1={},2={}", address(0), address(1))])
-        .arg("--data-dir")
-        .arg(directory.join(format!("node{id}")));
-    command
+/// The configurations of two nodes. The majority needs both.
+fn two_nodes() -> Cluster {
+    Cluster::prepare(&Options {
+        nodes: 2,
+        ..three_nodes_with_elections("")
+    })
 }
 
-/// A process that is killed when it is dropped.
-struct Process(Child);
-
-impl Process {
-    fn of(command: &mut Command) -> Self {
-        Self(command.spawn().expect("brama starts"))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a node whose service manager has this socket. Dropping it kills the node.
+fn serve(cluster: &Cluster, i: usize, socket: &Path) -> Node {
+    let node = Node::new(env!("CARGO_BIN_EXE_brama").into(), cluster.node(i).spec.clone());
+    let node = node.with_env(vec![
+        ("NOTIFY_SOCKET".into(), socket.display().to_string()),
+        ("WATCHDOG_USEC".into(), "400000".into()),
+    ]);
+    node.start().expect("brama starts");
+    node
 }
 
 /// The socket of a service manager.

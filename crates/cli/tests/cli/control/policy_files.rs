@@ -1,13 +1,11 @@
 //! `export`, `diff` and `apply` with a cluster. The text output is in `golden/files`, and
 //! tokens and the pipeline of the docs are in `security/policy_files.rs`.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use brama_harness::processes::{Cluster, Options};
+use brama_harness::size::size;
 use brama_proto::authorization::Authorized;
 use brama_proto::rpc::Rpc;
 use brama_proto::transport::Proxied;
@@ -16,36 +14,9 @@ use serde_json::Value;
 use tempfile::NamedTempFile;
 
 use crate::control::generated_policies::Generator;
-use crate::support::{CommandOutput, brama, eventually, three_nodes};
+use crate::support::{CommandOutput, OneNode, eventually};
 
 const DIFFERENCES: i32 = 12;
-
-/// A cluster of one process. It keeps its leader while a debug build works on large files.
-struct OneNode {
-    _process: Cluster,
-    endpoint: String,
-}
-
-impl OneNode {
-    fn start() -> Self {
-        let process = Cluster::start(&Options {
-            nodes: 1,
-            ..three_nodes("")
-        });
-        Self {
-            endpoint: process.endpoints().remove(0),
-            _process: process,
-        }
-    }
-
-    fn run(&self, args: &[&str]) -> CommandOutput {
-        let variables = [
-            ("BRAMA_ENDPOINTS", self.endpoint.as_str()),
-            ("BRAMA_TIMEOUT", "60s"),
-        ];
-        CommandOutput::of(args, &brama().args(args).envs(variables).output().unwrap())
-    }
-}
 
 /// Runs a command with these texts as its files.
 fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> CommandOutput {
@@ -60,7 +31,7 @@ fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> CommandOutput {
 /// Sends requests that may be repeated.
 fn call<Q: Rpc>(cluster: &OneNode, requests: impl IntoIterator<Item = Q>) -> Vec<Q::Response> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoint));
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoints[0]));
     let channel = runtime.block_on(endpoint.unwrap().connect()).unwrap();
     let channel = Authorized::new(Proxied(channel), None);
     let send = |request: &Q| {
@@ -86,7 +57,7 @@ fn stored(cluster: &OneNode, owner: &str) -> v1::ExportPoliciesResponse {
 
 /// The status and the body of the response to a request that sends and accepts TOML.
 fn http(cluster: &OneNode, method_and_path: &str, body: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(&cluster.endpoint).unwrap();
+    let mut stream = TcpStream::connect(&cluster.endpoints[0]).unwrap();
     let head = format!(
         "{method_and_path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nAccept: application/toml\r\n\
          Content-Type: application/toml; charset=utf-8\r\nContent-Length: {}\r\n\r\n",
@@ -171,7 +142,7 @@ fn fill(cluster: &OneNode, generator: &mut Generator) {
 
 #[test]
 fn diff_is_empty_after_export_and_after_apply() {
-    let (cluster, other) = (OneNode::start(), OneNode::start());
+    let (cluster, other) = (OneNode::start(""), OneNode::start(""));
     fill(&cluster, &mut Generator::new(1));
     let file = cluster.run(&["export"]).expect(0).out;
     assert_eq!(run(&cluster, &["diff", "--prune"], &[&file]).expect(0).out, "");
@@ -203,11 +174,11 @@ fn diff_is_empty_after_export_and_after_apply() {
 
 #[test]
 fn one_apply_takes_1000_circuits_and_refuses_1001() {
-    let cluster = OneNode::start();
+    let cluster = OneNode::start("");
     let mut generator = Generator::new(3);
     let circuits = (0..1000).map(|number| v1::CircuitEntry {
         name: Some(generator.circuit_name(number)),
-        policy: Some(generator.policy(1.0)),
+        policy: Some(generator.policy(size(0.05, 1.0))),
         owner: Some("big".to_owned()),
     });
     let mut export = v1::ExportPoliciesResponse {
@@ -261,7 +232,7 @@ fn one_apply_takes_1000_circuits_and_refuses_1001() {
 
 #[test]
 fn owners_that_apply_at_the_same_time_lose_nothing() {
-    let cluster = OneNode::start();
+    let cluster = OneNode::start("");
     // Each round adds, changes and removes entries.
     let file = |owner: &str, round: u32| {
         let circuits = (round..round + 20)
@@ -307,7 +278,7 @@ fn owners_that_apply_at_the_same_time_lose_nothing() {
 
 #[test]
 fn http_takes_a_file_and_names_the_lines_of_errors() {
-    let cluster = OneNode::start();
+    let cluster = OneNode::start("");
     let post = |path: &str, body: &str| {
         let (status, body) = http(&cluster, &format!("POST /v1/policies/{path}"), body);
         (status, serde_json::from_str::<Value>(&body).unwrap())
@@ -354,17 +325,4 @@ fn http_takes_a_file_and_names_the_lines_of_errors() {
         post("apply?prune=true", "owner = 'shop'").1["entries"][0]["action"],
         "remove"
     );
-}
-
-/// It has a cluster of its own, because its profile would be in the lists of other golden files.
-#[test]
-fn the_output_says_which_layer_decides() {
-    let cluster = OneNode::start();
-    trycmd::TestCases::new()
-        .env("BRAMA_ENDPOINTS", &cluster.endpoint)
-        .env("BRAMA_TIMEOUT", "60s")
-        .env("SUDO_USER", "alice")
-        .timeout(std::time::Duration::from_secs(90))
-        .case("tests/golden/files/*.trycmd")
-        .run();
 }

@@ -3,8 +3,7 @@
 use brama_harness::processes::Cluster;
 
 use crate::monitor::receiver::{Receiver, status};
-use crate::monitor::run;
-use crate::support::{eventually, three_nodes};
+use crate::support::{eventually, run, three_nodes};
 
 #[test]
 fn failing_webhooks_and_backups_are_shown_until_they_work() {

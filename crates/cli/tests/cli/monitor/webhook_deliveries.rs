@@ -3,21 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use brama_harness::processes::{Cluster, Options};
+use brama_harness::processes::Cluster;
+use brama_harness::size::size;
 use serde_json::{Value, json};
 
 use crate::monitor::receiver::{Behaviour, Receiver, status};
-use crate::monitor::run;
-use crate::support::{eventually, http, three_nodes};
+use crate::support::{eventually, http, one_node, run};
 
 const ROUTING_KEY: &str = "0123456789abcdef0123456789secret";
-
-fn one_node(file: &str) -> Cluster {
-    Cluster::start(&Options {
-        nodes: 1,
-        ..three_nodes(file)
-    })
-}
 
 fn open(nodes: &[String], circuit: &str) {
     run(
@@ -108,10 +101,12 @@ fn add_pagerduty(nodes: &[String], receiver: &Receiver, more: &[&str]) {
 }
 
 #[test]
-fn five_thousand_openings_reach_a_receiver_that_accepts_20_kb() {
-    let cluster = one_node("");
+fn thousands_of_openings_reach_a_receiver_that_accepts_20_kb() {
+    let cluster = Cluster::start(&one_node(""));
     let nodes = cluster.endpoints();
-    for batch in 0..10 {
+    // A message has at most 1,000 changes.
+    let batches = size(2, 10);
+    for batch in 0..batches {
         let register = json!({"policy": {"expiry_ms": 3_600_000}});
         let circuit = |number| json!({"name": {"scope": "s", "identifier": format!("{batch}-{number}")}, "register": register});
         let request = json!({"circuits": (0..500).map(circuit).collect::<Vec<_>>(), "timeout_ms": 25_000});
@@ -128,11 +123,13 @@ fn five_thousand_openings_reach_a_receiver_that_accepts_20_kb() {
         &["webhook", "add", "chat", &chat.url(), "--format", "slack"],
     );
     run(&nodes, &["open", "--select", "scope=s"]);
+    // So the chat gets at least two messages.
+    chat.wait_for(|_| true);
     open(&nodes, "next");
     drain(&nodes, "w", &receiver);
     assert_eq!(
         (open_incidents(&receiver).len(), changes(&receiver).len()),
-        (5001, 5001)
+        (batches * 500 + 1, batches * 500 + 1)
     );
     assert!(receiver.received().iter().all(|request| request.is_accepted));
 
@@ -145,7 +142,9 @@ fn five_thousand_openings_reach_a_receiver_that_accepts_20_kb() {
 
 #[test]
 fn a_message_is_split_after_413_and_a_single_change_becomes_a_gap() {
-    let cluster = one_node("[webhooks]\ndashboard_url = \"https://example.com/brama/\"\n");
+    let cluster = Cluster::start(&one_node(
+        "[webhooks]\ndashboard_url = \"https://example.com/brama/\"\n",
+    ));
     let nodes = cluster.endpoints();
     let receiver = Receiver::start(Behaviour::Limit(2000));
     run(&nodes, &["webhook", "add", "w", &receiver.url()]);
@@ -202,7 +201,7 @@ fn a_message_is_split_after_413_and_a_single_change_becomes_a_gap() {
 
 #[test]
 fn retry_after_is_heeded_and_410_pauses_the_webhook() {
-    let cluster = one_node("");
+    let cluster = Cluster::start(&one_node(""));
     let nodes = cluster.endpoints();
     let receiver = Receiver::start(status("503 Busy\r\nRetry-After: 2"));
     run(&nodes, &["webhook", "add", "w", &receiver.url()]);
@@ -228,7 +227,7 @@ fn retry_after_is_heeded_and_410_pauses_the_webhook() {
 
 #[test]
 fn pagerduty_gets_long_incidents_and_no_refused_event_twice() {
-    let cluster = one_node("[log]\nlevel = \"debug\"\n");
+    let cluster = Cluster::start(&one_node("[log]\nlevel = \"debug\"\n"));
     let nodes = cluster.endpoints();
     let receiver = Receiver::start(Behaviour::Refuse("400 Bad Request", "invalid"));
     add_pagerduty(&nodes, &receiver, &["--min-duration", "500ms"]);
@@ -278,7 +277,7 @@ fn pagerduty_gets_long_incidents_and_no_refused_event_twice() {
 
 #[test]
 fn after_a_restore_receivers_have_the_incidents_that_last() {
-    let cluster = one_node("");
+    let cluster = Cluster::start(&one_node(""));
     let (nodes, node) = (cluster.endpoints(), cluster.node(0));
     let [program, pager, chat] = [(); 3].map(|()| Receiver::start(status("202 Accepted")));
     run(&nodes, &["webhook", "add", "program", &program.url()]);
@@ -327,7 +326,7 @@ fn after_a_restore_receivers_have_the_incidents_that_last() {
 
 #[test]
 fn a_dropped_backlog_frees_a_webhook_from_a_start_that_its_receiver_rejects() {
-    let cluster = one_node("");
+    let cluster = Cluster::start(&one_node(""));
     let nodes = cluster.endpoints();
     let receiver = Receiver::start(Behaviour::Refuse("422 Unprocessable", "poison"));
     run(&nodes, &["webhook", "add", "w", &receiver.url()]);

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use brama_harness::certificates::Certificates;
-use brama_harness::processes::{Cluster, Node, Options};
+use brama_harness::processes::{Cluster, Node};
 use brama_tls::{CertificateFiles, NodeTls};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -12,8 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::monitor::receiver::{Receiver, status};
-use crate::monitor::{run, try_run};
-use crate::support::{eventually, three_nodes};
+use crate::support::{eventually, one_node, run, try_run};
 
 /// Records the head of a `CONNECT`. It refuses the port 1. For any other, it ends TLS itself and
 /// forwards to the receiver.
@@ -68,10 +67,7 @@ fn https_goes_through_the_proxy_and_trusts_a_new_ca_after_sighup() {
     });
 
     let file = format!("log.level = \"debug\"\nwebhooks.https_proxy = \"http://ann:hunter%32@{proxy}\"\n");
-    let cluster = Cluster::prepare(&Options {
-        nodes: 1,
-        ..three_nodes(&file)
-    });
+    let cluster = Cluster::prepare(&one_node(&file));
     let trusted = other.path("ca.crt");
     let node = Node::new(env!("CARGO_BIN_EXE_brama").into(), cluster.node(0).spec.clone())
         .with_env(vec![("SSL_CERT_FILE".into(), trusted.display().to_string())]);

@@ -1,11 +1,11 @@
 //! Webhooks, with receivers on loopback.
 
 use brama_harness::processes::Cluster;
+use brama_harness::spec::ElectionTimeout;
 use serde_json::{Value, json};
 
 use crate::monitor::receiver::{Behaviour, Receiver, status};
-use crate::monitor::{run, try_run};
-use crate::support::{DevCluster, eventually, three_nodes};
+use crate::support::{OneNode, eventually, run, three_nodes, try_run};
 
 /// Type and circuit of the accepted changes.
 fn accepted(receiver: &Receiver) -> Value {
@@ -41,6 +41,16 @@ fn nothing_is_missed_while_the_receiver_is_down_and_the_leader_is_killed() {
         eventually(|| Some(run(&nodes, &["webhook", "list"]).out).filter(|out| out.contains("status 503")));
     run(&nodes, &["close", "pay"]);
 
+    // Only from here on: an election would leave the outcome of a command above unknown.
+    for follower in [1, 2] {
+        let path = cluster.node(follower).config_path();
+        let mut file: toml::Table = std::fs::read_to_string(&path).unwrap().parse().unwrap();
+        ElectionTimeout::Short.apply(&mut file);
+        std::fs::write(path, file.to_string()).unwrap();
+        cluster.stop_node(follower);
+        cluster.start_node(follower);
+        cluster.wait_until_ready();
+    }
     let leader =
         eventually(|| run(&nodes, &["cluster", "status", "--json"]).json_lines()[0]["leader_id"].as_u64());
     cluster.kill_node(leader as usize - 1);
@@ -68,8 +78,8 @@ fn nothing_is_missed_while_the_receiver_is_down_and_the_leader_is_killed() {
 
 #[test]
 fn changes_during_a_pause_become_one_message_and_slack_gets_only_text() {
-    let dev = DevCluster::start(&[]);
-    let run = |args: &[&str]| run(&dev.endpoints, args);
+    let node = OneNode::start("");
+    let run = |args: &[&str]| run(&node.endpoints, args);
     let receiver = Receiver::start(status("200 OK"));
     run(&["webhook", "add", "chat", &receiver.url(), "--format", "slack"]);
     run(&["webhook", "pause", "chat"]);
@@ -98,8 +108,8 @@ fn changes_during_a_pause_become_one_message_and_slack_gets_only_text() {
 
 #[test]
 fn a_test_follows_no_redirect_and_shows_no_body() {
-    let dev = DevCluster::start(&[]);
-    let try_run = |args: &[&str]| try_run(&dev.endpoints, args);
+    let node = OneNode::start("");
+    let try_run = |args: &[&str]| try_run(&node.endpoints, args);
     let (receiver, elsewhere) = (
         Receiver::start(status("200 OK")),
         Receiver::start(status("200 OK")),

@@ -1,7 +1,5 @@
 //! Policy files as people write them, and their errors. `control/policy_files.rs` applies files.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use brama_core::policy::spec::OPTIONS;
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_node::policy_file::{PolicyFiles, schema, write};

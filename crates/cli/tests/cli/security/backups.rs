@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
+use brama_harness::spec::ElectionTimeout;
 use serde_json::Value;
 
 use crate::security::site::Site;
@@ -109,6 +110,8 @@ fn a_restored_node_refuses_a_second_one_and_a_lone_node_names_the_way_out() {
     [1, 2, 3]
         .iter()
         .for_each(|id| site.end(&format!("node{id}"), "KILL"));
+    // The advice comes after 20 election timeouts. No flag must override those of the file.
+    site.election_timeout = ElectionTimeout::Production;
     site.edit_config(3, |text| {
         format!("{text}[raft]\nelection_timeout_min = '50ms'\nelection_timeout_max = '100ms'\nheartbeat_interval = '10ms'")
     });

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use brama_harness::size::size;
 use brama_proto::json::{HTTP_RULES, POOL};
 use brama_proto::v1;
 use bytes::Bytes;
@@ -14,7 +15,6 @@ use serde_json::Value;
 
 use crate::security::site::Site;
 
-const CONCURRENT: usize = 20;
 /// Just within the size of a request.
 const BYTES: usize = 1_040_000;
 const GRPC: &str = "application/grpc";
@@ -107,9 +107,11 @@ async fn a_node_with_512_mib_refuses_the_worst_requests_of_each_method() {
         512 << 20
     ));
     let refuses = async |head: http::Request<()>, body: Bytes, expected: &str| {
+        // A node refuses a request above its limit by the length alone, and decodes nothing.
+        let concurrent = if body.len() > 1 << 20 { size(1, 20) } else { 20 };
         let (before, began) = (time_used(&site), Instant::now());
         let one = async |_| send(connect(&site).await, head.clone(), body.clone()).await;
-        for response in join_all((0..CONCURRENT).map(one)).await {
+        for response in join_all((0..concurrent).map(one)).await {
             assert!(response.contains(expected), "{head:?}: {response}");
         }
         let used = time_used(&site) - before;
@@ -199,15 +201,18 @@ async fn stalled_uploads_are_no_load() {
             .unwrap();
         (response, request, rest)
     };
-    let stalled: Vec<_> = (0..200).map(stall).collect();
+    let _stalled: Vec<_> = (0..200).map(stall).collect();
     // The limit adapts within a few tenths of a second.
     for _ in 0..20 {
         let response = send(client.clone(), success.clone(), message.clone()).await;
         assert!(!response.contains("grpc-status"), "{response}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // A message can be split at any byte.
-    for (response, mut request, rest) in stalled.into_iter().take(message.len() + 1) {
+    // A message can be split at any byte. These are new: the node ends uploads that stall for long.
+    for sent in 0..=message.len() {
+        let (response, mut request, rest) = stall(sent);
+        // After this response, the node has the first part.
+        send(client.clone(), success.clone(), message.clone()).await;
         request.send_data(rest, true).unwrap();
         assert_eq!(response.await.unwrap().headers().get("grpc-status"), None);
     }

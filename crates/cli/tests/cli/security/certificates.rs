@@ -79,7 +79,7 @@ async fn a_refused_client_certificate_is_named_on_both_sides() {
     site.says(&as_job("list"), 10, "job.crt: no trusted CA");
     let client = Client::builder()
         .endpoints([site.address(1)])
-        .timeout(Duration::from_secs(2));
+        .timeout(brama_harness::TIMEOUT);
     let client = client
         .ca_file(site.path("ca.crt"))
         .certificate_files(site.path("job.crt"), site.path("job.key"));

@@ -120,10 +120,11 @@ fn a_restore_never_advises_to_wipe_a_majority() {
 fn a_backup_without_a_majority_has_the_time_of_its_state() {
     let mut site = Site::started();
     let local = "--consistency local --endpoints db3.internal:7401";
-    let current = site
-        .sh(&format!("brama backup current.backup --json {local}"))
-        .json();
-    assert_eq!(current["had_majority"], true);
+    // The node waits only a second for the majority to confirm its state.
+    eventually(|| {
+        let current = site.sh(&format!("brama backup current.backup --json {local}"));
+        (current.json()["had_majority"] == true).then_some(())
+    });
     kill(&mut site, &[1, 2]);
     site.says(
         &format!("brama backup - {local} > cut.backup"),

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use brama_client::{Client, ClientEvent, Policy, Subscription};
 use brama_harness::ports::Port;
-use brama_harness::within;
+use brama_harness::size::size;
+use brama_harness::spec::ElectionTimeout;
+use brama_harness::{TIMEOUT, within};
 use futures::StreamExt as _;
 
 use crate::security::site::{Site, blocks};
+use crate::support::eventually;
 
 #[derive(Clone, Copy)]
 enum Proxy {
@@ -77,7 +80,7 @@ impl Proxied {
     fn client(&self) -> Client {
         let builder = Client::builder()
             .endpoints([self.port.address().to_string()])
-            .timeout(Duration::from_secs(20));
+            .timeout(TIMEOUT);
         let builder = builder
             .ca_file(self.site.path("ca.crt"))
             .token_file(self.site.path("admin.token"));
@@ -107,11 +110,13 @@ async fn clients_continue(proxy: Proxy) {
         &format!("while true; do {follow} -N -H \"Last-Event-ID: {last}\"; sleep 0.1; done"),
     );
     all.site.spawn("sse", "bash sse.sh");
-    for killed in 0..=3 {
-        if killed > 0 {
+    // The leader is last. Only when both followers have restarted, they can elect another one.
+    all.site.election_timeout = ElectionTimeout::Short;
+    for (round, killed) in [None, Some(3), Some(2), Some(1)].into_iter().enumerate() {
+        if let Some(killed) = killed {
             all.site.end(&format!("node{killed}"), "KILL");
         }
-        let name = format!("after{killed}");
+        let name = format!("after{round}");
         all.site
             .sh(&all.brama(&format!("register {name} --if-exists keep")));
         all.site.sh(&all.brama(&format!("success {name}")));
@@ -126,9 +131,9 @@ async fn clients_continue(proxy: Proxy) {
         for stream in ["events", "sse"] {
             all.site.wait_for_log(stream, &name);
             let log = all.site.read(&format!("{stream}.log"));
-            assert_eq!(log.matches("\"after").count(), killed + 1, "{log}");
+            assert_eq!(log.matches("\"after").count(), round + 1, "{log}");
         }
-        if killed > 0 {
+        if let Some(killed) = killed {
             all.site.start(&[killed]);
         }
     }
@@ -166,8 +171,11 @@ async fn the_error_page_of_a_proxy_is_an_unreachable_node() {
         for command in ["available a", "failure a", "events --from oldest --count 1"] {
             all.site.sh(&format!("{},{new}", all.brama(command)));
         }
-        all.site
-            .says(&all.brama("failure a --timeout 3s"), 6, "a proxy answered 50");
+        // On a busy machine, the timeout can expire before the first page arrives.
+        eventually(|| {
+            let failure = all.site.try_sh(&all.brama("failure a --timeout 2s")).expect(6);
+            failure.err.contains("a proxy answered 50").then_some(())
+        });
         assert_eq!(
             all.site
                 .sh(&format!("brama status a --json --endpoints {new}"))
@@ -196,8 +204,10 @@ fn http_clients_keep_their_connections_between_reports() {
     let mut expected = Vec::new();
     for (index, all) in proxies.iter_mut().enumerate() {
         all.site.sh("brama register a");
-        for pause in [5, 10, 30] {
-            let reports = 30 / pause + 1;
+        // In seconds. The last is longer than the 10 s that a node waits for a first request.
+        let pauses = size(&[4, 12][..], &[5, 10, 30]);
+        for pause in pauses {
+            let reports = pauses[pauses.len() - 1] / pause + 1;
             let curl = all.curl(&format!("/v1/circuits/a/success#[1-{reports}]"));
             let options = r"--http1.1 --json {} -o /dev/null -w '%{http_code}:%{num_connects} '";
             let proxied = format!("{curl} {options} --rate {}/m", 60 / pause);

@@ -10,8 +10,11 @@ use std::time::Duration;
 
 use brama_harness::ports::Port;
 use brama_harness::processes::command;
+use brama_harness::spec::ElectionTimeout;
 
-use crate::support::{CommandOutput, eventually, run_with_timeout, send_signal, wait_for_exit};
+use crate::support::{
+    COMMAND_TIMEOUT, CommandOutput, eventually, run_with_timeout, send_signal, wait_for_exit,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,6 +57,8 @@ pub(crate) struct Site {
     /// For clients and for nodes, of the nodes 1 to 4.
     ports: [[Port; 2]; 4],
     processes: BTreeMap<String, Child>,
+    /// For the nodes that start from now on. With the default, node 1 leads until it hands over.
+    pub(crate) election_timeout: ElectionTimeout,
 }
 
 impl Site {
@@ -62,6 +67,7 @@ impl Site {
             folder: tempfile::tempdir().unwrap(),
             ports: [(); 4].map(|()| [(); 2].map(|()| Port::reserve().unwrap())),
             processes: BTreeMap::new(),
+            election_timeout: ElectionTimeout::Long,
         }
     }
 
@@ -145,7 +151,7 @@ impl Site {
             )
             .envs([
                 ("no_proxy", "*"),
-                ("BRAMA_TIMEOUT", "20s"),
+                ("BRAMA_TIMEOUT", COMMAND_TIMEOUT),
                 ("BRAMA_ENDPOINTS", &self.endpoints()),
             ]);
         if fs::metadata(self.path("admin.token")).is_ok() {
@@ -213,10 +219,11 @@ impl Site {
         self.edit_config(id, |text| {
             self.localize(&text.replace("0.0.0.0", &format!("db{id}.internal")))
         });
-        self.spawn(
-            &format!("node{id}"),
-            &format!("brama serve --config node{id}.toml"),
-        );
+        let mut command = format!("brama serve --config node{id}.toml");
+        for (key, value) in self.election_timeout.settings() {
+            command += &format!(" --set raft.{key}={value}");
+        }
+        self.spawn(&format!("node{id}"), &command);
     }
 
     /// Starts nodes, and waits until they are ready.

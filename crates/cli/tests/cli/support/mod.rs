@@ -1,10 +1,7 @@
 //! Starts clusters and commands of the binary under test.
 
-#![allow(dead_code, reason = "no test binary uses all of it")]
-
 pub(crate) mod compare;
 pub(crate) mod http;
-pub(crate) mod proxy;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
@@ -12,6 +9,8 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use brama_harness::TIMEOUT;
+use brama_harness::link::Link;
 use brama_harness::processes::{Cluster, Options, command};
 use brama_harness::spec::ElectionTimeout;
 
@@ -20,7 +19,60 @@ pub(crate) fn brama() -> Command {
     command(Path::new(env!("CARGO_BIN_EXE_brama")))
 }
 
-/// A cluster of `brama dev`. Dropping it stops the cluster.
+/// The value of `BRAMA_TIMEOUT`. The default of the product is too short for a busy machine.
+pub(crate) const COMMAND_TIMEOUT: &str = "30s";
+
+/// The binary `brama`, for a client command against these nodes.
+pub(crate) fn client(endpoints: &[String]) -> Command {
+    let mut command = brama();
+    command
+        .env("BRAMA_ENDPOINTS", endpoints.join(","))
+        .env("BRAMA_TIMEOUT", COMMAND_TIMEOUT);
+    command
+}
+
+/// Runs a client command against these nodes.
+pub(crate) fn try_run(endpoints: &[String], args: &[&str]) -> CommandOutput {
+    CommandOutput::of(args, &client(endpoints).args(args).output().expect("brama runs"))
+}
+
+/// Runs a client command that must succeed.
+#[track_caller]
+pub(crate) fn run(endpoints: &[String], args: &[&str]) -> CommandOutput {
+    try_run(endpoints, args).expect(0)
+}
+
+/// A cluster of one process. Dropping it kills the process.
+pub(crate) struct OneNode {
+    pub(crate) process: Cluster,
+    /// Its `host:port`.
+    pub(crate) endpoints: Vec<String>,
+}
+
+impl OneNode {
+    /// Starts a node with this text of a configuration file, and waits until it is ready.
+    pub(crate) fn start(file: &str) -> Self {
+        let process = Cluster::start(&one_node(file));
+        Self {
+            endpoints: process.endpoints(),
+            process,
+        }
+    }
+
+    /// Runs a client command against the node.
+    pub(crate) fn run(&self, args: &[&str]) -> CommandOutput {
+        try_run(&self.endpoints, args)
+    }
+
+    /// A link to the node that loses each request with this text. Needs a runtime with threads.
+    pub(crate) fn link_that_loses(&self, text: &'static str) -> Link {
+        let link = Link::to(self.process.node(0).spec.client);
+        link.lose_requests_with(text);
+        link
+    }
+}
+
+/// The three nodes of `brama dev`, without elections. Dropping it stops the cluster.
 pub(crate) struct DevCluster {
     process: Child,
     /// `host:port` of each node.
@@ -37,8 +89,10 @@ impl DevCluster {
 
     /// Starts a cluster that keeps its temporary data in this directory.
     pub(crate) fn start_in(directory: &Path, options: &[&str]) -> Self {
+        let timeouts = ElectionTimeout::Long.settings().iter();
         let mut process = brama()
             .args(["dev", "--free-ports", "--json"])
+            .args(timeouts.map(|(key, value)| format!("--set=raft.{key}={value}")))
             .args(options)
             .env("TMPDIR", directory)
             .stdout(Stdio::piped())
@@ -63,23 +117,14 @@ impl DevCluster {
 
     /// Runs a client command against the cluster.
     pub(crate) fn run(&self, args: &[&str]) -> CommandOutput {
-        let output = brama()
-            .args(args)
-            .env("BRAMA_ENDPOINTS", self.endpoints.join(","))
-            .env("BRAMA_TIMEOUT", "20s")
-            .output()
-            .expect("brama runs");
-        CommandOutput::of(args, &output)
+        try_run(&self.endpoints, args)
     }
 
     /// Stops the cluster as Ctrl-C does, and waits for its end.
     pub(crate) fn interrupt(mut self) -> (ExitStatus, Duration) {
         let begin = Instant::now();
         send_signal(&self.process, "INT");
-        (
-            wait_for_exit(&mut self.process, Duration::from_secs(10)),
-            begin.elapsed(),
-        )
+        (wait_for_exit(&mut self.process, TIMEOUT), begin.elapsed())
     }
 }
 
@@ -88,7 +133,7 @@ impl Drop for DevCluster {
         // SIGTERM lets the process delete its data; SIGKILL would not.
         if matches!(self.process.try_wait(), Ok(None)) {
             send_signal(&self.process, "TERM");
-            wait_for_exit(&mut self.process, Duration::from_secs(10));
+            wait_for_exit(&mut self.process, TIMEOUT);
         }
     }
 }
@@ -104,6 +149,23 @@ pub(crate) fn three_nodes(file: &str) -> Options {
     }
 }
 
+/// A cluster of one process. `file` is the text of its configuration file.
+pub(crate) fn one_node(file: &str) -> Options {
+    Options {
+        nodes: 1,
+        ..three_nodes(file)
+    }
+}
+
+/// As [`three_nodes`], for a test that kills the leader or a majority. The leader can change at any
+/// time.
+pub(crate) fn three_nodes_with_elections(file: &str) -> Options {
+    Options {
+        election_timeout: ElectionTimeout::Short,
+        ..three_nodes(file)
+    }
+}
+
 /// Starts one node of a cluster of three. Without the others, it has no leader.
 pub(crate) fn start_without_majority() -> Cluster {
     let cluster = Cluster::prepare(&three_nodes(""));
@@ -112,15 +174,19 @@ pub(crate) fn start_without_majority() -> Cluster {
     cluster
 }
 
-/// Repeats an attempt until it returns a value, for about 20 seconds.
+/// Repeats an attempt until it returns a value, for [`TIMEOUT`].
+#[track_caller]
 pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..200 {
+    let begin = Instant::now();
+    loop {
+        let waited = begin.elapsed();
         if let Some(done) = attempt() {
             return done;
         }
-        std::thread::sleep(Duration::from_millis(100));
+        assert!(waited < TIMEOUT, "no attempt succeeded in time");
+        // Most attempts start a process, so a long wait makes few of them.
+        std::thread::sleep((waited / 4).clamp(Duration::from_millis(20), Duration::from_millis(500)));
     }
-    panic!("no attempt succeeded in time");
 }
 
 /// The output and the exit code of a command.
