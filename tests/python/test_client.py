@@ -4,29 +4,27 @@ What a user of any language does: generate, register, report failures, ask, subs
 """
 
 import unittest
+from contextlib import ExitStack
 
 import grpc
 from google.protobuf.descriptor_pool import DescriptorPool
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 
 from brama.v1 import circuits_pb2, circuits_pb2_grpc, events_pb2, events_pb2_grpc, types_pb2
-from cluster import Cluster
-
-TIMEOUT_S = 10
+from conformance.cluster import Cluster
+from conformance.expect import PATIENCE
 
 
 def setUpModule():
-    global cluster
-    cluster = Cluster()
-
-
-def tearDownModule():
-    cluster.stop()
+    global addresses
+    owner = ExitStack()
+    unittest.addModuleCleanup(owner.close)
+    addresses = Cluster(owner).environment["BRAMA_ENDPOINTS"].split(",")
 
 
 class ClientTest(unittest.TestCase):
     def setUp(self):
-        self.channels = [grpc.insecure_channel(address) for address in cluster.addresses]
+        self.channels = [grpc.insecure_channel(address) for address in addresses]
         self.circuits = [circuits_pb2_grpc.CircuitsStub(channel) for channel in self.channels]
         self.name = types_pb2.CircuitName(scope="python", identifier=self.id())
 
@@ -37,11 +35,11 @@ class ClientTest(unittest.TestCase):
     def register(self, max_attempts=2):
         policy = types_pb2.Policy(max_attempts=max_attempts, expiry=types_pb2.Expiry(ms=60_000))
         request = circuits_pb2.RegisterRequest(name=self.name, policy=policy)
-        return self.circuits[0].Register(request, timeout=TIMEOUT_S)
+        return self.circuits[0].Register(request, timeout=PATIENCE)
 
     def report_failure(self, node, reason="refused"):
         request = circuits_pb2.FailureRequest(name=self.name, reason=reason)
-        return self.circuits[node].Failure(request, timeout=TIMEOUT_S)
+        return self.circuits[node].Failure(request, timeout=PATIENCE)
 
     def test_failures_through_two_nodes_open_the_circuit_for_the_third(self):
         registered = self.register(max_attempts=2)
@@ -53,7 +51,7 @@ class ClientTest(unittest.TestCase):
         second = self.report_failure(node=1, reason="no route to host")
         self.assertEqual((second.state, second.failure_count), (types_pb2.STATE_OPEN, 2))
 
-        status = self.circuits[2].Status(circuits_pb2.StatusRequest(name=self.name), timeout=TIMEOUT_S)
+        status = self.circuits[2].Status(circuits_pb2.StatusRequest(name=self.name), timeout=PATIENCE)
         self.assertEqual(status.circuit.name, self.name)
         self.assertEqual(status.circuit.state, types_pb2.STATE_OPEN)
         self.assertEqual(status.circuit.totals.failures, 2)
@@ -79,10 +77,10 @@ class ClientTest(unittest.TestCase):
             minimum_calls=4,
         )
         request = circuits_pb2.RegisterRequest(name=self.name, policy=policy, vocabulary=3, actor="python")
-        self.circuits[0].Register(request, timeout=TIMEOUT_S)
+        self.circuits[0].Register(request, timeout=PATIENCE)
         outcomes = [circuits_pb2.OUTCOME_SUCCESS] * 2 + [circuits_pb2.OUTCOME_FAILURE] * 2
         item = circuits_pb2.ReportItem(name=self.name, outcomes=outcomes, classes={"timeout": 2})
-        report = self.circuits[1].Report(circuits_pb2.ReportRequest(items=[item]), timeout=TIMEOUT_S)
+        report = self.circuits[1].Report(circuits_pb2.ReportRequest(items=[item]), timeout=PATIENCE)
         self.assertEqual(report.items[0].state, types_pb2.STATE_OPEN)
 
         events, _ = self.subscribe(node=2, count=4, oldest=True, vocabulary=3)
@@ -90,13 +88,13 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(registered.actor, "python")
         self.assertEqual(opened.rule.kind, events_pb2.RULE_KIND_FAILURE_RATE)
         self.assertEqual((opened.rule.figure, opened.rule.calls), (0.5, 4))
-        status = self.circuits[0].Status(circuits_pb2.StatusRequest(name=self.name), timeout=TIMEOUT_S)
+        status = self.circuits[0].Status(circuits_pb2.StatusRequest(name=self.name), timeout=PATIENCE)
         self.assertEqual(dict(status.circuit.last_classes), {"timeout": 2})
 
     def subscribe(self, node, count, **position):
         """The next events of this test's circuit, and the cursor after them."""
         request = events_pb2.SubscribeRequest(names=[self.name], **position)
-        stream = events_pb2_grpc.EventsStub(self.channels[node]).Subscribe(request, timeout=TIMEOUT_S)
+        stream = events_pb2_grpc.EventsStub(self.channels[node]).Subscribe(request, timeout=PATIENCE)
         events, revision = [], 0
         for response in stream:
             if response.WhichOneof("message") != "event":
@@ -112,7 +110,7 @@ class ClientTest(unittest.TestCase):
 
     def test_an_unknown_circuit_is_not_found(self):
         with self.assertRaises(grpc.RpcError) as raised:
-            self.circuits[0].Status(circuits_pb2.StatusRequest(name=self.name), timeout=TIMEOUT_S)
+            self.circuits[0].Status(circuits_pb2.StatusRequest(name=self.name), timeout=PATIENCE)
         self.assertEqual(raised.exception.code(), grpc.StatusCode.NOT_FOUND)
 
     def test_reflection_lists_the_services_and_describes_them(self):

@@ -6,7 +6,7 @@ import os
 import signal
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 from fnmatch import fnmatch
 from pathlib import Path
@@ -18,6 +18,10 @@ from .expect import PATIENCE, Json
 from .scenario import Run
 
 _SCENARIOS = Path(__file__).parent.parent / "scenarios"
+# The duties in which a client meets several nodes, or a follower.
+_ACROSS_NODES = ("sessions/", "subscriptions/", "watch/")
+# Rough times of steps that take seconds, for the order of the scenarios.
+_LONG_STEPS_MS = {"use_circuits": 10_000, "kill_leader": 6_000, "reasons": 3_000}
 
 
 def _optional_features(name: str) -> set[str]:
@@ -28,12 +32,24 @@ def _optional_features(name: str) -> set[str]:
     }
 
 
+def _shared_nodes(name: str, scenario: Json) -> int:
+    """The size of the cluster that a scenario shares with others. It is 0 if it has its own."""
+    if "cluster" in scenario:
+        return 0
+    return 3 if name.startswith(_ACROSS_NODES) or len(scenario.get("clients", ())) > 1 else 1
+
+
+def _expected_ms(scenario: Json) -> int:
+    """The times that the steps name, without the time of requests."""
+    return sum(step.get("ms", _LONG_STEPS_MS.get(step["op"], 0)) for step in scenario["steps"])
+
+
 def _play(name: str, scenario: Json, shared: Cluster | None, options: argparse.Namespace) -> bool:
     began, run = time.monotonic(), None
     with ExitStack() as owner:
         try:
-            cluster = Cluster(owner, **scenario["cluster"]) if "cluster" in scenario else shared
-            assert cluster
+            elections = any(step["op"] == "kill_leader" for step in scenario["steps"])
+            cluster = shared or Cluster(owner, elections=elections, **scenario["cluster"])
             run = Run(owner, cluster, options.driver, options.patience)
             run.play(scenario)
         except Exception as error:
@@ -68,19 +84,26 @@ def main() -> int:
         answer = Driver(owner, options.driver, {}).ask("features")
         features, lacks = answer["features"], answer.get("lacks", ())
         features += ["hosts"] if hosts.is_possible() else []
-        needs_shared = any("cluster" not in scenario for scenario in scenarios.values())
-        shared = Cluster(owner, settings=[f"http.allowed_hosts={hosts.NAME}"]) if needs_shared else None
+        sizes = {name: _shared_nodes(name, scenario) for name, scenario in scenarios.items()}
+        owners = {1: owner, 3: owner.enter_context(ExitStack())}
+        settings = [f"http.allowed_hosts={hosts.NAME}"]
+        shared = {size: Cluster(owners[size], size, settings=settings) for size in set(sizes.values()) - {0}}
         pool = ThreadPoolExecutor(options.jobs)
         owner.callback(pool.shutdown, cancel_futures=True)
-        runs = []
-        for name, scenario in scenarios.items():
+        runs = {}
+        # The longest come first, so that none of them runs alone at the end.
+        for name in sorted(scenarios, key=lambda name: (-_expected_ms(scenarios[name]), -sizes[name])):
+            scenario = scenarios[name]
             missing = set(scenario.get("needs", ())).difference(features)
             missing |= _optional_features(name).intersection(lacks)
             if missing:
                 print(f"skipped {name} (needs {', '.join(sorted(missing))})")
             else:
-                runs.append(pool.submit(_play, name, scenario, shared, options))
-        passed = sum(run.result() for run in runs)
+                runs[name] = pool.submit(_play, name, scenario, shared.get(sizes[name]), options)
+        # Idle nodes cost processor time too.
+        wait([run for name, run in runs.items() if sizes[name] == 3])
+        owners[3].close()
+        passed = sum(run.result() for run in runs.values())
     print(f"{passed} passed, {len(runs) - passed} failed, {len(scenarios) - len(runs)} skipped")
     return int(passed < len(runs))
 

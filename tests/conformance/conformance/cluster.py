@@ -1,4 +1,4 @@
-"""Real nodes, configured by `brama init`."""
+"""Real nodes, configured by `brama init`. All tests in Python start their nodes with this."""
 
 import json
 import os
@@ -11,20 +11,56 @@ from contextlib import ExitStack, closing
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
+from typing import IO
 
 from .expect import PATIENCE, Json, until
 from .ports import HOST, reserve
 
-# With the defaults, debug builds on a busy machine lose their leader.
-_ELECTIONS = ("heartbeat_interval=300ms", "election_timeout_min=2s", "election_timeout_max=3s")
+# `brama init` puts the port for peers so far above that for clients.
+PEER_OFFSET = 10
+_SUITE = Path(__file__).parent.parent
 
 
 def clean_environment() -> dict[str, str]:
     return {key: value for key, value in os.environ.items() if not key.startswith("BRAMA_")}
 
 
+def timing(elections: bool) -> list[str]:
+    """Flags for nodes. Without `elections`, no wait of a test outlasts an election timeout.
+
+    A new cluster has a leader at once all the same. With `elections`, a lost leader is replaced in
+    seconds, and a busy machine can cause further elections.
+    """
+    shortest, longest = (2, 3) if elections else (45, 60)
+    settings = f"election_timeout_min={shortest}s election_timeout_max={longest}s heartbeat_interval=300ms"
+    return [f"--set=raft.{setting}" for setting in settings.split()]
+
+
+def reserve_for_nodes(owner: ExitStack, nodes: int) -> int:
+    """A free value for `--port` of `brama init` and `brama dev`."""
+    return reserve(owner, [*range(nodes), *range(PEER_OFFSET, PEER_OFFSET + nodes)])
+
+
+def initialize(owner: ExitStack, program: str, folder: Path, nodes: int) -> list[int]:
+    """Runs `brama init`, and returns the ports for clients."""
+    first = reserve_for_nodes(owner, nodes)
+    init = [program, "init", str(folder), "--port", str(first), "--host", ",".join([HOST] * nodes)]
+    subprocess.run(init, env=clean_environment(), check=True, stdout=subprocess.DEVNULL)
+    return list(range(first, first + nodes))
+
+
+def serve(
+    owner: ExitStack, program: str, config: Path, flags: Sequence[str], log: IO[str] | None = None
+) -> "subprocess.Popen[bytes]":
+    """Starts a node, which ends with `owner`."""
+    command = [program, "serve", "--config", str(config), *flags]
+    node = owner.enter_context(subprocess.Popen(command, env=clean_environment(), stdout=log, stderr=log))
+    owner.callback(node.kill)
+    return node
+
+
 class Cluster:
-    """Its processes and files end with `owner`."""
+    """Its processes and files end with `owner`. `kill_leader` needs `elections`."""
 
     def __init__(
         self,
@@ -33,13 +69,12 @@ class Cluster:
         secure: bool = False,
         settings: Sequence[str] = (),
         backup: str = "",
+        elections: bool = False,
     ) -> None:
-        program, environment = os.environ["BRAMA_BIN"], clean_environment()
+        program = os.environ["BRAMA_BIN"]
+        flags = ["--log-level=error", *timing(elections), *(f"--set={setting}" for setting in settings)]
         self.folder = Path(owner.enter_context(tempfile.TemporaryDirectory(prefix="brama-")))
-        first = reserve(owner, [*range(nodes), *range(10, 10 + nodes)])
-        self.ports = list(range(first, first + nodes))
-        init = [program, "init", str(self.folder), "--port", str(first), "--host", ",".join([HOST] * nodes)]
-        subprocess.run(init, env=environment, check=True, stdout=subprocess.DEVNULL)
+        self.ports = initialize(owner, program, self.folder, nodes)
         self.environment = {"BRAMA_ENDPOINTS": ",".join(f"{HOST}:{port}" for port in self.ports)}
         self._headers = {"Content-Type": "application/json"}
         self._tls = None
@@ -54,20 +89,10 @@ class Cluster:
             if not secure:
                 config.write_text(config.read_text().partition("[security]")[0])
             if backup and number == 1:
-                restore = [
-                    program,
-                    "restore",
-                    str(Path(__file__).parent.parent / backup),
-                    "--config",
-                    str(config),
-                ]
-                restored = subprocess.run(restore, env=environment, check=False, capture_output=True)
+                restore = [program, "restore", str(_SUITE / backup), "--config", str(config)]
+                restored = subprocess.run(restore, env=clean_environment(), check=False, capture_output=True)
                 assert restored.returncode == 0, restored.stderr
-            serve = [program, "serve", "--config", str(config), "--log-level", "error"]
-            serve += [f"--set=raft.{setting}" for setting in _ELECTIONS if nodes > 1]
-            serve += [f"--set={setting}" for setting in settings]
-            self._running[port] = owner.enter_context(subprocess.Popen(serve, env=environment))
-            owner.callback(self._running[port].kill)
+            self._running[port] = serve(owner, program, config, flags)
         for port in self.ports:
             until(partial(self._attempt, port, "POST", "/v1/client/sync", {}), {"has_quorum": True})
 

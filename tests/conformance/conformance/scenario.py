@@ -111,7 +111,9 @@ class Run:
     def do_start(
         self, proxy: Mode = "pass", environment: str = "", variables: Json | None = None, **settings: object
     ) -> Json:
-        link = Proxy(self._owner, self._cluster.ports, one_port=environment == "one_name")
+        # A client has several endpoints, even if they lead to one node.
+        targets = self._cluster.ports if len(self._cluster.ports) > 1 else self._cluster.ports * 3
+        link = Proxy(self._owner, targets, one_port=environment == "one_name")
         self._proxies[self._client] = link
         link.set(proxy)
         command, usual = self._command, self._variables(environment, link)

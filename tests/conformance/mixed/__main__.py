@@ -51,7 +51,7 @@ def through_service(service: Service, load: Load) -> Iterator[Record]:
 
 class Fleet:
     def __init__(self, owner: ExitStack, launchers: list[Path]) -> None:
-        self.cluster = Cluster(owner, secure=True)
+        self.cluster = Cluster(owner, secure=True, elections=True)
         # On a slow machine, ten callers would leave the nodes no time for their heartbeats.
         os.nice(10)
         self.made: Counter[str] = Counter()

@@ -7,18 +7,15 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
+from conformance.cluster import reserve_for_nodes
 from conformance.expect import until
-from conformance.ports import reserve
 
 from .page import PROJECT, Block, blocks, shows
 from .terminal import Terminal
 
-# The ports of three nodes for clients and for each other, from the first one.
-PORTS = (0, 1, 2, 10, 11, 12)
-
 
 def readme(owner: ExitStack, home: Path) -> None:
-    start, program, commands, sample = blocks("README.md", reserve(owner, PORTS), "Open a circuit")
+    start, program, commands, sample = blocks("README.md", reserve_for_nodes(owner, 3), "Open a circuit")
     (home / "clients").symlink_to(PROJECT / "clients")
     (home / "checkout.py").write_text(program.text)
     install, dev = start.text.splitlines()
@@ -38,7 +35,7 @@ def readme(owner: ExitStack, home: Path) -> None:
 
 
 def tutorial(owner: ExitStack, home: Path) -> None:
-    steps = blocks("docs/start/tutorial.md", reserve(owner, PORTS))
+    steps = blocks("docs/start/tutorial.md", reserve_for_nodes(owner, 3))
     first, second = Terminal(owner, PROJECT, home), Terminal(owner, PROJECT, home)
     # The length of the log before the last command.
     seen = 0

@@ -4,6 +4,8 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
+from conformance.cluster import timing
+
 PROJECT = Path(__file__).resolve().parents[3]
 # A count, a date, a time or a duration. These differ from run to run.
 _FIGURE = r"\d[\d.:-]*(?:ms|s|m(?: \d+s)?)?"
@@ -23,6 +25,9 @@ def blocks(page: str, port: int, heading: str | None = None) -> list[Block]:
     if heading:
         text = text.split(f"\n## {heading}\n")[1].split("\n## ")[0]
     text = re.sub(r"^brama (init|dev)$", rf"\g<0> --port {port}", text, flags=re.M)
+    # The tutorial kills a leader.
+    for command, elections in (("dev", False), ("serve", True)):
+        text = re.sub(rf"^ *brama {command}", " ".join([r"\g<0>", *timing(elections)]), text, flags=re.M)
     text = re.sub(r"(?<=127\.0\.0\.1:)740[123]", lambda old: str(port + int(old[0]) - 7401), text)
     return [Block(*found) for found in re.findall(r"^```(\w+)\n(.*?)^```", text, flags=re.M | re.S)]
 

@@ -10,19 +10,11 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from conformance.cluster import clean_environment
+from conformance.cluster import PEER_OFFSET, clean_environment, initialize, reserve_for_nodes, serve, timing
 from conformance.expect import Json, until
-from conformance.ports import HOST, reserve
+from conformance.ports import HOST
 
 PATIENCE = 90.0
-# `brama init` puts the port for peers so far above that for clients.
-_PEER_OFFSET = 10
-# With the defaults, debug builds on a busy machine lose their leader.
-_RAFT = """[raft]
-heartbeat_interval = "200ms"
-election_timeout_min = "1500ms"
-election_timeout_max = "2500ms"
-"""
 
 
 @dataclass
@@ -46,15 +38,13 @@ class Site:
         self.backups = folder / "backups"
         self.ca = folder / "ca.crt"
         self._owner = owner
-        first = reserve(owner, [0, 1, 2, _PEER_OFFSET, _PEER_OFFSET + 1, _PEER_OFFSET + 2])
-        ports = [first, first + 1, first + 2, *(reserve(owner, [0, _PEER_OFFSET]) for _ in range(spares))]
+        ports = initialize(owner, program, folder, 3) + [reserve_for_nodes(owner, 1) for _ in range(spares)]
         self.all_endpoints = [f"{HOST}:{port}" for port in ports]
         self._unused = (
             Node(id, port, folder / f"node{id}.toml", folder / f"data/node{id}")
             for id, port in enumerate(ports, 1)
         )
         self.nodes = [next(self._unused) for _ in range(3)]
-        self.run("init", folder, "--port", first, "--host", ",".join([HOST] * 3))
         self.backups.mkdir()
         for node in self.nodes:
             self._configure(node, node.config.read_text())
@@ -63,7 +53,7 @@ class Site:
         """Writes certificate and configuration, as in docs/operate/replace-node.md."""
         node, folder = next(self._unused), self.folder
         self.run("cert", "node", node.id, "--cluster", "brama", "--host", HOST)
-        join = json.dumps([f"{HOST}:{other.port + _PEER_OFFSET}" for other in self.nodes])
+        join = json.dumps([f"{HOST}:{other.port + PEER_OFFSET}" for other in self.nodes])
         self._configure(
             node,
             f"""
@@ -71,7 +61,7 @@ class Site:
             id = {node.id}
             data_dir = "{node.data}"
             client_listen = "{HOST}:{node.port}"
-            peer_listen = "{HOST}:{node.port + _PEER_OFFSET}"
+            peer_listen = "{HOST}:{node.port + PEER_OFFSET}"
             [cluster]
             name = "brama"
             join = {join}
@@ -87,15 +77,12 @@ class Site:
 
     def _configure(self, node: Node, text: str) -> None:
         backup = f'[backup]\ndir = "{self.backups}"\n' if self.has_backup_dir else ""
-        node.config.write_text(f"{text}\n{_RAFT}{backup}")
+        node.config.write_text(f"{text}\n{backup}")
 
     def start(self, node: Node) -> None:
         if node.process is None:
             with (self.folder / f"node{node.id}.log").open("a") as log:
-                serve = [self.program, "serve", "--config", str(node.config)]
-                node.process = subprocess.Popen(serve, env=clean_environment(), stdout=log, stderr=log)
-            self._owner.enter_context(node.process)
-            self._owner.callback(node.process.kill)
+                node.process = serve(self._owner, self.program, node.config, timing(elections=True), log)
 
     def stop(self, node: Node) -> None:
         if node.process:
