@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{Circuit, CircuitName, Client, Mode, NotMade, Policy, StateName, circuit_breaker};
+use brama_harness::{TIMEOUT, within};
 use metrics::{Counter, Gauge, GaugeFn, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 
 static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
@@ -81,12 +82,6 @@ fn observe() {
     *ONCE;
 }
 
-/// A client that waits for the cluster also on a slow machine.
-fn patient(cluster: &FakeCluster) -> Client {
-    let settings = Client::builder().acquire_timeout(Duration::from_secs(30));
-    cluster.client_with(settings).unwrap()
-}
-
 async fn fail(circuit: &Circuit) {
     let failed = async { Err::<(), _>("SECRET") };
     circuit.call(failed).await.unwrap_err();
@@ -98,15 +93,14 @@ async fn wait_until(what: &str, is_done: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    let done = tokio::time::timeout(Duration::from_secs(15), wait).await;
-    done.unwrap_or_else(|_| panic!("timeout: {what}"));
+    within(what, wait).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_circuit_is_logged_and_exported_when_it_opens_and_closes() {
     observe();
     let cluster = FakeCluster::start().await.unwrap();
-    let client = patient(&cluster);
+    let client = cluster.client().unwrap();
     let circuit = client.scoped("shop", "opens");
     circuit.register(Policy::new().max_attempts(2)).await.unwrap();
     assert_eq!(gauge(circuit.name()), Some(0.0));
@@ -154,7 +148,7 @@ async fn a_circuit_is_logged_and_exported_when_it_opens_and_closes() {
     wait_until("the series is reset", || gauge(&name) == Some(0.0)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn decisions_without_the_cluster_are_logged_once() {
     observe();
     let cluster = FakeCluster::start().await.unwrap();
@@ -189,11 +183,11 @@ async fn deployed(client: &Client) -> Result<(), NotMade> {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn another_policy_than_in_the_code_is_logged() {
     observe();
     let cluster = FakeCluster::start().await.unwrap();
-    let (old, new) = (patient(&cluster), patient(&cluster));
+    let (old, new) = (cluster.client().unwrap(), cluster.client().unwrap());
     let policy = Policy::new().max_attempts(3);
     old.circuit("deployed").register(policy.clone()).await.unwrap();
     old.circuit("deployed").register(policy).await.unwrap();
@@ -212,6 +206,20 @@ async fn another_policy_than_in_the_code_is_logged() {
     assert_eq!(logged(70), 1);
 }
 
+/// No test of this program installs a client.
+#[test]
+fn a_guarded_function_says_that_no_client_is_installed() {
+    #[circuit_breaker("bank")]
+    fn guarded() -> Result<(), NotMade> {
+        Ok(())
+    }
+    let called = guarded();
+    assert!(
+        matches!(called, Err(NotMade::Cluster(brama_client::Error::NoClient))),
+        "{called:?}"
+    );
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_circuit_outside_the_scopes_is_logged_and_affects_no_other() {
     use brama_harness::in_process::{Cluster, Options};
@@ -220,7 +228,6 @@ async fn a_circuit_outside_the_scopes_is_logged_and_affects_no_other() {
 
     observe();
     let cluster = Cluster::start(Options {
-        nodes: 1,
         security: Some("migrate"),
         ..Default::default()
     })
@@ -241,6 +248,8 @@ async fn a_circuit_outside_the_scopes_is_logged_and_affects_no_other() {
     let connect = |token: &str| {
         Client::builder()
             .endpoints([address.clone()])
+            .timeout(TIMEOUT)
+            .unreachable_after(TIMEOUT)
             .token(token)
             .connect_lazy()
             .unwrap()
@@ -279,7 +288,7 @@ async fn a_circuit_outside_the_scopes_is_logged_and_affects_no_other() {
         if state == StateName::Open {
             of_admin.open(None, None).await.unwrap();
         }
-        brama_harness::within("the client sees the state", async {
+        within("the client sees the state", async {
             while watched.known_state() != Some(state) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }

@@ -39,12 +39,10 @@ async fn call_until(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_continues_the_shedding_and_its_incident() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::with_elections().await;
     let mut circuits = Vec::new();
     for i in 0..4 {
-        // On a busy machine, an election can take longer than the default.
-        let settings = cluster.settings(i % 3).unreachable_after(Duration::from_secs(60));
-        let circuit = settings.connect_lazy().unwrap().circuit("a");
+        let circuit = cluster.client(i % 3).circuit("a");
         circuit.register_with(Policy::new().adaptive(true)).await.unwrap();
         circuits.push(circuit);
     }

@@ -8,6 +8,7 @@ use brama_client::testing::FakeCluster;
 use brama_client::{
     CallError, Circuit, Client, ClientBuilder, Error, NotMade, Policy, Reasons, StateName, circuit_breaker,
 };
+use brama_harness::ports::Port;
 use tower::{ServiceExt, service_fn};
 
 use crate::support::Outcomes;
@@ -37,7 +38,7 @@ fn not_async(client: &Client) -> Result<(), NotMade> {
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_inside_a_probe_share_its_permit() {
     let (cluster, client, circuit, outcomes) = start(Client::builder()).await;
     cluster.set_state(&circuit, StateName::HalfOpen).await.unwrap();
@@ -75,7 +76,7 @@ impl fmt::Display for Unprintable {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn mistakes_of_the_caller_and_rejections_by_other_circuits_are_ignored() {
     let (cluster, client, circuit, outcomes) = start(Client::builder()).await;
     let other = client.circuit("other");
@@ -89,7 +90,11 @@ async fn mistakes_of_the_caller_and_rejections_by_other_circuits_are_ignored() {
     assert_eq!(outcomes.take(), [Rejected, Ignored]);
 
     let web = reqwest::Client::builder().no_proxy().build().unwrap();
-    let invalid = web.get("http://127.0.0.1:1/").header("x-api-key", "a\nb").send();
+    let unused = Port::reserve().unwrap();
+    let invalid = web
+        .get(format!("http://{}/", unused.address()))
+        .header("x-api-key", "a\nb")
+        .send();
     circuit.call(invalid).await.unwrap_err();
     let aborted = tokio::spawn(std::future::pending::<()>());
     aborted.abort();
@@ -108,7 +113,7 @@ async fn mistakes_of_the_caller_and_rejections_by_other_circuits_are_ignored() {
     assert_eq!(outcomes.take(), [Failure; 3]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_program_chooses_what_the_fleet_learns_about_a_failure() {
     let reason_with = async |settings: ClientBuilder| {
         let (cluster, _client, circuit, _) = start(settings).await;
@@ -132,7 +137,7 @@ async fn the_program_chooses_what_the_fleet_learns_about_a_failure() {
     assert_eq!(reason_with(chosen).await, "bank: quota, password=***");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_policy_fails_the_registration_but_no_call() {
     let (_cluster, client, _, _) = start(Client::builder()).await;
     let circuit = client.circuit("typo");

@@ -5,6 +5,8 @@ use std::time::Duration;
 use brama_client::testing::FakeCluster;
 use brama_client::{CallError, Client, Expiry, Mode, NotMade, Policy, StateName, blocking, circuit_breaker};
 
+use crate::support::{INSTALLED_CLIENT, TIMEOUT, patient};
+
 /// A fake cluster with its own runtime. The thread of the test has none.
 struct Cluster {
     runtime: tokio::runtime::Runtime,
@@ -23,7 +25,7 @@ impl Cluster {
     }
 
     fn client(&self) -> blocking::Client {
-        let settings = Client::builder().endpoints([self.fake.address()]);
+        let settings = patient().endpoints([self.fake.address()]);
         blocking::Client::connect(settings).unwrap()
     }
 
@@ -43,7 +45,7 @@ fn policy() -> Policy {
 fn wait_until(what: &str, done: impl Fn() -> bool) {
     let began = std::time::Instant::now();
     while !done() {
-        assert!(began.elapsed() < Duration::from_secs(10), "timeout: {what}");
+        assert!(began.elapsed() < TIMEOUT, "timeout: {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -127,19 +129,11 @@ impl Bank {
     }
 }
 
-/// This is one test, because it installs a client for the whole process.
+/// tests/operators.rs has the case without an installed client.
 #[test]
 fn functions_that_are_not_async_use_the_installed_client() {
+    let _only_test = INSTALLED_CLIENT.lock();
     let mut bank = Bank { works: true };
-    let not_installed = bank.balance(1);
-    assert!(
-        matches!(
-            not_installed,
-            Err(Failed::NotMade(CallError::Cluster(brama_client::Error::NoClient)))
-        ),
-        "{not_installed:?}"
-    );
-
     let cluster = Cluster::start();
     let client = cluster.client();
     brama_client::install(client.clone());
@@ -188,4 +182,6 @@ fn functions_that_are_not_async_use_the_installed_client() {
             )))
         )
     });
+    // The installed client would go on connecting to a port that another test can get.
+    brama_client::install(Client::builder().standalone(true).connect_lazy().unwrap());
 }

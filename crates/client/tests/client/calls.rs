@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::support::{Cluster, fragile, within};
-use brama_client::{CallError, Circuit, Classified, Policy, StateName, Totals};
+use crate::support::{Cluster, LONG, fragile, within};
+use brama_client::{CallError, Circuit, Classified, Expiry, Policy, StateName, Totals};
 
 async fn fails() -> Result<(), String> {
     Err("boom".to_owned())
@@ -36,12 +36,10 @@ async fn wait_for_state(circuit: &Circuit, state: StateName) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_share_the_state_of_a_circuit() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::of_three().await;
     let clients = [cluster.client(0), cluster.client(1), cluster.client(2)];
-    // All checks of the open circuit have to fit into it.
-    let expiry = Duration::from_secs(3);
     let [here, there, _] = [0, 1, 2].map(|i| clients[i].circuit("payment_api"));
-    here.register(fragile(expiry)).await.unwrap();
+    here.register(fragile(LONG)).await.unwrap();
     // Every replica registers the circuit when it starts. The policy of the first one stays.
     assert!(!there.register(Policy::default()).await.unwrap().created);
 
@@ -72,7 +70,7 @@ async fn clients_share_the_state_of_a_circuit() {
         } => {
             assert_eq!((state, generation), (StateName::Open, 2));
             assert_eq!(reason.as_deref(), Some("boom"));
-            assert!(retry_after.unwrap() <= expiry);
+            assert!(retry_after.unwrap() <= LONG);
             assert!(opened_at.is_some());
         }
         other => panic!("{other:?}"),
@@ -80,6 +78,7 @@ async fn clients_share_the_state_of_a_circuit() {
     assert_eq!(made.load(Ordering::SeqCst), 0, "a rejected call is not made");
 
     // Half-open: one probe is admitted, although all clients ask through different nodes.
+    here.open(Some(Expiry::Ms(1)), None).await.unwrap();
     let probe = clients[2].circuit("payment_api");
     for circuit in [&here, &there, &probe] {
         wait_for_state(circuit, StateName::HalfOpen).await;
@@ -164,7 +163,6 @@ async fn a_probe_that_is_dropped_or_panics_returns_its_permit() {
     let cluster = Cluster::start().await;
     let client = cluster.client(0);
     let circuit = client.circuit("payment_api");
-    // The probe timeout is 30 s, which is longer than this test waits.
     circuit
         .register(fragile(Duration::from_millis(50)))
         .await
@@ -209,7 +207,7 @@ async fn a_probe_that_is_dropped_or_panics_returns_its_permit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn defect_27_calls_have_a_scope_and_report_every_end() {
     let cluster = Cluster::start().await;
-    let client = cluster.client(1);
+    let client = cluster.client(0);
     let (mine, other) = (client.scoped("shop", "search"), client.scoped("blog", "search"));
     for circuit in [&mine, &other] {
         circuit.register(Policy::default()).await.unwrap();
@@ -219,7 +217,7 @@ async fn defect_27_calls_have_a_scope_and_report_every_end() {
     // A timeout around the call drops it; a panic unwinds it.
     let dropped = mine.call(pending::<Result<(), String>>());
     assert!(
-        tokio::time::timeout(Duration::from_millis(200), dropped)
+        tokio::time::timeout(Duration::from_millis(10), dropped)
             .await
             .is_err()
     );

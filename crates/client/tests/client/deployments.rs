@@ -21,7 +21,7 @@ async fn max_attempts(circuit: &Circuit) -> u32 {
     circuit.status().await.unwrap().policy.max_attempts
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_function_sets_the_policy_of_a_circuit_that_exists() {
     let cluster = FakeCluster::start().await.unwrap();
     let first = Policy::new().max_attempts(3).expiry(Duration::from_secs(90));
@@ -41,7 +41,7 @@ async fn a_function_sets_the_policy_of_a_circuit_that_exists() {
     assert_eq!(circuit.config().await.unwrap().own, Policy::new().max_attempts(7));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_client_of_a_fake_cluster_is_a_deployment() {
     let cluster = FakeCluster::start().await.unwrap();
     let [old, new] = [(); 2].map(|()| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, Link, within};
+use crate::support::{Cluster, Link, advance_in_small_steps, patient, within};
 use brama_client::testing::FakeCluster;
 use brama_client::{
     CallError, Circuit, Client, ClientEvent, Configure, Error, EventKind, Expiry, From, GlobalOptions,
@@ -24,11 +24,16 @@ fn policy() -> Policy {
     }
 }
 
-/// A client that does not wait for long. A request that can succeed does so in this time.
+/// A client that does not wait for long. Its requests can time out unless the clock is paused.
 fn hasty() -> brama_client::ClientBuilder {
     Client::builder()
         .timeout(Duration::from_secs(1))
         .unreachable_after(Duration::from_secs(1))
+}
+
+/// A client whose requests wait, but which soon notices that the cluster is away.
+fn watchful() -> brama_client::ClientBuilder {
+    patient().unreachable_after(Duration::from_secs(1))
 }
 
 async fn fail(circuit: &Circuit) -> Result<(), CallError<&'static str>> {
@@ -44,7 +49,7 @@ async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_program_that_starts_without_the_cluster_registers_its_circuits_later() {
     let cluster = FakeCluster::start().await.unwrap();
     cluster.cut_off();
@@ -71,7 +76,7 @@ async fn a_program_that_starts_without_the_cluster_registers_its_circuits_later(
     assert_eq!(client.report_stats().not_found, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_later_registration_does_what_its_option_says() {
     let cluster = FakeCluster::start().await.unwrap();
     let other = cluster.client().unwrap();
@@ -134,7 +139,7 @@ async fn a_later_registration_does_what_its_option_says() {
     assert_eq!(max_attempts("unwanted"), None);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_registration_that_is_refused_is_not_remembered() {
     let cluster = FakeCluster::start().await.unwrap();
     cluster.cut_off();
@@ -174,7 +179,7 @@ async fn failures_until_open(mut is_rejected: impl AsyncFnMut() -> bool) -> u32 
     panic!("the circuit does not open")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offline_the_policy_in_code_applies_with_the_defaults_of_the_cluster() {
     #[circuit_breaker("macro", client = client, policy = policy())]
     async fn guarded(client: &Client) -> Result<(), Failed> {
@@ -292,8 +297,9 @@ impl OtherServer {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn endpoints_that_are_no_nodes_are_named_and_not_used() {
+    advance_in_small_steps();
     let cluster = FakeCluster::start().await.unwrap();
     for other in [
         OtherServer::http1().await,
@@ -341,27 +347,29 @@ async fn endpoints_that_are_no_nodes_are_named_and_not_used() {
 #[tokio::test(flavor = "multi_thread")]
 async fn outcomes_wait_if_every_endpoint_is_a_peer_port() {
     let cluster = Cluster::start().await;
-    let client = hasty().endpoints([cluster.peer_address(0), cluster.peer_address(1)]);
-    let client = client.connect_lazy().unwrap();
+    let link = Link::to(cluster.peer_address(0));
+    let endpoints = [cluster.peer_address(0), link.address()].map(|address| address.to_string());
+    let client = hasty().endpoints(&endpoints).connect_lazy().unwrap();
     let circuit = client.circuit("payment_api");
-    let error = circuit.register_with(policy()).await.unwrap_err().to_string();
-    for i in 0..2 {
-        assert!(error.contains(&cluster.peer_address(i)), "{error}");
-    }
+    // A request can time out before the ports have answered.
+    until("the error names all endpoints", async || {
+        let error = circuit.register_with(policy()).await.unwrap_err().to_string();
+        endpoints.iter().all(|endpoint| error.contains(endpoint))
+    })
+    .await;
     assert!(matches!(fail(&circuit).await, Err(CallError::Inner(_))));
-    let error = client
-        .subscribe(Subscription::new())
-        .await
-        .unwrap_err()
-        .to_string();
-    assert!(error.contains("peer port"), "{error}");
+    until("the error of a subscription names the mistake", async || {
+        let error = client.subscribe(Subscription::new()).await.unwrap_err();
+        error.to_string().contains("peer port")
+    })
+    .await;
     let stats = client.report_stats();
     assert_eq!((stats.waiting, stats.refused), (1, 0), "{stats:?}");
     assert!(!client.close().await);
     cluster.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn streams_continue_when_the_cluster_is_replaced() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();
@@ -404,7 +412,7 @@ async fn streams_continue_when_the_cluster_is_replaced() {
 async fn failures_count_in_an_empty_cluster_that_replaces_the_old_one() {
     let cluster = FakeCluster::start().await.unwrap();
     let link = Link::to(cluster.address().parse().unwrap());
-    let client = hasty()
+    let client = watchful()
         .endpoints([link.address().to_string()])
         .connect()
         .await
@@ -436,7 +444,7 @@ fn a_client_without_its_runtime_says_so_and_decides_alone() {
     let servers = runtime();
     let cluster = servers.block_on(FakeCluster::start()).unwrap();
     let first = runtime();
-    let settings = hasty().endpoints([cluster.address()]);
+    let settings = patient().endpoints([cluster.address()]);
     let (client, circuit) = first.block_on(async {
         let client = settings.connect().await.unwrap();
         let circuit = client.circuit("payment_api");
@@ -468,7 +476,7 @@ fn a_client_without_its_runtime_says_so_and_decides_alone() {
 fn a_client_can_connect_in_a_runtime_that_ends() {
     let servers = tokio::runtime::Runtime::new().unwrap();
     let cluster = servers.block_on(FakeCluster::start()).unwrap();
-    let settings = Client::builder().endpoints([cluster.address()]);
+    let settings = patient().endpoints([cluster.address()]);
     let client = tokio::runtime::Runtime::new()
         .unwrap()
         .block_on(settings.connect())
@@ -487,7 +495,7 @@ fn a_client_can_connect_in_a_runtime_that_ends() {
 fn a_client_can_be_created_and_used_before_the_runtime() {
     let servers = tokio::runtime::Runtime::new().unwrap();
     let cluster = servers.block_on(FakeCluster::start()).unwrap();
-    let client = Client::builder()
+    let client = patient()
         .endpoints([cluster.address()])
         .acquire_timeout(Duration::from_secs(60))
         .connect_lazy()
@@ -513,9 +521,7 @@ fn a_client_can_be_created_and_used_before_the_runtime() {
 async fn is_registered_again(remove: impl AsyncFnOnce(&FakeCluster, &Circuit)) -> bool {
     let cluster = FakeCluster::start().await.unwrap();
     let link = Link::to(cluster.address().parse().unwrap());
-    let client = hasty()
-        .timeout(crate::support::TIMEOUT)
-        .acquire_timeout(crate::support::TIMEOUT)
+    let client = watchful()
         .endpoints([link.address().to_string()])
         .connect()
         .await
@@ -532,7 +538,7 @@ async fn is_registered_again(remove: impl AsyncFnOnce(&FakeCluster, &Circuit)) -
         client.health().mode == Mode::Degraded
     })
     .await;
-    let operator = cluster.client().unwrap().circuit("payment_api");
+    let operator = cluster.client_with(patient()).unwrap().circuit("payment_api");
     remove(&cluster, &operator).await;
     assert!(cluster.status(circuit.name()).is_err());
     link.up();
@@ -579,11 +585,7 @@ async fn a_circuit_that_was_idle_while_the_client_was_away_is_registered_again()
 #[tokio::test(flavor = "multi_thread")]
 async fn real_nodes_say_why_a_circuit_is_gone() {
     let cluster = Cluster::start().await;
-    let client = hasty().endpoints([cluster.link(0).address().to_string()]);
-    let client = client.unreachable_after(Duration::from_secs(2));
-    let client = client
-        .timeout(crate::support::TIMEOUT)
-        .acquire_timeout(crate::support::TIMEOUT);
+    let client = watchful().endpoints([cluster.link(0).address().to_string()]);
     let client = client.connect().await.unwrap();
     let (circuit, other) = (client.circuit("payment_api"), client.circuit("other"));
     for circuit in [&circuit, &other] {
@@ -598,7 +600,7 @@ async fn real_nodes_say_why_a_circuit_is_gone() {
         client.health().mode == Mode::Degraded
     })
     .await;
-    let operator = cluster.client(1);
+    let operator = cluster.direct_client();
     assert!(operator.circuit("payment_api").unregister(None).await.unwrap());
     cluster.link(0).up();
     until("the client is connected again", async || {
@@ -616,7 +618,7 @@ async fn real_nodes_say_why_a_circuit_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_can_start_while_the_cluster_has_no_majority() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::with_elections().await;
     for node in [1, 2] {
         cluster.down(node).await;
     }

@@ -7,12 +7,14 @@ use brama_client::{
     Client, ClientEvent, Error, EventKind, From, Item, Outcome, Policy, ReportError, StateName, Subscription,
     WatchItem,
 };
+use brama_harness::size::size;
+use brama_harness::speed::assert_within;
 use futures::StreamExt;
 
 /// A client of node 1 without a watch, whose messages could be lost instead of a response. For
 /// that, another client registers the circuit.
 async fn client_without_watch(cluster: &Cluster) -> Client {
-    let other = cluster.client(1);
+    let other = cluster.direct_client();
     other.circuit("payment_api").register(patient()).await.unwrap();
     cluster.client(0)
 }
@@ -26,12 +28,13 @@ fn patient() -> Policy {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_with_a_lost_response_is_sent_again_and_counts_once() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::of_three().await;
     let client = client_without_watch(&cluster).await;
     let circuit = client.circuit("payment_api");
     let mut session = client.session();
     let mut lost = 0;
-    for round in 1..=30_u32 {
+    let rounds: u32 = size(8, 30);
+    for round in 1..=rounds {
         for i in 0..3 {
             cluster.link(i).lose_a_response();
         }
@@ -46,8 +49,8 @@ async fn a_report_with_a_lost_response_is_sent_again_and_counts_once() {
         assert_eq!((failure_count, late), (round, false), "the first reply");
         lost += (0..3).filter(|i| cluster.link(*i).has_lost_a_response()).count();
     }
-    assert!(lost >= 30, "only {lost} responses were lost");
-    assert_eq!(circuit.status().await.unwrap().totals.failures, 30);
+    assert!(lost >= rounds as usize, "only {lost} responses were lost");
+    assert_eq!(circuit.status().await.unwrap().totals.failures, u64::from(rounds));
     cluster.stop().await;
 }
 
@@ -68,7 +71,7 @@ async fn a_lost_response_to_a_request_that_is_not_idempotent_is_an_unknown_outco
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_quorum_requests_fail_in_time_and_outcomes_are_kept() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::with_elections().await;
     let client = cluster.client(0);
     client.circuit("payment_api").register(patient()).await.unwrap();
     let client = client.with_timeout(Duration::from_millis(800));
@@ -89,7 +92,7 @@ async fn without_a_quorum_requests_fail_in_time_and_outcomes_are_kept() {
     };
     circuit.call(work).await.unwrap();
     assert!(made, "the client still decides");
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    assert_within("a request and a call", began.elapsed(), Duration::from_secs(3));
 
     let mut session = client.session();
     let item = || Item::of(circuit.name().clone(), Outcome::Failure);
@@ -138,8 +141,8 @@ async fn without_a_quorum_requests_fail_in_time_and_outcomes_are_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn subscriptions_and_watches_get_each_event_once() {
-    const FAILURES: u32 = 400;
-    let mut cluster = Cluster::start().await;
+    let failures: u32 = size(80, 400);
+    let mut cluster = Cluster::with_elections().await;
     let client = cluster.client(0);
     let circuit = client.circuit("payment_api");
     circuit.register(patient()).await.unwrap();
@@ -163,7 +166,7 @@ async fn subscriptions_and_watches_get_each_event_once() {
     let subscriber = tokio::spawn(async move {
         let mut revisions = Vec::new();
         let mut last = None;
-        while revisions.len() < 2 + FAILURES as usize {
+        while revisions.len() < 2 + failures as usize {
             let ClientEvent::Event { event, cursor } = events.next().await.unwrap().unwrap() else {
                 panic!("unexpected progress");
             };
@@ -174,7 +177,7 @@ async fn subscriptions_and_watches_get_each_event_once() {
     });
     let watcher = tokio::spawn(async move {
         let mut counts = Vec::new();
-        while counts.len() < FAILURES as usize {
+        while counts.len() < failures as usize {
             match watch.next().await.unwrap().unwrap() {
                 WatchItem::Event(event) => {
                     assert_eq!(event.kind, EventKind::Failure);
@@ -188,23 +191,25 @@ async fn subscriptions_and_watches_get_each_event_once() {
 
     // Meanwhile connections break, and nodes stop.
     let mut session = client.session();
-    for round in 0..FAILURES {
-        if round % 40 == 20 {
-            cluster.link((round as usize / 40) % 3).cut();
+    for round in 0..failures {
+        let tenth = failures / 10;
+        if round % tenth == tenth / 2 {
+            cluster.link((round / tenth) as usize % 3).cut();
         }
-        match round {
-            100 => cluster.down(0).await,
-            250 => cluster.up(0).await,
-            300 => cluster.down(1).await,
-            _ => {}
+        if round == failures / 4 {
+            cluster.down(0).await;
+        } else if round == failures * 5 / 8 {
+            cluster.up(0).await;
+        } else if round == failures * 3 / 4 {
+            cluster.down(1).await;
         }
         let item = Item::of(circuit.name().clone(), Outcome::Failure);
         session.report(vec![item]).await.unwrap();
     }
     let (revisions, cursor) = within("all events", subscriber).await.unwrap();
-    assert_eq!(revisions, (1..=u64::from(FAILURES) + 2).collect::<Vec<_>>());
+    assert_eq!(revisions, (1..=u64::from(failures) + 2).collect::<Vec<_>>());
     let counts = within("all changes", watcher).await.unwrap();
-    assert_eq!(counts, (1..=FAILURES).collect::<Vec<_>>());
+    assert_eq!(counts, (1..=failures).collect::<Vec<_>>());
 
     // Another client can use the cursor on another node.
     circuit.success().await.unwrap();
@@ -219,7 +224,7 @@ async fn subscriptions_and_watches_get_each_event_once() {
     };
     assert_eq!(
         (event.kind, event.revision),
-        (EventKind::Success, u64::from(FAILURES) + 3)
+        (EventKind::Success, u64::from(failures) + 3)
     );
     cluster.stop().await;
 }

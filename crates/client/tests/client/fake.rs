@@ -19,7 +19,7 @@ fn policy() -> Policy {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_clock_advances_at_once_and_every_client_is_up_to_date() {
     let cluster = FakeCluster::start().await.unwrap();
     let (one, other) = (cluster.client().unwrap(), cluster.client().unwrap());
@@ -68,7 +68,7 @@ async fn the_clock_advances_at_once_and_every_client_is_up_to_date() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_registers_its_circuit_again_after_a_cleanup() {
     let cluster = FakeCluster::start().await.unwrap();
     let (client, other) = (cluster.client().unwrap(), cluster.client().unwrap());
@@ -87,7 +87,7 @@ async fn a_client_registers_its_circuit_again_after_a_cleanup() {
     assert!(matches!(mine.try_acquire().await, Err(CallError::Cluster(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_state_can_be_set_and_sends_events() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();
@@ -125,7 +125,7 @@ fn health_events_of(client: Client) -> impl Stream<Item = HealthEvent> + Unpin {
     client.health_events()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_decide_alone_while_the_cluster_is_unreachable() {
     let cluster = FakeCluster::start().await.unwrap();
     let settings = Client::builder().unreachable_after(Duration::from_secs(1));
@@ -148,7 +148,7 @@ async fn clients_decide_alone_while_the_cluster_is_unreachable() {
     assert_eq!(cluster.status(circuit.name()).unwrap().state, StateName::Open);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn errors_have_the_details_of_a_real_node() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();
@@ -185,4 +185,16 @@ async fn errors_have_the_details_of_a_real_node() {
         "{:?}",
         refused.err()
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_leader_a_request_fails_within_its_timeout() {
+    let cluster = FakeCluster::start().await.unwrap();
+    let timeout = Duration::from_millis(800);
+    let client = cluster.client().unwrap().with_timeout(timeout);
+    cluster.cut_off();
+    let began = tokio::time::Instant::now();
+    let error = client.circuit("payment_api").status().await.unwrap_err();
+    assert!(matches!(error, Error::NoLeader { .. }), "{error:?}");
+    assert!(began.elapsed() <= timeout, "{:?}", began.elapsed());
 }

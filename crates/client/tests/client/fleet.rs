@@ -5,7 +5,7 @@ use std::time::Duration;
 use brama_client::{CallError, Circuit, Client, Decision, Mode, OnUnreachable, Policy};
 use futures::future::join_all;
 
-use crate::support::{Cluster, TIMEOUT, within};
+use crate::support::{Cluster, within};
 
 /// Returns whether the call was admitted.
 async fn call(circuit: &Circuit, fails: bool) -> bool {
@@ -57,21 +57,18 @@ async fn without_an_answer_to_its_failures_a_client_decides_as_if_offline() {
         (OnUnreachable::Reject, 5),
         (OnUnreachable::Allow, 1000),
     ] {
-        let settings = cluster
-            .settings(0)
-            .on_unreachable(decision)
-            .unreachable_after(TIMEOUT);
+        let settings = cluster.settings(0).on_unreachable(decision);
         let client = settings
             .acquire_timeout(Duration::from_millis(100))
             .connect_lazy()
             .unwrap();
         circuits.push((watched(&client).await, admitted));
     }
-    (0..3).for_each(|node| cluster.link(node).freeze());
+    cluster.link(0).freeze();
     for (circuit, admitted) in circuits {
         assert_eq!(admitted_failures(&circuit).await, admitted);
     }
-    (0..3).for_each(|node| cluster.link(node).thaw());
+    cluster.link(0).thaw();
     cluster.stop().await;
 }
 
@@ -114,17 +111,12 @@ async fn a_large_fleet_ignores_stray_failures_and_finds_an_outage() {
 async fn many_new_circuits_open_few_streams_and_wait_for_none() {
     const CIRCUITS: usize = 300;
     let cluster = Cluster::start().await;
-    let operator = cluster.client(1);
+    // The node must not count streams of this client.
+    let operator = cluster.settings(0).stream(false).connect_lazy().unwrap();
     let circuits: Vec<_> = (0..CIRCUITS).map(|n| operator.circuit(format!("c{n}"))).collect();
     let opened = circuits.iter().map(async |circuit| {
         circuit.register_with(Policy::new()).await.unwrap();
-        // On a busy machine, so many writes at once can cause an election.
-        while let Err(error) = circuit.open(None, None).await {
-            assert!(
-                matches!(error, brama_client::Error::OutcomeUnknown { .. }),
-                "{error}"
-            );
-        }
+        circuit.open(None, None).await.unwrap();
     });
     join_all(opened).await;
 

@@ -70,9 +70,11 @@ async fn connect_with_security(endpoints: [&str; 1]) -> Result<Client, Error> {
     Ok(client)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_variables_there_are_no_credentials() {
-    let error = connect_with_security(["127.0.0.1:1"]).await.unwrap_err();
+    let unused = brama_harness::ports::Port::reserve().unwrap();
+    let address = unused.address().to_string();
+    let error = connect_with_security([&address]).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
 }
 
@@ -105,7 +107,7 @@ async fn operate(client: &Client, payments: &Circuit) -> Result<u64, Error> {
     Ok(revision)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn operators_change_many_circuits() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();

@@ -13,7 +13,7 @@ use opentelemetry_sdk::metrics::exporter::PushMetricExporter;
 use opentelemetry_sdk::metrics::{SdkMeterProvider, Temporality};
 use parking_lot::Mutex;
 
-use crate::support::within;
+use crate::support::{patient, within};
 
 fn with_metrics(meter: &Meter) -> ClientBuilder {
     let calls = meter.f64_histogram("brama.call.duration").with_unit("s").build();
@@ -110,7 +110,7 @@ async fn the_recipe_for_opentelemetry_exports_calls_and_connectivity() {
 async fn a_hook_that_panics_or_hangs_stops_no_call_and_no_report() {
     let (_release, released) = std::sync::mpsc::channel::<()>();
     let released = Mutex::new(released);
-    let settings = Client::builder()
+    let settings = patient()
         .on_call(|_, _, _| panic!("on purpose"))
         .describe_failure(|_, _| panic!("on purpose"))
         .on_connectivity(move |_| _ = released.lock().recv());
@@ -128,12 +128,12 @@ async fn a_hook_that_panics_or_hangs_stops_no_call_and_no_report() {
 #[tokio::test]
 async fn a_blocking_client_reports_its_last_outcomes_when_it_is_dropped() {
     let cluster = FakeCluster::start().await.unwrap();
-    let circuit = cluster.client().unwrap().circuit("bank");
+    let circuit = cluster.client_with(patient()).unwrap().circuit("bank");
     circuit.register(Policy::new()).await.unwrap();
     within("an outcome", async {
         // A busy machine can take longer than the client waits.
         while cluster.status(circuit.name()).unwrap().totals.successes == 0 {
-            let settings = Client::builder().endpoints([cluster.address()]);
+            let settings = patient().endpoints([cluster.address()]);
             let program = move || {
                 let client = blocking::Client::connect(settings.report_interval(Duration::MAX)).unwrap();
                 client.circuit("bank").call(|| Ok::<_, String>(())).unwrap();

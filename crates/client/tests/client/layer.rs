@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::{Cluster, fragile, within};
+use crate::support::{Cluster, LONG, fragile, within};
 use brama_client::{
-    CallError, Circuit, Client, ClientEvent, Event, From, GrpcStatus, HttpStatus, NotMade, Policy, StateName,
-    Subscription, circuit_breaker,
+    CallError, Circuit, Client, ClientEvent, Event, Expiry, From, GrpcStatus, HttpStatus, NotMade, Policy,
+    StateName, Subscription, circuit_breaker,
 };
 use futures::StreamExt;
 use tower::{Layer, Service, ServiceExt, service_fn};
@@ -18,7 +18,7 @@ type Results = Vec<Result<u32, String>>;
 fn two_failures() -> Policy {
     Policy {
         max_attempts: Some(2),
-        ..fragile(Duration::from_millis(150))
+        ..fragile(LONG)
     }
 }
 
@@ -44,6 +44,8 @@ async fn make_calls(
         client.flush().await.unwrap();
     }
     for works in [false, true] {
+        // Ends the opening.
+        circuit.open(Some(Expiry::Ms(1)), None).await.unwrap();
         wait_for_state(circuit, StateName::HalfOpen).await;
         results.push(shown(call(works).await));
         client.flush().await.unwrap();

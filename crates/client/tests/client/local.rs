@@ -1,14 +1,17 @@
 //! Cached circuits: counting, decisions, and the offline client.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use crate::support::{Cluster, fragile, within};
+use crate::support::{Cluster, advance_in_small_steps, fragile, with_own_clock, within};
 use brama_client::{
     CallError, Circuit, Client, Decision, Error, Expiry, HealthEvent, Mode, OnUnreachable, Policy, StateName,
 };
+use brama_harness::ports::Port;
+use brama_harness::size::size;
 use futures::StreamExt;
+use tokio::time::Instant;
 
 fn patient() -> Policy {
     Policy {
@@ -38,12 +41,15 @@ async fn report_all(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn totals_are_exact_although_the_leader_stops_twice() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::with_elections().await;
     let client = cluster.client(0);
     let circuits: Vec<_> = (0..3).map(|n| client.circuit(format!("c{n}"))).collect();
     for circuit in &circuits {
         circuit.register(patient()).await.unwrap();
     }
+    let pause = Duration::from_micros(size(20_000, 500));
+    let with_all_nodes = Duration::from_millis(size(400, 700));
+    let without_one = Duration::from_millis(size(600, 1500));
     let stop = Arc::new(AtomicBool::new(false));
     let threads: Vec<_> = (0..2_u64)
         .map(|thread| {
@@ -69,7 +75,7 @@ async fn totals_are_exact_although_the_leader_stops_twice() {
                         _ => permit.ignore(),
                     }
                     if n % 512 == 0 {
-                        std::thread::sleep(Duration::from_micros(500));
+                        std::thread::sleep(pause);
                     }
                 }
                 counts
@@ -78,13 +84,13 @@ async fn totals_are_exact_although_the_leader_stops_twice() {
         .collect();
     let began = Instant::now();
     for _ in 0..2 {
-        tokio::time::sleep(Duration::from_millis(700)).await;
+        tokio::time::sleep(with_all_nodes).await;
         let leader = cluster.leader().await;
         cluster.down(leader).await;
-        tokio::time::sleep(Duration::from_millis(1500)).await;
+        tokio::time::sleep(without_one).await;
         cluster.up(leader).await;
     }
-    tokio::time::sleep(Duration::from_millis(700)).await;
+    tokio::time::sleep(with_all_nodes).await;
     stop.store(true, Ordering::Relaxed);
     let lasted = began.elapsed();
     let mut expected = [[0; 3]; 3];
@@ -118,16 +124,8 @@ async fn totals_are_exact_although_the_leader_stops_twice() {
 async fn half_open_admits_the_configured_number_of_probes_in_the_whole_fleet() {
     const CLIENTS: usize = 12;
     const PROBES: u32 = 3;
-    let cluster = Cluster::start().await;
-    let clients: Vec<_> = (0..CLIENTS)
-        .map(|i| {
-            cluster
-                .settings(i % 3)
-                .acquire_timeout(Duration::from_secs(10))
-                .connect_lazy()
-                .unwrap()
-        })
-        .collect();
+    let cluster = Cluster::of_three().await;
+    let clients: Vec<_> = (0..CLIENTS).map(|i| cluster.client(i % 3)).collect();
     let circuits: Vec<_> = clients.iter().map(|client| client.circuit("shared")).collect();
     let policy = Policy {
         half_open_max_probes: Some(PROBES),
@@ -174,7 +172,7 @@ async fn half_open_admits_the_configured_number_of_probes_in_the_whole_fleet() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn circuits_are_up_to_date_from_their_first_use() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::of_three().await;
     let (client, admin) = (cluster.client(0), cluster.client(1));
     let first = client.circuit("first");
     admin.circuit("first").register(patient()).await.unwrap();
@@ -222,103 +220,109 @@ async fn circuits_are_up_to_date_from_their_first_use() {
 }
 
 /// Has the effect of SIGSTOP on every node: connections stay open, and no data arrives.
-#[tokio::test(flavor = "multi_thread")]
-async fn while_every_node_hangs_clients_decide_alone_and_report_later() {
+#[test]
+fn while_every_node_hangs_clients_decide_alone_and_report_later() {
     const ACQUIRE_TIMEOUT: Duration = Duration::from_millis(400);
-    let cluster = Cluster::start().await;
-    let settings = cluster.settings(0).acquire_timeout(ACQUIRE_TIMEOUT);
-    let client = settings
-        .unreachable_after(Duration::from_millis(600))
-        .connect_lazy()
-        .unwrap();
-    let mut events = client.health_events();
-    let steady = client.circuit("steady");
-    let flaky = client.circuit("flaky");
-    let half = client.circuit("half");
-    steady.register(patient()).await.unwrap();
-    flaky.register(fragile(Duration::from_millis(200))).await.unwrap();
-    half.register(fragile(Duration::from_millis(1))).await.unwrap();
-    half.open(Some(Expiry::Ms(1)), None).await.unwrap();
-    wait_for_state(&half, StateName::HalfOpen).await;
-    within("the client is connected", async {
-        while client.health().mode != Mode::Connected {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    })
-    .await;
-
-    (0..3).for_each(|i| cluster.link(i).freeze());
-    let worst = AtomicU64::new(0);
-    let made = AtomicU64::new(0);
-    let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(3) {
-        for circuit in [&steady, &half] {
-            let asked = Instant::now();
-            if let Ok(permit) = circuit.try_acquire().await
-                && circuit.name() == steady.name()
-            {
-                permit.success();
-                made.fetch_add(1, Ordering::Relaxed);
+    with_own_clock(Cluster::of_three(), async |cluster| {
+        let settings = cluster.settings(0).acquire_timeout(ACQUIRE_TIMEOUT);
+        let client = settings
+            .unreachable_after(Duration::from_millis(600))
+            .connect_lazy()
+            .unwrap();
+        let steady = client.circuit("steady");
+        let flaky = client.circuit("flaky");
+        let half = client.circuit("half");
+        steady.register(patient()).await.unwrap();
+        flaky.register(fragile(Duration::from_millis(200))).await.unwrap();
+        half.register(fragile(Duration::from_millis(1))).await.unwrap();
+        half.open(Some(Expiry::Ms(1)), None).await.unwrap();
+        wait_for_state(&half, StateName::HalfOpen).await;
+        within("the client is connected", async {
+            while client.health().mode != Mode::Connected {
+                tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            worst.fetch_max(asked.elapsed().as_millis() as u64, Ordering::Relaxed);
+        })
+        .await;
+
+        let mut events = client.health_events();
+        (0..3).for_each(|i| cluster.link(i).freeze());
+        tokio::time::pause();
+        let (mut worst, mut made) = (Duration::ZERO, 0);
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_secs(3) {
+            for circuit in [&steady, &half] {
+                let asked = Instant::now();
+                if let Ok(permit) = circuit.try_acquire().await
+                    && circuit.name() == steady.name()
+                {
+                    permit.success();
+                    made += 1;
+                }
+                worst = worst.max(asked.elapsed());
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    let worst = worst.into_inner();
-    assert!(
-        worst <= ACQUIRE_TIMEOUT.as_millis() as u64 + 150,
-        "a call waited for {worst} ms"
-    );
-    let health = client.health();
-    assert_eq!(health.mode, Mode::Degraded);
-    assert!(health.staleness.unwrap() > Duration::from_secs(2), "{health:?}");
-    assert_eq!(
-        within("an event", events.next()).await,
-        Some(HealthEvent::Degraded)
-    );
+        // Timers are rounded up to milliseconds.
+        assert!(
+            worst <= ACQUIRE_TIMEOUT + Duration::from_millis(5),
+            "a call waited for {worst:?}"
+        );
+        assert_eq!(client.health().mode, Mode::Degraded);
+        assert_eq!(
+            within("an event", events.next()).await,
+            Some(HealthEvent::Degraded)
+        );
 
-    // The local breaker has the same policy, and opens, half-opens and closes by itself.
-    flaky.try_acquire().await.unwrap().failure("alone");
-    let error = flaky.try_acquire().await.unwrap_err();
-    assert!(
-        matches!(&error, CallError::Rejected { state: StateName::Open, reason, .. } if reason.as_deref() == Some("alone")),
-        "{error:?}"
-    );
-    tokio::time::sleep(Duration::from_millis(250)).await;
-    let probe = flaky.try_acquire().await.unwrap();
-    assert!(probe.is_probe());
-    assert!(flaky.try_acquire().await.is_err());
-    probe.success();
-    flaky.try_acquire().await.unwrap().success();
+        // The local breaker has the same policy, and opens, half-opens and closes by itself.
+        flaky.try_acquire().await.unwrap().failure("alone");
+        let error = flaky.try_acquire().await.unwrap_err();
+        assert!(
+            matches!(&error, CallError::Rejected { state: StateName::Open, reason, .. } if reason.as_deref() == Some("alone")),
+            "{error:?}"
+        );
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        let probe = flaky.try_acquire().await.unwrap();
+        assert!(probe.is_probe());
+        assert!(flaky.try_acquire().await.is_err());
+        probe.success();
+        flaky.try_acquire().await.unwrap().success();
 
-    (0..3).for_each(|i| cluster.link(i).thaw());
-    let event = within("another event", events.next()).await;
-    assert!(matches!(event, Some(HealthEvent::Recovered { .. })), "{event:?}");
-    report_all(&client).await;
-    let stats = client.report_stats();
-    assert_eq!(
-        (stats.dropped, stats.unknown, stats.refused),
-        (0, 0, 0),
-        "{stats:?}"
-    );
-    let totals = steady.status().await.unwrap().totals;
-    assert_eq!(totals.successes, made.into_inner());
-    // The outcomes count. But the dependency has recovered since, so they do not open the circuit.
-    let status = flaky.status().await.unwrap();
-    assert_eq!((status.totals.successes, status.totals.failures), (2, 1));
-    assert_eq!(status.state, StateName::Closed);
-    cluster.stop().await;
+        // The staleness is measured in real time.
+        tokio::time::resume();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        let health = client.health();
+        assert!(health.staleness.unwrap() > Duration::from_secs(2), "{health:?}");
+
+        (0..3).for_each(|i| cluster.link(i).thaw());
+        let event = within("another event", events.next()).await;
+        assert!(matches!(event, Some(HealthEvent::Recovered { .. })), "{event:?}");
+        report_all(&client).await;
+        let stats = client.report_stats();
+        assert_eq!(
+            (stats.dropped, stats.unknown, stats.refused),
+            (0, 0, 0),
+            "{stats:?}"
+        );
+        let totals = steady.status().await.unwrap().totals;
+        assert_eq!(totals.successes, made);
+        // The outcomes count. But the dependency has recovered since, so they do not open the circuit.
+        let status = flaky.status().await.unwrap();
+        assert_eq!((status.totals.successes, status.totals.failures), (2, 1));
+        assert_eq!(status.state, StateName::Closed);
+    });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn without_any_node_the_client_decides_as_configured() {
+    advance_in_small_steps();
+    let unused = Port::reserve().unwrap();
     for on_unreachable in [
         OnUnreachable::LocalBreaker,
         OnUnreachable::Allow,
         OnUnreachable::Reject,
     ] {
         let client = Client::builder()
-            .endpoints(["127.0.0.1:1"])
+            .endpoints([unused.address().to_string()])
             .on_unreachable(on_unreachable)
             .acquire_timeout(Duration::from_millis(100))
             .unreachable_after(Duration::from_millis(300))

@@ -37,7 +37,7 @@ impl Bank {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn functions_are_written_in_many_ways() {
     let cluster = FakeCluster::start().await.unwrap();
     with_client(cluster.client().unwrap(), async {

@@ -1,6 +1,9 @@
 //! The client with real and fake clusters.
 //!
 //! The files are one program: linking a program for each of them takes minutes.
+//!
+//! A busy machine must not change a result. So a test of the fake cluster pauses the clock if it
+//! can, and other tests use the settings of `support::patient`.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 

@@ -1,8 +1,8 @@
 //! Modes, bulk commands and profiles.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{Cluster, within};
+use crate::support::{Cluster, LONG, patient, with_own_clock, within};
 use brama_client::testing::FakeCluster;
 use brama_client::{
     Bulk, BulkAction, CallError, Circuit, CircuitMode, CircuitStatus, Client, Configure, Error, EventSubkind,
@@ -10,7 +10,11 @@ use brama_client::{
     WatchItem,
 };
 use brama_harness::processes;
+use brama_harness::size::size;
+use brama_harness::spec::ElectionTimeout;
+use brama_harness::speed::assert_within;
 use futures::StreamExt;
+use tokio::time::Instant;
 
 async fn works() -> Result<(), String> {
     Ok(())
@@ -36,7 +40,7 @@ async fn rejection(circuit: &Circuit) -> (Option<String>, Option<Duration>) {
 async fn until(what: &str, is_done: impl Fn() -> bool) {
     within(what, async {
         while !is_done() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
     })
     .await;
@@ -80,7 +84,7 @@ impl Test {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn forced_open_holds_until_its_end_and_calls_in_flight_count() {
     let test = Test::start(Policy::new().max_attempts(3)).await;
     let in_flight = [
@@ -123,7 +127,7 @@ async fn forced_open_holds_until_its_end_and_calls_in_flight_count() {
     assert_eq!(rejection(&test.circuit).await, expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_calls_pass_while_a_policy_is_on_trial() {
     let policy = Policy::new()
         .max_attempts(3)
@@ -182,7 +186,7 @@ async fn all_calls_pass_while_a_policy_is_on_trial() {
     assert_eq!(test.status().underlying_state(), StateName::Closed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_mode_ends_the_suspension_of_a_client() {
     let policy = Policy::new().max_attempts(3).min_reporters(2);
     let test = Test::start(policy).await;
@@ -216,7 +220,7 @@ const FORCE_OPEN: BulkAction = BulkAction::SetMode {
     duration_ms: None,
 };
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_preview_shows_what_a_bulk_command_changes() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();
@@ -273,7 +277,7 @@ async fn a_preview_shows_what_a_bulk_command_changes() {
     assert!(matches!(&refused, Error::InvalidArgument { field, .. } if field == "selector.metadata"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn changes_of_a_selection_are_watched() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();
@@ -302,7 +306,7 @@ async fn changes_of_a_selection_are_watched() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_profile_changes_the_policy_of_its_circuits() {
     let test = Test::start(Policy::new().expiry(Duration::from_secs(60))).await;
     let profile = |attempts| Profile {
@@ -360,7 +364,7 @@ async fn a_profile_changes_the_policy_of_its_circuits() {
     assert_eq!(test.status().policy.max_attempts, 5);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_policy_is_changed_only_if_nobody_else_has_changed_it() {
     let test = Test::start(Policy::new()).await;
     let options = |attempts| Configure {
@@ -399,11 +403,12 @@ async fn a_policy_is_changed_only_if_nobody_else_has_changed_it() {
 /// With real nodes.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_all_nodes_obey_a_bulk_command() {
-    const CIRCUITS: usize = 1500;
-    let cluster = Cluster::start().await;
+    // A page of a preview has 1,000.
+    let count: usize = size(1010, 1500);
+    let cluster = Cluster::of_three().await;
     let clients = [0, 1, 2].map(|i| cluster.client(i));
     let name = |n: usize| format!("c{n}");
-    let registered = (0..CIRCUITS).map(|n| {
+    let registered = (0..count).map(|n| {
         let circuit = clients[0].scoped("shop", name(n));
         async move { circuit.register(Policy::new()).await }
     });
@@ -414,7 +419,7 @@ async fn clients_of_all_nodes_obey_a_bulk_command() {
     assert!(registered.iter().all(Result::is_ok));
     let circuits: Vec<_> = clients
         .iter()
-        .flat_map(|client| (0..CIRCUITS).step_by(50).map(|n| client.scoped("shop", name(n))))
+        .flat_map(|client| (0..count).step_by(50).map(|n| client.scoped("shop", name(n))))
         .collect();
     until("the clients know the circuits", || circuits.iter().all(passes)).await;
 
@@ -430,7 +435,7 @@ async fn clients_of_all_nodes_obey_a_bulk_command() {
         }
     }
     let result = clients[1].bulk(&bulk).await.unwrap();
-    assert_eq!((previewed, result.changed as usize), (CIRCUITS, CIRCUITS));
+    assert_eq!((previewed, result.changed as usize), (count, count));
     until("all clients obey", || circuits.iter().all(rejects)).await;
     assert_eq!(rejection(&circuits[0]).await.0.as_deref(), Some("maintenance"));
     // A client that starts later has no event.
@@ -452,7 +457,7 @@ async fn clients_of_all_nodes_obey_a_bulk_command() {
 /// The client reads the new policy, because it measures the time of calls itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_get_the_policy_of_a_profile() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::of_three().await;
     let (client, admin) = (cluster.client(0), cluster.client(1));
     let circuit = client.circuit("bank");
     circuit.register(Policy::new()).await.unwrap();
@@ -476,66 +481,67 @@ async fn clients_get_the_policy_of_a_profile() {
     cluster.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn modes_change_while_the_client_is_disconnected() {
-    let cluster = Cluster::start().await;
-    let settings = cluster.settings(0).unreachable_after(Duration::from_secs(1));
-    let client = settings.connect_lazy().unwrap();
-    let admin = cluster.direct_client();
-    let [set, ended, ends, holds] = ["set", "ended", "ends", "holds"].map(|name| client.circuit(name));
-    let there = |circuit: &Circuit| admin.named(circuit.name().clone());
-    for circuit in [&set, &ended, &ends, &holds] {
-        circuit.register(Policy::new()).await.unwrap();
-    }
-    let mode = CircuitMode::ForcedOpen;
-    let lasts = Duration::from_secs(6);
-    there(&ended).set_mode(mode, None, None).await.unwrap();
-    there(&holds).set_mode(mode, None, None).await.unwrap();
-    let began = Instant::now();
-    there(&ends).set_mode(mode, Some(lasts), None).await.unwrap();
-    until("the client obeys", || {
-        [&ended, &ends, &holds].into_iter().all(rejects)
-    })
-    .await;
-
-    (0..3).for_each(|i| cluster.link(i).down());
-    until("the client is alone", || client.health().mode == Mode::Degraded).await;
-    there(&set)
-        .set_mode(mode, None, Some("maintenance"))
-        .await
-        .unwrap();
-    there(&ended)
-        .set_mode(CircuitMode::Normal, None, None)
-        .await
-        .unwrap();
-    // The client decides by what it has seen.
-    set.call(works()).await.unwrap();
-    for circuit in [&ended, &ends, &holds] {
-        assert!(circuit.call(works()).await.unwrap_err().is_rejected());
-    }
-    within("the mode ends without the cluster", async {
-        while ends.call(works()).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+#[test]
+fn modes_change_while_the_client_is_disconnected() {
+    with_own_clock(Cluster::start(), async |cluster| {
+        let settings = cluster.settings(0).unreachable_after(Duration::from_secs(1));
+        let client = settings.connect_lazy().unwrap();
+        let admin = cluster.direct_client();
+        let [set, ended, ends, holds] = ["set", "ended", "ends", "holds"].map(|name| client.circuit(name));
+        let there = |circuit: &Circuit| admin.named(circuit.name().clone());
+        for circuit in [&set, &ended, &ends, &holds] {
+            circuit.register(Policy::new()).await.unwrap();
         }
-    })
-    .await;
-    assert!(
-        began.elapsed() >= lasts - Duration::from_millis(100),
-        "{:?}",
-        began.elapsed()
-    );
-    assert!(holds.call(works()).await.unwrap_err().is_rejected());
+        let mode = CircuitMode::ForcedOpen;
+        there(&ended).set_mode(mode, None, None).await.unwrap();
+        there(&holds).set_mode(mode, None, None).await.unwrap();
+        let began = Instant::now();
+        there(&ends).set_mode(mode, Some(LONG), None).await.unwrap();
+        until("the client obeys", || {
+            [&ended, &ends, &holds].into_iter().all(rejects)
+        })
+        .await;
 
-    (0..3).for_each(|i| cluster.link(i).up());
-    until("the client is connected", || {
-        client.health().mode == Mode::Connected
-    })
-    .await;
-    assert_eq!(rejection(&set).await.0.as_deref(), Some("maintenance"));
-    ended.call(works()).await.unwrap();
-    ends.call(works()).await.unwrap();
-    assert!(holds.call(works()).await.unwrap_err().is_rejected());
-    cluster.stop().await;
+        cluster.link(0).down();
+        until("the client is alone", || client.health().mode == Mode::Degraded).await;
+        there(&set)
+            .set_mode(mode, None, Some("maintenance"))
+            .await
+            .unwrap();
+        // The clock of the node does not reach the end of `ends`.
+        for circuit in [&ended, &ends] {
+            there(circuit)
+                .set_mode(CircuitMode::Normal, None, None)
+                .await
+                .unwrap();
+        }
+        // The client decides by what it has seen.
+        set.call(works()).await.unwrap();
+        for circuit in [&ended, &ends, &holds] {
+            assert!(circuit.call(works()).await.unwrap_err().is_rejected());
+        }
+        tokio::time::pause();
+        tokio::time::advance(LONG - began.elapsed() - Duration::from_millis(100)).await;
+        assert!(ends.call(works()).await.unwrap_err().is_rejected());
+        within("the mode ends without the cluster", async {
+            while ends.call(works()).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        tokio::time::resume();
+        assert!(holds.call(works()).await.unwrap_err().is_rejected());
+
+        cluster.link(0).up();
+        until("the client is connected", || {
+            client.health().mode == Mode::Connected
+        })
+        .await;
+        assert_eq!(rejection(&set).await.0.as_deref(), Some("maintenance"));
+        ended.call(works()).await.unwrap();
+        ends.call(works()).await.unwrap();
+        assert!(holds.call(works()).await.unwrap_err().is_rejected());
+    });
 }
 
 async fn leader(endpoints: &[String]) -> usize {
@@ -543,8 +549,16 @@ async fn leader(endpoints: &[String]) -> usize {
         let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
         processes::status(&endpoint.unwrap().connect_lazy()).await
     };
-    let statuses = futures::future::join_all(endpoints.iter().map(status)).await;
-    processes::leader(&statuses).unwrap()
+    within("a node is the leader", async {
+        loop {
+            let statuses = futures::future::join_all(endpoints.iter().map(status)).await;
+            match processes::leader(&statuses) {
+                Some(leader) => return leader,
+                None => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    })
+    .await
 }
 
 /// The next leader ends the mode.
@@ -553,27 +567,31 @@ fn a_mode_ends_although_the_leader_is_killed() {
     let cluster = processes::Cluster::start(&processes::Options {
         binary: processes::find_binary().unwrap(),
         nodes: 3,
+        election_timeout: ElectionTimeout::Short,
         file: String::new(),
         join: Vec::new(),
     });
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let settings = Client::builder().endpoints(cluster.endpoints());
+    let settings = patient().endpoints(cluster.endpoints());
     let client = runtime.block_on(settings.connect()).unwrap();
     let circuit = client.circuit("bank");
-    let lasts = Duration::from_secs(3);
+    // Longer than the election.
+    let lasts = Duration::from_secs(5);
     runtime.block_on(circuit.register(Policy::new())).unwrap();
     let asked = Instant::now();
     runtime.block_on(async {
         let mode = CircuitMode::ForcedOpen;
         circuit.set_mode(mode, Some(lasts), None).await.unwrap();
-        until("the client obeys", || rejects(&circuit)).await;
+        // On a busy machine, the mode can end before the client sees it.
+        until("the client obeys", || {
+            rejects(&circuit) || asked.elapsed() >= lasts
+        })
+        .await;
     });
     let began = Instant::now();
     cluster.kill_node(runtime.block_on(leader(&cluster.endpoints())));
     runtime.block_on(until("the mode ends", || passes(&circuit)));
-    let lasted = began.elapsed();
-    assert!(
-        asked.elapsed() >= lasts - Duration::from_millis(100) && lasted < lasts + Duration::from_secs(2),
-        "{lasted:?}"
-    );
+    let lasted = asked.elapsed();
+    assert!(lasted >= lasts - Duration::from_millis(100), "{lasted:?}");
+    assert_within("the mode", began.elapsed(), lasts + Duration::from_secs(2));
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{Circuit, Decision, Expiry, Policy};
+use brama_harness::size::size;
 use futures::future::try_join_all;
 
 /// A line for each trace: the milliseconds until opossum opens, or `never`.
@@ -69,18 +70,18 @@ fn make_calls(circuit: &Circuit, calls: &mut Peekable<impl Iterator<Item = Call>
     calls.peek().is_some()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn circuits_open_within_one_bucket_of_opossum() {
     let recorded = OPENED.lines().filter(|line| !line.starts_with('#'));
-    let recorded: Vec<Option<Duration>> = recorded
+    let mut recorded: Vec<Option<Duration>> = recorded
         .map(|line| (line != "never").then(|| Duration::from_millis(line.parse().unwrap())))
         .collect();
     assert_eq!(recorded.len(), 1000);
+    recorded.truncate(size(60, 1000));
+    assert!(recorded.contains(&None), "some circuits stay closed");
 
     let cluster = FakeCluster::start().await.unwrap();
-    let client = cluster
-        .client_with(brama_client::Client::builder().timeout(Duration::from_secs(60)))
-        .unwrap();
+    let client = cluster.client().unwrap();
     let policy = Policy::new()
         .max_attempts(u32::MAX)
         .window(BUCKET * 10)
@@ -90,11 +91,10 @@ async fn circuits_open_within_one_bucket_of_opossum() {
     let circuits: Vec<Circuit> = (1..=recorded.len())
         .map(|seed| client.circuit(format!("trace {seed}")))
         .collect();
-    // All at once would exceed the timeout of a request on a busy machine.
-    for chunk in circuits.chunks(50) {
-        let registrations = chunk.iter().map(|circuit| circuit.register_with(policy.clone()));
-        try_join_all(registrations).await.unwrap();
-    }
+    let registrations = circuits
+        .iter()
+        .map(|circuit| circuit.register_with(policy.clone()));
+    try_join_all(registrations).await.unwrap();
 
     let traces = (1..).map(|seed| trace(seed).peekable());
     let mut traces: Vec<_> = circuits.iter().zip(traces).collect();

@@ -5,11 +5,10 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use brama_client::{CallOutcome, Circuit, Client, ClientBuilder, Policy, StateName};
+use brama_harness::ports::Port;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{Cluster, Outcomes, TIMEOUT, fragile, within};
-
-const LONG: Duration = Duration::from_secs(60);
+use crate::support::{Cluster, LONG, Outcomes, TIMEOUT, fragile, within};
 
 async fn works() -> Result<(), String> {
     Ok(())
@@ -60,8 +59,9 @@ async fn calls_that_are_dropped_share_the_wait_for_a_view() {
 
 #[tokio::test]
 async fn neither_a_call_nor_the_exit_waits_for_nodes_that_refuse() {
+    let unused = Port::reserve().unwrap();
     let settings = Client::builder()
-        .endpoints(["127.0.0.1:1"])
+        .endpoints([unused.address().to_string()])
         .unreachable_after(LONG);
     let client = settings
         .acquire_timeout(LONG)

@@ -4,6 +4,8 @@ use brama_client::testing::{FakeCluster, with_client, with_client_blocking};
 use brama_client::{CallError, NotMade, Policy, blocking, circuit_breaker};
 use tokio::sync::Barrier;
 
+use crate::support::{INSTALLED_CLIENT, patient};
+
 #[derive(Debug)]
 enum BankError {
     Down,
@@ -74,10 +76,11 @@ fn at_the_same_time(test: impl AsyncFn(usize) + Sync) {
 
 #[test]
 fn each_runtime_keeps_the_client_that_was_installed_in_it() {
+    let _only_test = INSTALLED_CLIENT.lock();
     let barrier = Barrier::new(8);
     at_the_same_time(async |number| {
         let cluster = FakeCluster::start().await.unwrap();
-        brama_client::install(cluster.client().unwrap());
+        brama_client::install(cluster.client_with(patient()).unwrap());
         barrier.wait().await;
         if number % 2 == 0 {
             fail(&cluster).await;
@@ -94,7 +97,7 @@ async fn each_task_can_have_a_client() {
     let tests = (0..8).map(|number| {
         tokio::spawn(async move {
             let cluster = FakeCluster::start().await.unwrap();
-            let client = cluster.client().unwrap();
+            let client = cluster.client_with(patient()).unwrap();
             if number % 2 == 0 {
                 with_client(client, fail(&cluster)).await;
             } else {
@@ -115,7 +118,7 @@ fn each_thread_can_have_a_client() {
             let runtime = &runtime;
             threads.spawn(move || {
                 let cluster = runtime.block_on(FakeCluster::start()).unwrap();
-                let settings = brama_client::Client::builder().endpoints([cluster.address()]);
+                let settings = patient().endpoints([cluster.address()]);
                 let client = blocking::Client::connect(settings).unwrap();
                 let fails = number % 2 == 0;
                 with_client_blocking(client.clone(), || {

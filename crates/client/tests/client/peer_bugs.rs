@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use brama_client::testing::FakeCluster;
 use brama_client::{Circuit, CircuitStatus, Client, Mode, OwnedPermit, Policy, StateName, blocking};
+
+use crate::support::{TIMEOUT, patient};
 
 const EXPIRY: Duration = Duration::from_secs(60);
 
@@ -53,7 +55,7 @@ impl Test {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resilience4j_late_successes_do_not_close_a_half_open_circuit() {
     let test = Test::start(Policy::new()).await;
     let late = test.begin_calls(2).await;
@@ -65,7 +67,7 @@ async fn resilience4j_late_successes_do_not_close_a_half_open_circuit() {
     drop(probe);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resilience4j_late_ignored_calls_free_no_permits() {
     let test = Test::start(Policy::new()).await;
     let late = test.begin_calls(10).await;
@@ -77,7 +79,7 @@ async fn resilience4j_late_ignored_calls_free_no_permits() {
     drop(probe);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resilience4j_a_lost_probe_does_not_block_half_open() {
     let test = Test::start(Policy::new()).await;
     test.half_open().await;
@@ -90,7 +92,7 @@ async fn resilience4j_a_lost_probe_does_not_block_half_open() {
 }
 
 /// Hardly any time passes on the clocks of this machine.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resilience4j_the_open_period_does_not_follow_the_wall_clock() {
     let test = Test::start(Policy::new()).await;
     let open = test.cluster.set_state(&test.circuit, StateName::Open);
@@ -101,7 +103,7 @@ async fn resilience4j_the_open_period_does_not_follow_the_wall_clock() {
     assert_eq!(test.circuit.known_state(), Some(StateName::HalfOpen));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failsafe_go_late_results_do_not_add_permits_or_close_the_circuit() {
     let policy = Policy::new().half_open_max_probes(10).half_open_successes(3);
     let test = Test::start(policy).await;
@@ -116,7 +118,7 @@ async fn failsafe_go_late_results_do_not_add_permits_or_close_the_circuit() {
     drop(probes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failsafe_go_a_probe_that_panics_returns_its_permit() {
     let test = Test::start(Policy::new()).await;
     test.half_open().await;
@@ -131,7 +133,7 @@ async fn failsafe_go_a_probe_that_panics_returns_its_permit() {
     test.circuit.try_acquire().await.unwrap().success();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn polly_a_cancelled_probe_neither_closes_the_circuit_nor_blocks_it() {
     let test = Test::start(Policy::new()).await;
     test.half_open().await;
@@ -145,7 +147,7 @@ async fn polly_a_cancelled_probe_neither_closes_the_circuit_nor_blocks_it() {
 }
 
 /// A client that loses its cluster continues with the state that it knows.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn opossum_an_opening_that_is_carried_over_keeps_its_time() {
     let test = Test::start(Policy::new()).await;
     let open = test.cluster.set_state(&test.circuit, StateName::Open);
@@ -159,7 +161,7 @@ async fn opossum_an_opening_that_is_carried_over_keeps_its_time() {
     assert!((50..=60).contains(&retry_after), "{retry_after} s");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn opossum_a_late_success_does_not_close_half_open_and_a_hung_probe_does_not_block_it() {
     let policy = Policy::new().probe_timeout(Duration::from_secs(5));
     let test = Test::start(policy).await;
@@ -177,7 +179,7 @@ async fn opossum_a_late_success_does_not_close_half_open_and_a_hung_probe_does_n
     assert_eq!(test.status().await.state, StateName::Closed);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn recloser_and_failsafe_rs_half_open_admits_only_the_probes() {
     let test = Test::start(Policy::new().half_open_max_probes(3)).await;
     let other = test.cluster.client().unwrap();
@@ -194,7 +196,7 @@ async fn recloser_and_failsafe_rs_half_open_admits_only_the_probes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn recloser_a_long_blocking_call_delays_no_change_of_the_state() {
     let test = Test::start(Policy::new()).await;
-    let settings = Client::builder().endpoints([test.cluster.address()]);
+    let settings = patient().endpoints([test.cluster.address()]);
     let ends = Arc::new(AtomicBool::new(false));
     let (begun_sender, begun) = tokio::sync::oneshot::channel();
     let ends_now = ends.clone();
@@ -214,7 +216,8 @@ async fn recloser_a_long_blocking_call_delays_no_change_of_the_state() {
     let open = test.cluster.set_state(&test.circuit, StateName::Open);
     open.await.unwrap();
     let rejected = tokio::task::spawn_blocking(move || {
-        for _ in 0..1000 {
+        let began = Instant::now();
+        while began.elapsed() < TIMEOUT {
             if same.try_acquire().is_err() {
                 return true;
             }
@@ -229,7 +232,7 @@ async fn recloser_a_long_blocking_call_delays_no_change_of_the_state() {
 }
 
 /// Its window of calls never slides: after 1,000 successes it needs 1,000 failures.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn tower_resilience_earlier_successes_leave_the_window() {
     let policy = Policy::new()
         .max_attempts(u32::MAX)

@@ -13,6 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tower::{ServiceExt, service_fn};
 
+use crate::support::patient;
+
 #[derive(Debug, thiserror::Error)]
 #[error("could not pay at https://me:SECRET@bank/pay?key=SECRET")]
 struct Failed(#[source] io::Error);
@@ -33,7 +35,7 @@ struct Test {
 impl Test {
     async fn start() -> Self {
         let cluster = FakeCluster::start().await.unwrap();
-        let client = cluster.client().unwrap();
+        let client = cluster.client_with(patient()).unwrap();
         let circuit = client.circuit("bank");
         circuit.register(Policy::new().max_attempts(100)).await.unwrap();
         Self {
@@ -120,7 +122,7 @@ async fn a_reason_has_causes_but_no_secrets_of_urls() {
         Classified::Failure("Unavailable: at http://c/".to_owned())
     );
 
-    let settings = Client::builder().endpoints([test.cluster.address()]);
+    let settings = patient().endpoints([test.cluster.address()]);
     tokio::task::spawn_blocking(move || {
         let client = blocking::Client::connect(settings).unwrap();
         let circuit = client.circuit("bank");

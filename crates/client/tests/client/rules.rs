@@ -2,13 +2,14 @@
 
 mod same_decisions;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{
     AddedOption, CallError, Circuit, CircuitStatus, ClassRule, Classified, Client, EventKind, EventSubkind,
     Expiry, Failure, HttpStatus, NotMade, Policy, RuleKind, StateName, Window, circuit_breaker,
 };
+use tokio::time::Instant;
 use tower::{ServiceExt, service_fn};
 
 /// A policy that only opens by its other rules.
@@ -75,7 +76,7 @@ async fn fails() -> Result<(), String> {
     Err("boom".to_owned())
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn calls_that_hang_open_the_circuit_before_they_end() {
     let limit = Duration::from_millis(50);
     let test = Test::start(without_runs().slow_call_duration(limit)).await;
@@ -131,7 +132,7 @@ async fn calls_that_hang_open_the_circuit_before_they_end() {
     assert_eq!(test.opened_by(), Some(RuleKind::SlowCallRate));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_probe_is_a_failed_one() {
     let limit = Duration::from_millis(30);
     let test = Test::start(Policy::new().slow_call_duration(limit)).await;
@@ -149,16 +150,21 @@ async fn a_slow_probe_is_a_failed_one() {
 }
 
 /// Failures are reported at once, successes later.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn early_failures_do_not_raise_the_rate() {
     let settings = Client::builder().report_interval(Duration::from_secs(60));
-    // Failures are urgent because of `max_attempts`, and the window is long, so that the client
-    // sends no regular report by itself.
+    // Failures are urgent because of `max_attempts`.
     let policy = Policy::new().max_attempts(1000).minimum_calls(10);
     let policy = policy
         .failure_rate_threshold(0.5)
         .window(Duration::from_secs(3600));
-    let test = Test::start_with(settings, policy).await;
+    let test = Test::start_with(settings, policy.clone()).await;
+    // After a regular report, the next one is at least 750 ms away.
+    let other = test.client.circuit("other");
+    other.register(policy).await.unwrap();
+    other.call(works()).await.unwrap();
+    test.wait_for("a regular report", |_| test.client.report_stats().waiting == 0)
+        .await;
     for _ in 0..40 {
         test.circuit.call(fails()).await.unwrap_err();
         for _ in 0..2 {
@@ -182,7 +188,7 @@ async fn early_failures_do_not_raise_the_rate() {
     assert_eq!(test.opened_by(), Some(RuleKind::FailureRate));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_report_more_often_for_a_short_window() {
     let settings = Client::builder().report_interval(Duration::from_secs(60));
     let policy = without_runs().failure_rate_threshold(0.5);
@@ -200,7 +206,7 @@ async fn clients_report_more_often_for_a_short_window() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn well_known_failures_have_classes() {
     let test = Test::start(Policy::new().max_attempts(1000)).await;
     let classes = async || {
@@ -258,7 +264,7 @@ async fn guarded(client: &Client, limit: Duration) -> Result<(), BankError> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn classes_have_rules_of_their_own() {
     let policy = Policy::new()
         .max_attempts(3)
@@ -282,7 +288,7 @@ async fn classes_have_rules_of_their_own() {
     assert_eq!(test.opened_by(), Some(RuleKind::ClassAttempts));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_response_says_how_long_the_circuit_stays_open() {
     let policy = Policy::new()
         .honor_retry_after(true)
@@ -319,7 +325,7 @@ async fn a_response_says_how_long_the_circuit_stays_open() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn after_an_opening_the_allowed_share_rises() {
     let ramp = Duration::from_secs(1000);
     let test = Test::start(Policy::new().ramp_duration(ramp)).await;
@@ -362,7 +368,7 @@ async fn after_an_opening_the_allowed_share_rises() {
     assert!(test.status().totals.rejected > 2000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_sick_replica_stops_calling() {
     let policy = Policy::new()
         .max_attempts(3)
@@ -415,7 +421,7 @@ async fn only_the_sick_replica_stops_calling() {
     assert_eq!(test.status().state, StateName::Open);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn half_open_has_a_number_of_failures_and_a_timeout() {
     let policy = Policy::new()
         .half_open_failures(2)
@@ -442,7 +448,7 @@ async fn half_open_has_a_number_of_failures_and_a_timeout() {
     assert_eq!(test.circuit.known_state(), Some(StateName::Closed));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_alone_has_the_same_rules() {
     let settings = Client::builder().unreachable_after(Duration::from_secs(1));
     let policy = without_runs()
@@ -465,7 +471,7 @@ async fn a_client_alone_has_the_same_rules() {
     assert!(test.circuit.call(works()).await.unwrap_err().is_rejected());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn events_say_who_changed_a_circuit() {
     let settings = Client::builder().actor("alice").origin("deploy");
     let test = Test::start_with(settings, Policy::new()).await;
@@ -488,7 +494,7 @@ async fn events_say_who_changed_a_circuit() {
     assert_eq!(program.file_name().unwrap(), &*callers[2].0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn added_options_can_be_inherited_again() {
     let policy = Policy::new().max_attempts(3).failure_rate_threshold(0.5);
     let test = Test::start(policy).await;
@@ -506,7 +512,7 @@ async fn added_options_can_be_inherited_again() {
 }
 
 /// One report must not fill the window.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_report_a_tenth_of_a_window_of_calls() {
     let settings = Client::builder().report_interval(Duration::from_secs(60));
     let policy = without_runs().failure_rate_threshold(0.5);
@@ -527,7 +533,7 @@ async fn clients_report_a_tenth_of_a_window_of_calls() {
 }
 
 /// `call_with` takes closures, which cannot name a class. Texts have one anyway.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_closure_can_classify_by_text() {
     let policy = Policy::new().class("503", ClassRule::MaxAttempts(1));
     let test = Test::start(policy).await;

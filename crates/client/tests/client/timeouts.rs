@@ -26,7 +26,7 @@ async fn start(settings: brama_client::ClientBuilder) -> (FakeCluster, Client, C
     (cluster, client, circuit)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_without_a_result_within_its_limit_fails() {
     let (cluster, _client, circuit) = start(Client::builder()).await;
     let works = circuit.call_within(LONGER * 1000, async { Ok::<_, String>(7) });
@@ -87,7 +87,7 @@ async fn end_calls_from_outside(cluster: &FakeCluster, circuit: &Circuit) -> (u6
     (totals.failures - before.failures, totals.ignored - before.ignored)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_that_is_dropped_after_the_limit_fails() {
     let (cluster, client, circuit) = start(Client::builder()).await;
     assert_eq!(end_calls_from_outside(&cluster, &circuit).await, (0, 4));
@@ -115,7 +115,7 @@ async fn a_call_that_is_dropped_after_the_limit_fails() {
     assert_eq!((stats.waiting, stats.dropped), (0, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_dropped_call_is_affected_by_the_limit() {
     let (cluster, _client, circuit) = start(Client::builder().drop_limit(Duration::ZERO)).await;
     for _ in 0..3 {
@@ -144,7 +144,7 @@ async fn only_a_dropped_call_is_affected_by_the_limit() {
     assert_eq!(circuit.known_state(), Some(StateName::Open));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_limit_applies_to_the_local_breaker() {
     let settings = Client::builder().drop_limit(LIMIT);
     let settings = settings.unreachable_after(Duration::from_secs(1));
@@ -178,7 +178,7 @@ async fn balance_as_io(client: &Client) -> anyhow::Result<u32> {
     Ok(hangs().await?)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guarded_function_has_a_timeout() {
     let (cluster, client, circuit) = start(Client::builder()).await;
     assert_eq!(balance(&client, false).await.unwrap(), 7);

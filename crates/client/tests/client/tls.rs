@@ -8,6 +8,8 @@ use brama_proto::v1::{self, access_client::AccessClient};
 use futures::StreamExt as _;
 use tonic::transport::Endpoint;
 
+use crate::support::patient;
+
 async fn secure_cluster() -> Cluster {
     let options = Options {
         security: Some("required"),
@@ -17,8 +19,7 @@ async fn secure_cluster() -> Cluster {
 }
 
 fn client(cluster: &Cluster) -> ClientBuilder {
-    let endpoints = (0..3).map(|i| cluster.address(i).to_string());
-    Client::builder().endpoints(endpoints)
+    patient().endpoints([cluster.address(0).to_string()])
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +85,6 @@ async fn reports_and_subscriptions_continue_with_a_rotated_token_file() {
     };
     create("old").await;
     let service = client(&cluster)
-        .begin_with_first()
         .ca_file(certificates.path("ca.crt"))
         .token_file(&file);
     let service = service.connect().await.unwrap();

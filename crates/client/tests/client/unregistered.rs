@@ -8,6 +8,8 @@ use brama_harness::in_process::{Cluster, Options};
 use brama_harness::within;
 use futures::future::join_all;
 
+use crate::support::patient;
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 struct Failed(String);
@@ -22,14 +24,12 @@ impl From<NotMade> for Failed {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
     let options = Options {
-        nodes: 1,
         links: true,
         ..Options::default()
     };
     let cluster = Cluster::start(options.with(&[("limits.max_circuits", "1")])).await;
-    let client = Client::builder()
+    let client = patient()
         .endpoints([cluster.address(0).to_string()])
-        .timeout(Duration::from_secs(2))
         .unreachable_after(Duration::from_secs(1))
         .connect()
         .await
@@ -41,7 +41,13 @@ async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
         .await
         .unwrap();
     cluster.link(0).down();
-    let second = client.circuit("second");
+    within("the client is degraded", async {
+        while client.health().mode != Mode::Degraded {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    })
+    .await;
+    let second = client.with_timeout(Duration::from_millis(100)).circuit("second");
     let error = second.register_with(policy).await.unwrap_err();
     assert!(!matches!(error, Error::LimitReached { .. }), "{error:?}");
     let works = async || second.call(async { Ok::<_, String>(()) }).await;
@@ -50,6 +56,7 @@ async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
     within("the client is connected", async {
         while client.health().mode != Mode::Connected {
             works().await.unwrap();
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     })
     .await;
@@ -67,7 +74,7 @@ async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
 }
 
 /// Such a function cannot wait for the cluster in the only thread of a runtime.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn functions_that_are_not_async_are_called_before_their_circuit_is_registered() {
     #[circuit_breaker("new", client = client, policy = Policy::new().max_attempts(2))]
     fn guarded(client: &Client) -> Result<(), Failed> {
@@ -91,14 +98,12 @@ async fn functions_that_are_not_async_are_called_before_their_circuit_is_registe
 async fn outcomes_of_many_circuits_count_after_a_start_without_the_cluster() {
     let cluster = FakeCluster::start().await.unwrap();
     cluster.cut_off();
-    let settings = Client::builder()
-        .timeout(Duration::from_millis(10))
-        .acquire_timeout(Duration::from_millis(10));
+    let settings = patient().acquire_timeout(Duration::from_millis(10));
     let clients = [(); 3].map(|()| cluster.client_with(settings.clone()).unwrap());
     let names: Vec<_> = (0..30).map(|n| format!("late-{n}")).collect();
     for client in &clients {
         let start = names.iter().map(async |name| {
-            let circuit = client.circuit(name);
+            let circuit = client.with_timeout(Duration::from_millis(10)).circuit(name);
             circuit.register_with(Policy::new()).await.unwrap_err();
             circuit.call(async { Ok::<_, String>(()) }).await.unwrap();
         });
@@ -106,7 +111,6 @@ async fn outcomes_of_many_circuits_count_after_a_start_without_the_cluster() {
     }
     cluster.reconnect();
     for client in &clients {
-        let client = client.with_timeout(Duration::from_secs(10));
         client.flush().await.unwrap();
         let stats = client.report_stats();
         assert_eq!((stats.acknowledged, stats.not_found), (30, 0), "{stats:?}");
@@ -121,7 +125,7 @@ async fn outcomes_of_many_circuits_count_after_a_start_without_the_cluster() {
 #[tokio::test]
 async fn calls_are_made_or_rejected_while_an_empty_cluster_replaces_that_of_a_half_open_circuit() {
     let cluster = FakeCluster::start().await.unwrap();
-    let client = cluster.client().unwrap();
+    let client = cluster.client_with(patient()).unwrap();
     let circuit = client.circuit("payment_api");
     circuit.register_with(Policy::new()).await.unwrap();
     cluster.set_state(&circuit, StateName::HalfOpen).await.unwrap();

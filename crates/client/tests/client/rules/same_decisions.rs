@@ -55,7 +55,7 @@ impl Test {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_burst_opens_a_rate_circuit_without_a_further_call() {
     let policy = without_runs()
         .window(Duration::from_secs(2))
@@ -67,7 +67,7 @@ async fn a_burst_opens_a_rate_circuit_without_a_further_call() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_window_of_calls_has_the_order_of_the_calls() {
     let rate = |calls| {
         without_runs()
@@ -90,7 +90,7 @@ async fn a_window_of_calls_has_the_order_of_the_calls() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_result_of_a_slow_call_counts_as_without_the_limit() {
     for (policy, closed) in [
         (Policy::new().max_attempts(3), "FfsFf"),
@@ -129,7 +129,7 @@ async fn the_result_of_a_slow_call_counts_as_without_the_limit() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_call_that_is_dropped_is_a_timeout() {
     let policy = without_runs()
         .slow_call_duration(LIMIT)
@@ -143,7 +143,7 @@ async fn a_slow_call_that_is_dropped_is_a_timeout() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_call_in_flight_extends_the_opening_with_a_longer_retry_after() {
     for test in Test::both(Policy::new().honor_retry_after(true)).await {
         let permits = [test.circuit.try_acquire().await, test.circuit.try_acquire().await];
@@ -158,7 +158,7 @@ async fn a_call_in_flight_extends_the_opening_with_a_longer_retry_after() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_ramp_asks_for_a_short_wait_and_ends_when_it_is_turned_off() {
     let minute = Duration::from_secs(60);
     let test = Test::start(
@@ -179,7 +179,7 @@ async fn a_ramp_asks_for_a_short_wait_and_ends_when_it_is_turned_off() {
     assert!(!test.rejects().await);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_replaced_mode_returns_while_the_client_is_offline() {
     let test = Test::start(Policy::new()).await;
     let operator = test.cluster.client().unwrap().circuit("bank");
@@ -194,6 +194,7 @@ async fn a_replaced_mode_returns_while_the_client_is_offline() {
         .unwrap();
     assert!(!test.rejects().await);
     test.go_offline().await;
-    test.pass(time).await;
+    // The client converts the end of a mode with a clock that does not pause.
+    std::thread::sleep(time);
     assert!(test.rejects().await);
 }

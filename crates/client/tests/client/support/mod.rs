@@ -1,35 +1,85 @@
-//! Three nodes in the process of the test, each behind a proxy that can break its connections, and
+//! Nodes in the process of the test, each behind a proxy that can break its connections, and
 //! clients for them.
 
-#![allow(
-    dead_code,
-    unreachable_pub,
-    unused_imports,
-    clippy::unwrap_used,
-    reason = "a test may panic, its modules are its own, and each test file uses some of this"
-)]
+#![allow(unreachable_pub, reason = "the modules of a test are its own")]
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use brama_client::{CallOutcome, Client, ClientBuilder, Policy};
 use brama_harness::in_process::{self, Options};
 pub use brama_harness::link::Link;
+use brama_harness::spec::ElectionTimeout;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 pub use brama_harness::{TIMEOUT, within};
 
-/// Three nodes, each with a proxy.
-pub struct Cluster(in_process::Cluster);
+/// Longer than any test.
+pub const LONG: Duration = Duration::from_secs(600);
+
+/// A test holds this while it installs clients: `cargo test` runs all tests in one process.
+pub static INSTALLED_CLIENT: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+
+/// Settings with which a client on a busy machine neither gives up nor decides alone.
+pub fn patient() -> ClientBuilder {
+    let settings = Client::builder().timeout(TIMEOUT).acquire_timeout(TIMEOUT);
+    settings.unreachable_after(LONG)
+}
+
+/// Lets a test with a paused clock use sockets whose other end is in its runtime or in the kernel.
+/// Without this, the clock jumps to the next timeout whenever all tasks wait for a socket.
+pub fn advance_in_small_steps() {
+    tokio::spawn(async {
+        loop {
+            std::thread::sleep(Duration::from_millis(1));
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    });
+}
+
+/// Runs the nodes in another runtime than `test`. So `test` can pause the clock of its clients
+/// while they are cut off.
+pub fn with_own_clock(start: impl Future<Output = Cluster>, test: impl AsyncFnOnce(&Cluster)) {
+    let of_nodes = tokio::runtime::Runtime::new().unwrap();
+    let cluster = of_nodes.block_on(start);
+    let mut of_test = tokio::runtime::Builder::new_current_thread();
+    of_test.enable_all().build().unwrap().block_on(test(&cluster));
+    of_nodes.block_on(cluster.stop());
+}
+
+/// Nodes, each with a proxy.
+pub struct Cluster {
+    inner: in_process::Cluster,
+    nodes: usize,
+}
 
 impl Cluster {
+    /// One node.
     pub async fn start() -> Self {
+        Self::start_with(1, ElectionTimeout::Long).await
+    }
+
+    /// Three nodes whose leader stays.
+    pub async fn of_three() -> Self {
+        Self::start_with(3, ElectionTimeout::Long).await
+    }
+
+    /// Three nodes, for a test that stops some. The leader can change at any time.
+    pub async fn with_elections() -> Self {
+        Self::start_with(3, ElectionTimeout::Short).await
+    }
+
+    async fn start_with(nodes: usize, election_timeout: ElectionTimeout) -> Self {
         let options = Options {
+            nodes: nodes as u64,
+            election_timeout,
             links: true,
             ..Default::default()
         };
-        Self(in_process::Cluster::start(options).await)
+        let inner = in_process::Cluster::start(options).await;
+        Self { inner, nodes }
     }
 
     /// A client that starts with node `i` and can use the others.
@@ -39,31 +89,30 @@ impl Cluster {
 
     /// The settings of [`Cluster::client`].
     pub fn settings(&self, i: usize) -> ClientBuilder {
-        let endpoints = (0..3).map(|n| self.0.address((i + n) % 3).to_string());
-        let builder = Client::builder().endpoints(endpoints).begin_with_first();
-        builder.timeout(TIMEOUT).acquire_timeout(Duration::from_secs(5))
+        let nodes = (i..self.nodes).chain(0..i);
+        let endpoints = nodes.map(|node| self.inner.address(node).to_string());
+        patient().endpoints(endpoints).begin_with_first()
     }
 
     /// A client whose connections do not go through the proxies.
     pub fn direct_client(&self) -> Client {
-        let endpoints = (0..3).map(|i| self.0.config(i).node.client_listen.to_string());
-        let builder = Client::builder().endpoints(endpoints).timeout(TIMEOUT);
-        builder.connect_lazy().unwrap()
+        let endpoints = (0..self.nodes).map(|i| self.inner.config(i).node.client_listen.to_string());
+        patient().endpoints(endpoints).connect_lazy().unwrap()
     }
 
     /// The index of the leader.
     pub async fn leader(&self) -> usize {
-        self.0.leader().await
+        self.inner.leader().await
     }
 
     /// The port for other nodes.
-    pub fn peer_address(&self, i: usize) -> String {
-        self.0.config(i).node.peer_listen.to_string()
+    pub fn peer_address(&self, i: usize) -> SocketAddr {
+        self.inner.config(i).node.peer_listen
     }
 
     /// The number of `Watch` streams of `Fleet` that node `i` has ended.
     pub async fn ended_watches(&self, i: usize) -> u64 {
-        let mut stream = TcpStream::connect(self.0.config(i).node.client_listen)
+        let mut stream = TcpStream::connect(self.inner.config(i).node.client_listen)
             .await
             .unwrap();
         let request = b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n";
@@ -82,19 +131,19 @@ impl Cluster {
     }
 
     pub fn link(&self, i: usize) -> &Link {
-        self.0.link(i)
+        self.inner.link(i)
     }
 
     pub async fn down(&mut self, i: usize) {
-        self.0.stop_node(i).await;
+        self.inner.stop_node(i).await;
     }
 
     pub async fn up(&mut self, i: usize) {
-        self.0.start_node(i).await;
+        self.inner.start_node(i).await;
     }
 
     pub async fn stop(self) {
-        self.0.stop().await;
+        self.inner.stop().await;
     }
 }
 
@@ -115,11 +164,13 @@ impl Outcomes {
     }
 }
 
-/// A policy that opens a circuit at the first failure, for this time.
+/// A policy that opens a circuit at the first failure, for this time. Its permits do not expire
+/// during a test.
 pub fn fragile(expiry: Duration) -> Policy {
     Policy {
         max_attempts: Some(1),
         expiry: Some(brama_client::Expiry::Ms(expiry.as_millis() as u64)),
+        probe_timeout_ms: Some(LONG.as_millis() as u64),
         ..Policy::default()
     }
 }
