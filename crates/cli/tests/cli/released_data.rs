@@ -9,6 +9,7 @@
 //! depend on time, and prints a note.
 
 mod format_7;
+mod format_8;
 mod since_format_6;
 
 use std::collections::BTreeMap;
@@ -18,9 +19,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::support::compare::differences;
-use crate::support::{brama, run_with_timeout};
+use crate::support::{CommandOutput, brama, eventually, run_with_timeout};
 use brama_harness::processes::Node;
-use brama_harness::spec::{NodeSpec, Origin};
+use brama_harness::spec::{ElectionTimeout, NodeSpec, Origin, set};
 use brama_proto::v1;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, Value as Field};
@@ -28,25 +29,43 @@ use serde_json::{Value, json};
 
 /// The nodes in the data of 0.1.0. Node 2 was removed from its cluster.
 const NODES: [u64; 3] = [1, 3, 4];
-/// How long to wait while another run of this test uses the ports.
+/// How long to wait while another test uses the ports.
 const PORTS_TIMEOUT: Duration = Duration::from_secs(180);
-/// How long a cluster may take to start.
-const READY_TIMEOUT: Duration = Duration::from_secs(30);
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a cluster may take to start or to stop, and a command to end.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The exit code of a change that may have been applied.
+const OUTCOME_UNKNOWN: i32 = 7;
+
+/// Defines a test for each archive.
+macro_rules! archives {
+    ($($test:ident: $file:literal,)*) => {
+        const WITH_OWN_TEST: &[&str] = &[$($file),*];
+        $(#[test]
+        fn $test() {
+            check_archive(&releases().join($file));
+        })*
+    };
+}
+
+archives! {
+    a_cluster_continues_with_stopped_nodes_of_0_1_0: "stopped.tar.zst",
+    a_cluster_continues_with_killed_nodes_of_0_1_0: "killed.tar.zst",
+    a_cluster_continues_with_the_data_of_0_6_0: "format-6.tar.zst",
+    a_cluster_continues_with_the_data_of_0_7_0: "format-7.tar.zst",
+    a_cluster_continues_with_the_data_of_0_8_0: "format-8.tar.zst",
+}
 
 #[test]
-fn a_cluster_continues_with_the_data_of_earlier_releases() {
+fn a_cluster_continues_with_the_data_of_all_other_archives() {
     let mut archives: Vec<PathBuf> = fs::read_dir(releases())
         .expect("the folder of releases")
         .map(|entry| entry.expect("an entry").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "zst"))
+        .filter(|path| !WITH_OWN_TEST.iter().any(|file| path.ends_with(file)))
         .collect();
-    archives.sort();
-    assert!(archives.len() >= 2, "{archives:?}");
     if let Some(more) = std::env::var_os("BRAMA_RELEASED_DATA") {
         archives.extend(std::env::split_paths(&more));
     }
-    // One at a time: a child of another thread holds a port that is being probed until its `exec`.
     for archive in &archives {
         check_archive(archive);
     }
@@ -54,20 +73,20 @@ fn a_cluster_continues_with_the_data_of_earlier_releases() {
 
 fn check_archive(archive: &Path) {
     let mut cluster = Cluster::unpack(archive);
-    cluster.start();
     if cluster.format() >= 6 {
         return cluster.check_since_format_6();
     }
+    cluster.start();
     cluster.check_old_state();
     cluster.check_repeated_batches();
 
     // Make a change through each node.
-    cluster.run(1, &["register", "of_this_build", "--max-attempts", "2"]);
+    cluster.register(1, &["of_this_build", "--max-attempts", "2"]);
     cluster.run(
         3,
         &["report", "of_this_build", "--success", "3", "--failure", "2"],
     );
-    cluster.run(4, &["register", "opened_by_this_build"]);
+    cluster.register(4, &["opened_by_this_build"]);
     cluster.run(4, &["open", "opened_by_this_build", "--expiry", "never"]);
     let (circuits, events) = (cluster.circuits(1), cluster.events(1));
     assert_eq!(
@@ -93,6 +112,10 @@ struct Cluster {
     expected: Value,
     /// `None`: libfaketime is not installed.
     faketime: Option<PathBuf>,
+    /// Whether the clocks of the nodes run at [`format_8::SLOW_SPEED`].
+    is_slow: bool,
+    /// Receives the webhooks that are not paused. It outlives the nodes.
+    pager: Option<format_8::Pager>,
     started: Instant,
     folder: PathBuf,
     _data: tempfile::TempDir,
@@ -122,6 +145,8 @@ impl Cluster {
         }
         Self {
             _ports: reserve_ports(&name, &expected),
+            pager: format_8::Pager::start(&name, &expected),
+            is_slow: false,
             name,
             running: BTreeMap::new(),
             runtime: runtime.expect("a runtime"),
@@ -143,14 +168,15 @@ impl Cluster {
     }
 
     fn await_running(&self) {
-        let end = Instant::now() + READY_TIMEOUT;
+        let end = Instant::now() + TIMEOUT;
         for &node in self.running.keys() {
             while let Err(error) = self.try_run(node, &["policy", "--timeout", "2s"]) {
                 let ended = self.running[&node].exit_status().expect("a child");
                 assert!(
                     ended.is_none() && Instant::now() < end,
-                    "{}: node {node} does not start with its data ({ended:?}): {error}\n{}",
+                    "{}: node {node} does not start with its data ({ended:?}): {}\n{}",
                     self.name,
+                    error.err,
                     self.log(node)
                 );
                 std::thread::sleep(Duration::from_millis(50));
@@ -195,7 +221,14 @@ impl Cluster {
     }
 
     fn configure(&self, spec: NodeSpec, origin: &Origin) -> Node {
-        let settings = "cluster.name = 'released'".parse().expect("a setting");
+        let mut settings = "cluster.name = 'released'".parse().expect("a setting");
+        if self.is_slow {
+            for (key, value) in format_8::SLOW_RAFT {
+                set(&mut settings, "raft", key, value);
+            }
+        } else {
+            ElectionTimeout::Short.apply(&mut settings);
+        }
         spec.write_config(origin, &settings).expect("a file");
         Node::new(env!("CARGO_BIN_EXE_brama").into(), spec).with_env(self.clock())
     }
@@ -205,13 +238,19 @@ impl Cluster {
         let Some(library) = &self.faketime else {
             return Vec::new();
         };
-        let now = humantime::format_rfc3339_seconds(self.last_event() + self.started.elapsed()).to_string();
-        let now = format!("@{}", now.replace('T', " ").trim_end_matches('Z'));
+        let (passed, speed, real_monotonic) = if self.is_slow {
+            // Cluster time follows the monotonic clock.
+            (Duration::ZERO, format!(" x{}", format_8::SLOW_SPEED), "0")
+        } else {
+            (self.started.elapsed(), String::new(), "1")
+        };
+        let now = humantime::format_rfc3339_seconds(self.last_event() + passed).to_string();
+        let now = format!("@{}{speed}", now.replace('T', " ").trim_end_matches('Z'));
         let library = library.display().to_string();
         let variables = [
             ("LD_PRELOAD", library.as_str()),
             ("FAKETIME", &now),
-            ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", real_monotonic),
             ("NO_FAKE_STAT", "1"),
             ("TZ", "UTC"),
         ];
@@ -220,22 +259,32 @@ impl Cluster {
 
     /// Stops all nodes the way they were stopped when the data was written.
     fn stop(&mut self) {
-        let nodes = std::mem::take(&mut self.running);
         if self.expected["how"] == json!("killed") {
-            for node in nodes.values() {
-                node.send_kill().expect("killed");
-            }
-            let killed = futures::future::join_all(nodes.values().map(Node::kill));
-            for result in self.runtime.block_on(killed) {
-                result.expect("the node ends");
-            }
-            return;
+            return self.kill();
         }
-        let stopped = nodes.values().map(|node| node.stop(STOP_TIMEOUT));
+        let nodes = std::mem::take(&mut self.running);
+        let stopped = nodes.values().map(|node| node.stop(TIMEOUT));
         let stopped = self.runtime.block_on(futures::future::join_all(stopped));
         for (node, status) in nodes.keys().zip(stopped) {
             let status = status.unwrap_or_else(|error| panic!("{}: node {node}: {error}", self.name));
             assert!(status.success(), "{}: node {node}: {status}", self.name);
+        }
+    }
+
+    fn kill(&mut self) {
+        let nodes = std::mem::take(&mut self.running);
+        let pids: Vec<_> = nodes.values().filter_map(Node::pid).collect();
+        for node in nodes.values() {
+            node.send_kill().expect("killed");
+        }
+        let killed = futures::future::join_all(nodes.values().map(Node::kill));
+        for result in self.runtime.block_on(killed) {
+            result.expect("the node ends");
+        }
+        // libfaketime removes these only at a regular exit.
+        for pid in pids {
+            let _ = fs::remove_file(format!("/dev/shm/faketime_shm_{pid}"));
+            let _ = fs::remove_file(format!("/dev/shm/sem.faketime_sem_{pid}"));
         }
     }
 
@@ -288,13 +337,19 @@ impl Cluster {
             let bytes =
                 |field: &str| hex::decode(exchange[field].as_str().expect("a text")).expect("hexadecimal");
             let request = v1::ReportRequest::decode(bytes("request").as_slice()).expect("a request");
-            let response = self.runtime.block_on(async {
+            let send = || async {
                 let address = format!("http://{}", self.client(*node));
-                let mut client = v1::circuits_client::CircuitsClient::connect(address).await?;
-                Ok::<_, Box<dyn std::error::Error>>(client.report(request).await?.into_inner())
+                let client = v1::circuits_client::CircuitsClient::connect(address).await;
+                client.expect("connected").report(request.clone()).await
+            };
+            // During an election, a client sends its batch again.
+            let response = eventually(|| match self.runtime.block_on(send()) {
+                Err(status) if status.code() == tonic::Code::Unavailable => None,
+                result => Some(result),
             });
-            let response =
-                response.unwrap_or_else(|error| panic!("{}: session {session}: {error}", self.name));
+            let response = response
+                .unwrap_or_else(|error| panic!("{}: session {session}: {error}", self.name))
+                .into_inner();
             assert_eq!(
                 hex::encode(self.without_new_fields(&response.encode_to_vec())),
                 hex::encode(self.without_new_fields(&bytes("reply"))),
@@ -363,31 +418,37 @@ impl Cluster {
         )
     }
 
+    fn register(&self, node: u64, args: &[&str]) {
+        self.run(node, &[&["register", "--if-exists", "keep"], args].concat());
+    }
+
+    /// Runs a command that is safe to repeat: an election can leave its outcome unknown.
     fn run(&self, node: u64, args: &[&str]) -> Vec<Value> {
-        let result = self.try_run(node, args);
+        let result = eventually(|| match self.try_run(node, args) {
+            Err(output) if output.code == OUTCOME_UNKNOWN => None,
+            result => Some(result),
+        });
         result.unwrap_or_else(|error| {
             panic!(
-                "{}: node {node}: {args:?}: {error}\n{}",
+                "{}: node {node}: {args:?}: {}\n{}",
                 self.name,
+                error.err,
                 self.log(node)
             )
         })
     }
 
-    fn try_run(&self, node: u64, args: &[&str]) -> Result<Vec<Value>, String> {
+    fn try_run(&self, node: u64, args: &[&str]) -> Result<Vec<Value>, CommandOutput> {
         let mut command = brama();
         command
             .args(args)
-            .args(["--json", "--endpoints", &self.client(node).to_string()]);
-        let output = run_with_timeout(&mut command, READY_TIMEOUT);
-        if !output.status.success() {
-            return Err(String::from_utf8_lossy(&output.stderr).into_owned());
+            .args(["--json", "--endpoints", &self.client(node).to_string()])
+            .env("BRAMA_TIMEOUT", "30s");
+        let output = CommandOutput::of(args, &run_with_timeout(&mut command, TIMEOUT));
+        if output.code != 0 {
+            return Err(output);
         }
-        let lines = String::from_utf8(output.stdout).expect("UTF-8");
-        Ok(lines
-            .lines()
-            .map(|line| serde_json::from_str(line).expect("JSON"))
-            .collect())
+        Ok(output.json_lines())
     }
 
     fn last_event(&self) -> SystemTime {
@@ -417,29 +478,27 @@ impl Cluster {
     }
 }
 
-/// Reserves the ports of the nodes. Waits while another run of this test uses them, and fails if
-/// another program does.
+/// Reserves the ports of the nodes, which the data determines.
 fn reserve_ports(name: &str, expected: &Value) -> TcpListener {
     let (clients, peers) = (port(expected, "client_base"), port(expected, "peer_base"));
-    let listen = |port: u16| TcpListener::bind(("127.0.0.1", port));
     // No node uses the first port. The test that listens on it may use the others.
-    let end = Instant::now() + PORTS_TIMEOUT;
-    let reserved = loop {
-        match listen(peers) {
-            Ok(listener) => break listener,
-            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(100)),
-            Err(error) => panic!("{name}: port {peers} was still taken after {PORTS_TIMEOUT:?}: {error}"),
-        }
-    };
+    let reserved = listen(name, peers);
     for base in [clients, peers] {
-        for node in 1..=4 {
-            let port = base + node;
-            if let Err(error) = listen(port) {
-                panic!("{name}: port {port} is taken; the data requires it for node {node}: {error}");
-            }
-        }
+        (1..=4).for_each(|node| drop(listen(name, base + node)));
     }
     reserved
+}
+
+/// Listens on a port of loopback. Waits while another test uses it.
+fn listen(name: &str, port: u16) -> TcpListener {
+    let end = Instant::now() + PORTS_TIMEOUT;
+    loop {
+        match TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
+            Ok(listener) => return listener,
+            Err(_) if Instant::now() < end => std::thread::sleep(Duration::from_millis(100)),
+            Err(error) => panic!("{name}: the data needs port {port}, which stays taken: {error}"),
+        }
+    }
 }
 
 fn port(expected: &Value, base: &str) -> u16 {

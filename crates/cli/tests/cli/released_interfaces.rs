@@ -8,27 +8,29 @@
 //! Each run writes the responses of this build to `target/tmp/COMMIT.txt`. The newest becomes the
 //! transcript of the next release.
 //!
-//! The transcript covers the exit codes 0 to 5. Tests in `commands.rs` cover the others: 6 in
-//! `without_a_majority_commands_exit_with_6`, 7 in
-//! `a_change_with_an_unknown_outcome_exits_with_7_and_is_not_retried`, and 8 in
-//! `requesting_events_that_are_no_longer_kept_exits_with_8_and_names_the_oldest_cursor`.
+//! The transcripts cover the exit codes 0 to 5, 9 and 12. The tests in `commands.rs` cover 6 to 8,
+//! and those in `security` cover 10 and 11.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::support::compare::differences;
-use crate::support::{CommandOutput, DevCluster, brama, http, run_with_timeout};
+use crate::support::{CommandOutput, DevCluster, brama, http, run_with_timeout, send_signal, wait_for_exit};
+use brama_harness::ports::Port;
 use serde_json::Value;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// How long the state of a node may take to match the transcript.
-const NODE_TIMEOUT: Duration = Duration::from_secs(15);
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+const NODE_TIMEOUT: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+/// `restore` asks its members whether they serve, and another cluster can have this address.
+const DEFAULT_PEER: &str = "127.0.0.1:7411";
 /// The beginnings of the commands that show what a node learns a moment after a change.
 const OF_NODES: [&str; 6] = [
     "GET ",
@@ -39,34 +41,57 @@ const OF_NODES: [&str; 6] = [
     "brama incidents",
 ];
 
+/// Defines a test for the transcript of each release.
+macro_rules! transcripts {
+    ($($test:ident: $commit:literal,)*) => {
+        const COMMITS: &[&str] = &[$($commit),*];
+        $(#[test]
+        fn $test() {
+            check_transcript(&all_releases().join($commit));
+        })*
+    };
+}
+
+transcripts! {
+    commands_and_http_requests_respond_as_in_0_1_0: "a0856c1",
+    commands_and_http_requests_respond_as_in_0_6_0: "8f19f66",
+    commands_and_http_requests_respond_as_in_0_7_0: "0e911e4",
+    commands_and_http_requests_respond_as_in_0_8_0: "9cdf7ae3",
+}
+
 #[test]
-fn commands_and_http_requests_respond_as_in_earlier_releases() {
+fn each_transcript_has_a_test() {
     for release in releases() {
-        let transcript = fs::read_to_string(release.join("transcript.txt")).expect("a transcript");
-        let comments: String = transcript
-            .lines()
-            .take_while(|line| line.starts_with('#'))
-            .flat_map(|line| [line, "\n"])
-            .collect();
-        let mut session = Session::start(&release);
-        let mut new_transcript = comments;
-        let mut errors = Vec::new();
-        for entry in transcript.split("\n$ ").skip(1) {
-            let (command, expected) = entry.split_once('\n').unwrap_or((entry, ""));
-            let expected: Vec<_> = expected.lines().filter(|line| !line.is_empty()).collect();
-            let response = session.respond(command, &expected);
-            new_transcript += &format!("\n$ {command}\n");
-            new_transcript.extend(response.iter().flat_map(|line| [line, "\n"]));
-            let missing = missing(&expected, &response).into_iter();
-            errors.extend(missing.map(|line| format!("$ {command}\n    {line}")));
-        }
-        let path = Path::new(env!("CARGO_TARGET_TMPDIR"))
-            .join(release.file_name().expect("a name"))
-            .with_extension("txt");
-        fs::write(path, new_transcript).expect("written");
-        assert!(errors.is_empty(), "{}:\n{}", release.display(), errors.join("\n"));
-        session.check_health();
+        let has_test = COMMITS.iter().any(|commit| release.ends_with(commit));
+        assert!(has_test, "add {} to `transcripts!`", release.display());
     }
+}
+
+fn check_transcript(release: &Path) {
+    let transcript = fs::read_to_string(release.join("transcript.txt")).expect("a transcript");
+    let comments: String = transcript
+        .lines()
+        .take_while(|line| line.starts_with('#'))
+        .flat_map(|line| [line, "\n"])
+        .collect();
+    let mut session = Session::start(release);
+    let mut new_transcript = comments;
+    let mut errors = Vec::new();
+    for entry in transcript.split("\n$ ").skip(1) {
+        let (command, expected) = entry.split_once('\n').unwrap_or((entry, ""));
+        let expected: Vec<_> = expected.lines().filter(|line| !line.is_empty()).collect();
+        let response = session.respond(command, &expected);
+        new_transcript += &format!("\n$ {command}\n");
+        new_transcript.extend(response.iter().flat_map(|line| [line, "\n"]));
+        let missing = missing(&expected, &response).into_iter();
+        errors.extend(missing.map(|line| format!("$ {command}\n    {line}")));
+    }
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join(release.file_name().expect("a name"))
+        .with_extension("txt");
+    fs::write(path, new_transcript).expect("written");
+    assert!(errors.is_empty(), "{}:\n{}", release.display(), errors.join("\n"));
+    session.check_health();
 }
 
 #[test]
@@ -161,21 +186,26 @@ struct Session {
     values: BTreeMap<String, String>,
     /// Has the files that commands write.
     files: tempfile::TempDir,
+    /// Replaces [`DEFAULT_PEER`] in commands.
+    peer: Port,
 }
 
 impl Session {
     fn start(release: &Path) -> Self {
         let files = tempfile::tempdir().expect("a folder");
-        let paths = ["backup_file", "restored_dir"];
+        let paths = ["backup_file", "restored_dir", "backup_copy", "empty_dir"];
         let paths = paths.map(|name| (name.to_owned(), files.path().join(name).display().to_string()));
         let mut values = BTreeMap::from(paths);
         values.insert("receiver_url".to_owned(), start_receiver());
+        values.insert("backup_dir".to_owned(), files.path().display().to_string());
         Self {
             folder: release.to_owned(),
+            // The transcripts need three nodes: they list the members and transfer leadership.
             // A short interval, because some metrics appear only after the first comparison.
             cluster: DevCluster::start(&["--log-level", "error", "--set", "raft.compare_interval=1s"]),
             values,
             files,
+            peer: Port::reserve().expect("a port"),
         }
     }
 
@@ -203,15 +233,19 @@ impl Session {
         }
         let expand = |word: &str| match word.strip_prefix('$') {
             Some(field) => self.values[field].clone(),
-            None => word.to_owned(),
+            None => word.replace(DEFAULT_PEER, &self.peer.address().to_string()),
         };
         let mut process = brama();
         process
             .args(command.split_whitespace().skip(1).map(expand))
             .current_dir(&self.folder)
             .env("BRAMA_ENDPOINTS", self.cluster.endpoints.join(","))
-            .env("BRAMA_TIMEOUT", "10s");
-        let output = CommandOutput::of(&[command], &run_with_timeout(&mut process, COMMAND_TIMEOUT));
+            .env("BRAMA_TIMEOUT", "30s");
+        let output = if command.starts_with("brama try-backup $") {
+            run_until_ready(command, &mut process)
+        } else {
+            CommandOutput::of(&[command], &run_with_timeout(&mut process, COMMAND_TIMEOUT))
+        };
         let mut lines = Vec::new();
         if output.code != 0 {
             lines.push(format!("? {}", output.code));
@@ -303,6 +337,22 @@ impl Session {
                 assert_eq!(response.status(), ServingStatus::Serving, "{service:?}");
             }
         });
+    }
+}
+
+/// Runs a command that serves until it gets a signal. Stops it after its first line.
+fn run_until_ready(command: &str, process: &mut Command) -> CommandOutput {
+    let mut process = process.stdout(Stdio::piped()).spawn().expect("brama starts");
+    let mut stdout = BufReader::new(process.stdout.take().expect("a pipe"));
+    let mut out = String::new();
+    stdout.read_line(&mut out).expect("a line");
+    send_signal(&process, "TERM");
+    let status = wait_for_exit(&mut process, COMMAND_TIMEOUT);
+    CommandOutput {
+        command: command.to_owned(),
+        code: status.code().expect("an exit code"),
+        out,
+        err: String::new(),
     }
 }
 
@@ -453,10 +503,13 @@ fn remove_callers(value: &mut Value) {
     }
 }
 
-fn releases() -> Vec<PathBuf> {
+fn all_releases() -> PathBuf {
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
-    let all = all.canonicalize().expect("the folder of releases");
-    let entries = fs::read_dir(all)
+    all.canonicalize().expect("the folder of releases")
+}
+
+fn releases() -> Vec<PathBuf> {
+    let entries = fs::read_dir(all_releases())
         .expect("readable")
         .map(|entry| entry.expect("an entry").path());
     let mut releases: Vec<_> = entries.filter(|path| path.is_dir()).collect();

@@ -1,27 +1,40 @@
-//! What the data of 0.7.0 adds: webhooks, incidents, the audit and a backup. Its webhooks are
-//! paused, so the nodes send nothing.
+//! What the data of 0.7.0 adds: webhooks, incidents, the audit and a backup. The webhooks of
+//! format 7 are paused, so its nodes send nothing.
 
 use std::fs;
 
 use brama_harness::spec::Origin;
+use serde_json::Value;
 
-use crate::released_data::{Cluster, READY_TIMEOUT};
+use crate::released_data::{Cluster, TIMEOUT};
 use crate::support::{CommandOutput, brama, run_with_timeout};
 
 /// The only node of the restored cluster. The data has no node with this id.
-const RESTORED: u64 = 4;
+pub(super) const RESTORED: u64 = 4;
 
 impl Cluster {
     pub(crate) fn compare_monitoring(&self, node: u64) {
         self.compare_webhooks(node);
         self.compare_audit(node);
-        let since = self.history_start();
-        let incidents = self.run(node, &["incidents", "--since", &since]);
-        self.compare(node, "incidents", &self.expected["incidents"], &incidents.into());
+        self.compare_incidents(node);
     }
 
-    /// Restores the backup as a cluster of one node, and compares it with the release's responses.
-    pub(crate) fn check_backup(&mut self) {
+    pub(crate) fn compare_incidents(&self, node: u64) {
+        let lasting = |all: &[Value]| -> Value {
+            let lasting = all.iter().filter(|each| !self.changes_by_itself(&each["name"]));
+            lasting.cloned().collect()
+        };
+        let incidents = self.run(node, &["incidents", "--since", &self.history_start()]);
+        self.compare(
+            node,
+            "incidents",
+            &lasting(self.listed("incidents")),
+            &lasting(&incidents),
+        );
+    }
+
+    /// Restores the backup as a cluster of one node, and starts it.
+    pub(crate) fn restore(&mut self) {
         let spec = self.spec(RESTORED);
         fs::create_dir(&spec.folder).expect("a folder");
         let origin = Origin::Members(vec![(RESTORED, spec.peer)]);
@@ -33,11 +46,15 @@ impl Cluster {
             .arg("--config")
             .arg(node.config_path())
             .envs(self.clock());
-        CommandOutput::of(&["restore"], &run_with_timeout(&mut restore, READY_TIMEOUT)).expect(0);
+        CommandOutput::of(&["restore"], &run_with_timeout(&mut restore, TIMEOUT)).expect(0);
         node.start().expect("brama starts");
         self.running.insert(RESTORED, node);
         self.await_running();
-        assert_eq!(self.circuits(RESTORED).len(), self.listed("circuits").len());
+    }
+
+    /// Compares the restored backup with the release's responses.
+    pub(crate) fn check_backup(&mut self) {
+        self.restore();
         self.compare_tables(RESTORED);
         self.compare_webhooks(RESTORED);
         self.compare_audit(RESTORED);
@@ -55,6 +72,12 @@ impl Cluster {
 
     fn compare_webhooks(&self, node: u64) {
         let webhooks = self.run(node, &["webhook", "list"]);
-        self.compare(node, "webhooks", &self.expected["webhooks"][0], &webhooks[0]);
+        let mut expected = self.expected["webhooks"][0].clone();
+        if node == RESTORED {
+            for webhook in expected["webhooks"].as_array_mut().expect("webhooks") {
+                webhook["paused"] = true.into();
+            }
+        }
+        self.compare(node, "webhooks", &expected, &webhooks[0]);
     }
 }

@@ -4,8 +4,12 @@
 use serde_json::{Value, json};
 
 use crate::released_data::Cluster;
+use crate::released_data::format_7::RESTORED;
 use crate::support::compare::differences;
 use crate::support::{eventually, http};
+
+/// The circuit that the test adds to the data.
+pub(super) const NEW_CIRCUIT: &str = "of_this_build";
 
 impl Cluster {
     /// Compares everything with the responses of the release, also after an upgrade and a restart.
@@ -14,6 +18,7 @@ impl Cluster {
         if self.faketime.is_none() {
             return;
         }
+        self.start();
         for node in self.nodes() {
             let count = self.listed("events").len().to_string();
             let events = self.run(
@@ -23,17 +28,22 @@ impl Cluster {
             self.compare(node, "events", &self.expected["events"], &events.into());
             self.compare_state(node);
             self.check_audit(node);
+            let level = self.metric(node, "brama_cluster_feature_level");
+            assert_eq!(level, self.format().to_string(), "{}: node {node}", self.name);
         }
         eventually(|| self.try_run(1, &["cluster", "upgrade"]).ok());
-        self.run(2, &["register", "of_this_build", "--window", "2 calls"]);
+        self.register(2, &[NEW_CIRCUIT, "--window", "2 calls"]);
         self.stop();
         self.start();
         for node in self.nodes() {
             self.compare_state(node);
-            self.run(node, &["status", "of_this_build"]);
+            self.run(node, &["status", NEW_CIRCUIT]);
         }
+        if self.format() >= 8 {
+            self.check_alerts();
+        }
+        self.stop();
         if self.format() >= 7 {
-            self.stop();
             self.check_backup();
         }
     }
@@ -51,12 +61,30 @@ impl Cluster {
         }
     }
 
-    /// Circuits, profiles, the policy and tokens.
-    pub(crate) fn compare_tables(&self, node: u64) {
-        let circuits = self.circuits(node);
+    pub(crate) fn compare_circuits(&self, node: u64) {
+        let mut circuits = self.circuits(node);
+        circuits.retain(|_, circuit| circuit["name"]["identifier"] != NEW_CIRCUIT);
+        assert_eq!(
+            circuits.len(),
+            self.listed("circuits").len(),
+            "{}: node {node}",
+            self.name
+        );
         for old in self.listed("circuits") {
             let name = old["name"].to_string();
-            self.compare(node, &name, old, &circuits[&name]);
+            if self.changes_by_itself(&old["name"]) {
+                self.compare(node, &name, &old["policy"], &circuits[&name]["policy"]);
+            } else {
+                self.compare(node, &name, old, &circuits[&name]);
+            }
+        }
+    }
+
+    /// Circuits, profiles, the policy and tokens.
+    pub(crate) fn compare_tables(&self, node: u64) {
+        self.compare_circuits(node);
+        if self.format() >= 8 {
+            self.compare_replies(node, "layers");
         }
         self.compare(
             node,
@@ -70,6 +98,8 @@ impl Cluster {
     }
 
     pub(crate) fn compare_history(&self, node: u64) {
+        let recording = r#"brama_history_state{state="recording"}"#;
+        eventually(|| (self.metric(node, recording) == "1").then_some(()));
         for circuit in self.expected["history"]["circuits"].as_array().expect("circuits") {
             let encoded = |part: &str| {
                 Some(
@@ -91,10 +121,13 @@ impl Cluster {
             self.compare(
                 node,
                 &path,
-                &self.in_period(&circuit["told"]),
-                &self.in_period(&read),
+                &self.in_period(node, &circuit["told"]),
+                &self.in_period(node, &read),
             );
         }
+        // Other nodes repair a damaged day, which would hide that this node could not read it.
+        let damaged = self.metric(node, "brama_history_damaged_days_total");
+        assert_eq!(damaged, "0", "{}: node {node}: damaged days", self.name);
     }
 
     /// The audit has each manual command and each change of tokens that the release stored.
@@ -118,19 +151,34 @@ impl Cluster {
     }
 
     /// The part of a history that the archive has. 0.6.0 also listed events of tokens.
-    fn in_period(&self, history: &Value) -> Value {
+    fn in_period(&self, node: u64, history: &Value) -> Value {
         let period = self.expected["history"]["from"].as_str()..self.expected["history"]["to"].as_str();
         let within = |list: &str, time: &str| -> Vec<&Value> {
             let all = history[list].as_array().into_iter().flatten();
             all.filter(|each| period.contains(&each[time].as_str()) && each["token"].is_null())
                 .collect()
         };
-        json!({ "periods": within("periods", "from"), "events": within("events", "time") })
+        // A restore adds a gap for the time that its backup lacks.
+        let gaps = history["gaps"].as_array().into_iter().flatten();
+        let gaps: Vec<_> = gaps
+            .filter(|gap| gap["from"].as_str() < period.end && gap["to"].as_str() > period.start)
+            .filter(|_| node != RESTORED)
+            .collect();
+        json!({ "periods": within("periods", "from"), "events": within("events", "time"), "gaps": gaps })
     }
 
-    fn call(&self, node: u64, method: &str, path: &str, body: &str) -> Value {
+    /// The value of a sample of `/metrics`.
+    fn metric(&self, node: u64, sample: &str) -> String {
+        let (_, page) = http::request(&self.client(node).to_string(), "GET", "/metrics", "");
+        let mut lines = page.lines();
+        let value = lines.find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
+        value.expect(sample).to_owned()
+    }
+
+    /// Sends a request that is safe to repeat, which an election can make necessary.
+    pub(crate) fn call(&self, node: u64, method: &str, path: &str, body: &str) -> Value {
         let send = || http::request(&self.client(node).to_string(), method, path, body);
-        let (status, body) = eventually(|| Some(send()).filter(|(status, _)| *status != 503));
+        let (status, body) = eventually(|| Some(send()).filter(|(status, _)| ![503, 504].contains(status)));
         assert_eq!(status, 200, "node {node}: {path}: {body}");
         serde_json::from_str(&body).expect("JSON")
     }
