@@ -15,6 +15,8 @@
 mod added_by_0_6;
 #[path = "released_api/added_by_0_7.rs"]
 mod added_by_0_7;
+#[path = "released_api/added_by_0_8.rs"]
+mod added_by_0_8;
 
 use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;
@@ -65,9 +67,10 @@ async fn start() -> (FakeCluster, Client, Circuit) {
 #[tokio::test]
 async fn a_client_is_made_with_every_setting() {
     let cluster = FakeCluster::start().await.unwrap();
+    let url = format!("http://{}", cluster.address());
     let builder: ClientBuilder = Client::builder()
         .endpoints([cluster.address()])
-        .endpoints(vec!["http://127.0.0.1:1"])
+        .endpoints(vec![url.as_str()])
         .timeout(Duration::from_secs(10))
         .begin_with_first()
         .acquire_timeout(Duration::from_secs(2))
@@ -583,7 +586,9 @@ async fn functions_are_guarded_by_the_client_of_the_process() {
 fn programs_without_tokio_have_a_client_that_waits() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let cluster = runtime.block_on(FakeCluster::start()).unwrap();
-    let settings: ClientBuilder = Client::builder().endpoints([cluster.address()]);
+    let settings: ClientBuilder = Client::builder()
+        .endpoints([cluster.address()])
+        .timeout(Duration::from_secs(30));
     let client: blocking::Client = blocking::Client::connect(settings.clone()).unwrap();
     let circuit: blocking::Circuit = client.circuit("payment_api").scope("blocking");
     let registered: Registered = circuit.register_with(policy()).unwrap();
@@ -604,7 +609,7 @@ fn programs_without_tokio_have_a_client_that_waits() {
     assert!(lazy.close());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_tells_whether_the_cluster_is_in_reach() {
     let cluster = FakeCluster::start().await.unwrap();
     let settings = Client::builder()
