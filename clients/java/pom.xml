@@ -157,6 +157,38 @@
         </plugins>
       </build>
     </profile>
+    <!-- `check api` builds the jars of the last release, and names their folder. -->
+    <profile>
+      <id>api</id>
+      <build>
+        <plugins>
+          <plugin>
+            <groupId>com.github.siom79.japicmp</groupId>
+            <artifactId>japicmp-maven-plugin</artifactId>
+            <version>0.27.0</version>
+            <executions>
+              <execution>
+                <goals><goal>cmp</goal></goals>
+              </execution>
+            </executions>
+            <configuration>
+              <oldVersion>
+                <file><path>${released.jars}/${project.artifactId}.jar</path></file>
+              </oldVersion>
+              <parameter>
+                <onlyModified>true</onlyModified>
+                <breakBuildOnBinaryIncompatibleModifications>true</breakBuildOnBinaryIncompatibleModifications>
+                <breakBuildOnSourceIncompatibleModifications>true</breakBuildOnSourceIncompatibleModifications>
+                <excludes>
+                  <!-- The constructor of the release: only Spring calls it, and each new property changes it. -->
+                  <exclude>brama.spring.BramaProperties#BramaProperties(java.util.List,java.lang.String,java.lang.String,java.lang.String,java.lang.String,java.lang.String,java.lang.String,java.lang.String,brama.resilience4j.Sharing,java.util.Map,java.lang.Boolean,java.time.Duration,java.time.Duration,java.time.Duration,brama.spring.BramaProperties$Reasons,java.lang.Boolean,java.lang.Boolean)</exclude>
+                </excludes>
+              </parameter>
+            </configuration>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
     <profile>
       <id>bench</id>
       <modules>
