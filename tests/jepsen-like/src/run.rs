@@ -36,6 +36,7 @@ use crate::speed::{SLOWDOWN, Speed as _, distribution};
 use crate::subscriber::{Subscriber, reread};
 use crate::time::{Clock, Micros};
 use crate::tokens::TokenWorkload;
+use crate::toolkit::wait;
 use crate::workload::{Client, Protocol};
 use coverage::ChosenFaults;
 use idle_check::IdleCheck;
@@ -243,8 +244,14 @@ impl Run {
         };
         let mut breaks = JoinSet::new();
         breaks.spawn(nemesis.run(breaking.clone()));
+        let is_over = async {
+            tokio::time::sleep(Duration::from_secs(options.seconds)).await;
+            // A slow machine needs longer. If none has an effect, `coverage` reports that.
+            let has_effect = async || faults.records().iter().any(|fault| fault.proof.is_some());
+            let _ = wait("a fault has an effect", has_effect).await;
+        };
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_secs(options.seconds)) => {}
+            () = is_over => {}
             // The nemesis only ends early if it failed.
             Some(broke) = breaks.join_next() => broke?.context("the nemesis failed")?,
         }
@@ -265,6 +272,13 @@ impl Run {
             );
         }
         tokio::time::sleep(CALM).await;
+        if options.secure {
+            // The check of the tokens reports it if this never happens.
+            let _ = wait("a revoked token is used", async || {
+                tokens.history().has_both_kinds()
+            })
+            .await;
+        }
         let spans = faults.spans();
         working.cancel();
         while let Some(client) = clients.join_next().await {

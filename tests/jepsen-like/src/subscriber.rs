@@ -24,6 +24,8 @@ use crate::rpc::{self, Nodes};
 const SILENCE: Duration = Duration::from_secs(2);
 /// A healthy node sends an event that it has within this time, also on a busy machine.
 const REREAD_TIMEOUT: Duration = Duration::from_secs(20);
+/// A stall of the test can break a connection, because its pings then get no answer in time.
+const REREAD_CONNECTIONS: usize = 5;
 /// How long a lazy subscriber stays disconnected.
 const AWAY: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(50);
@@ -187,7 +189,14 @@ pub async fn reread(
     let mut findings = Findings::default();
     let events = ledger.events();
     for position in positions {
-        if let Err(problem) = reread_one(nodes, position, &events, kept, &mut findings).await {
+        let mut result = Ok(());
+        for _ in 0..REREAD_CONNECTIONS {
+            result = reread_one(nodes, position, &events, kept, &mut findings).await;
+            if !result.as_ref().is_err_and(is_of_connection) {
+                break;
+            }
+        }
+        if let Err(problem) = result {
             findings.broken(
                 "G8",
                 format!("cannot read the events of node {} again: {problem}", position + 1),
@@ -270,15 +279,20 @@ pub(crate) fn revision_of(cursor: &str) -> Option<u64> {
 }
 
 /// Whether a node has refused a subscription in a way that a valid request must not get.
-///
-/// tonic also gives the code `Internal` to an error of the connection, such as the `GOAWAY` of a
-/// node that stops. Only such a status has a source.
 pub(crate) fn is_wrong_refusal(status: &tonic::Status) -> bool {
     match status.code() {
         Code::InvalidArgument | Code::OutOfRange | Code::NotFound => true,
-        Code::Internal => std::error::Error::source(status).is_none(),
+        Code::Internal => !is_of_connection(status),
         _ => false,
     }
+}
+
+/// Whether the connection failed, so that the status is no answer of a node.
+///
+/// tonic gives the code `Internal` to some of these errors, such as the `GOAWAY` of a node that
+/// stops. Only such a status has a source.
+fn is_of_connection(status: &tonic::Status) -> bool {
+    std::error::Error::source(status).is_some()
 }
 
 #[cfg(test)]

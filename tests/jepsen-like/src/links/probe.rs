@@ -1,9 +1,10 @@
 //! Tests the connections between hosts, independently of the nodes, to verify the effect of cuts.
 
+use std::net::UdpSocket;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use brama_harness::processes::Host as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -11,6 +12,7 @@ use tokio::time::Instant;
 
 use super::cut::Cut;
 use crate::hosts::{End, Hosts, socket_address};
+use crate::speed::patience;
 
 /// The port for test connections on each host. No node uses it.
 const PORT: u16 = 7499;
@@ -19,8 +21,7 @@ const PORT: u16 = 7499;
 const TIMEOUT: Duration = Duration::from_millis(400);
 /// On a busy machine the first connection after a cut can take longer.
 const HEALING: Duration = Duration::from_secs(10);
-/// The port for datagrams that measure a loss. No program listens on it.
-const DISCARD: u16 = 9;
+/// The number of datagrams that measure a loss.
 const DATAGRAMS: u64 = 200;
 
 /// Accepts test connections on all hosts until it is dropped.
@@ -89,22 +90,18 @@ impl Probes {
         let mut lost = 0;
         for cut in cuts {
             let before = cut.dropped(&self.hosts)?;
-            let target = socket_address(cut.to.address(), DISCARD);
-            self.hosts.at(cut.from)?.run(move || -> std::io::Result<()> {
-                let socket = std::net::UdpSocket::bind("0.0.0.0:0")?;
-                for _ in 0..DATAGRAMS {
-                    // The receiver's host reports that no program listens, which appears as an
-                    // error of a later datagram.
-                    let _ = socket.send_to(&[0], target);
-                }
-                Ok(())
-            })??;
+            let bind = |end: End| anyhow::Ok(self.hosts.at(end)?.run(|| UdpSocket::bind("0.0.0.0:0"))??);
+            let (sender, receiver) = (bind(cut.from)?, bind(cut.to)?);
+            let target = socket_address(cut.to.address(), receiver.local_addr()?.port());
+            for _ in 0..DATAGRAMS {
+                sender.send_to(&[0], target)?;
+            }
+            // The count of dropped packets includes those of the nodes, so it has no upper limit.
+            receiver.set_read_timeout(Some(HEALING))?;
+            let arrived = receiver.recv(&mut [0]);
+            arrived.with_context(|| format!("{cut:?} lost all of {DATAGRAMS} datagrams"))?;
             let packets = cut.dropped(&self.hosts)? - before;
-            // This count includes packets of the nodes.
-            ensure!(
-                packets > 0 && packets < DATAGRAMS,
-                "{cut:?} lost {packets} of {DATAGRAMS} datagrams"
-            );
+            ensure!(packets > 0, "{cut:?} lost none of {DATAGRAMS} datagrams");
             lost += packets;
         }
         Ok(format!(
@@ -118,7 +115,7 @@ impl Probes {
     /// # Errors
     /// If they are not connected in time.
     pub async fn prove_healed(&self, cuts: &[Cut]) -> anyhow::Result<()> {
-        let deadline = Instant::now() + HEALING;
+        let deadline = Instant::now() + patience(HEALING);
         for cut in cuts {
             while !self.reaches(cut.from, cut.to).await? {
                 ensure!(

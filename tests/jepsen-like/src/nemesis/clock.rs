@@ -130,7 +130,7 @@ impl FakeClock {
     /// If the fault has no effect.
     pub async fn prove(&self, process: u32, clock_fault: ClockFault) -> anyhow::Result<String> {
         // A new process loads the library a moment later, and a busy machine distorts a reading.
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
+        let deadline = tokio::time::Instant::now() + crate::speed::patience(Duration::from_secs(10));
         loop {
             match self.read_effect(process, clock_fault).await {
                 Err(error) if !error.is::<std::io::Error>() && tokio::time::Instant::now() < deadline => {

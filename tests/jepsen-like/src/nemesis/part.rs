@@ -18,6 +18,7 @@ use crate::hosts::End;
 use crate::links::{Cut, CutKind, Link, Shape};
 use crate::lossy::{Failing, JOURNAL, Lost, Mode};
 use crate::rpc::{answer, timed};
+use crate::speed::patience;
 
 /// The time limit for a started node to serve clients.
 const SERVE: Duration = Duration::from_secs(60);
@@ -330,7 +331,7 @@ async fn prove_clock_fault(
 async fn prove_stopped(node: &Node) -> anyhow::Result<()> {
     let process = node.pid().context("a paused node has a process")?;
     // The signal reaches the threads of the process one after the other.
-    let is_paused = until_so(STOP, || process_stats::is_paused(process)).await;
+    let is_paused = until_so(patience(STOP), || process_stats::is_paused(process)).await;
     ensure!(is_paused, "node {} runs after SIGSTOP", node.spec.id);
     Ok(())
 }
@@ -389,7 +390,7 @@ async fn sync_fails(context: &FaultContext, id: u64) -> anyhow::Result<Option<St
             return Ok(None);
         }
     }
-    let status = node.end_expected(STOP).await?;
+    let status = node.end_expected(patience(STOP)).await?;
     ensure!(
         !status.success(),
         "a sync of node {id} failed, but its exit status reports success"
@@ -434,7 +435,7 @@ async fn transfer(context: &FaultContext, to: u64) -> anyhow::Result<Option<Stri
 async fn restart(context: &FaultContext, id: u64) -> anyhow::Result<()> {
     let node = context.node(id)?;
     context.set_down(id, true);
-    let status = node.stop(STOP).await?;
+    let status = node.stop(patience(STOP)).await?;
     ensure!(
         status.success(),
         "node {id} was asked to end, but its exit status is {status}\n{}",

@@ -15,7 +15,7 @@ use crate::rpc::{Nodes, answer, timed};
 use crate::workload::{BATCH_KEY, ITEM_KEY};
 
 const INTERVAL: Duration = Duration::from_millis(100);
-const TIMEOUT: Duration = Duration::from_millis(800);
+const TIMEOUT: Duration = Duration::from_millis(800 * crate::speed::SLOWDOWN);
 /// Separate from the ids of other clients.
 const FIRST_CLIENT: u32 = 2000;
 const FIRST_GENERATION: u64 = 1;

@@ -70,7 +70,7 @@ pub(super) async fn run(
         .set("limits", "max_subscribers", room)
         // As in production. Other scenarios use a shorter one with far fewer subscribers.
         .set("events", "progress_interval", "3s");
-    let cluster = setup.elections_after(10).start_nodes().await?;
+    let cluster = setup.stable_leader().start_nodes().await?;
     let nodes = cluster.connect()?;
     let leader = cluster.wait_for_leader(&nodes, TIMEOUT).await?;
     let position = (leader + 1) % 3;

@@ -47,7 +47,7 @@ pub struct Arguments {
 pub(super) async fn run(Arguments { streams }: Arguments) -> Result<Findings> {
     let streams = usize::from(streams);
     let mut findings = Findings::default();
-    let setup = Setup::default().closed_circuits(CIRCUITS).stable_leader();
+    let setup = Setup::default().closed_circuits(CIRCUITS).elections_after(5);
     let cluster = setup.clients(CLIENTS, Mix::Reports).writer().start().await?;
     let leader = cluster.leader().await?;
     progress::step(format!("opening {streams} streams"));

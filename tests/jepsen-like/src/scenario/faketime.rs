@@ -26,7 +26,7 @@ pub(super) async fn run(_: Arguments) -> Result<Findings> {
 
 async fn one(seconds: i64) -> Result<Findings> {
     let mut findings = Findings::default();
-    let setup = Setup::plain(2 * OPENINGS).fake_clocks().stable_leader();
+    let setup = Setup::plain(2 * OPENINGS).fake_clocks().elections_after(5);
     let cluster = setup.start().await?;
     let (clock, fault) = (&cluster.wall_clocks[WRONG_CLOCK], ClockFault::Jump { seconds });
     cluster.lead(0).await?;

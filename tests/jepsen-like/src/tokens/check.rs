@@ -45,10 +45,16 @@ impl TokenHistory {
             "G15",
             format!("{revoked} revocations, {late} attempts after them, {accepted} accepted writes"),
         );
-        if late == 0 || accepted == 0 || revoked == 0 {
+        if !self.has_both_kinds() || revoked == 0 {
             findings.inconclusive("tokens were not used both before and after a revocation");
         }
         findings
+    }
+
+    /// Whether a write was accepted, and one began after the revocation of its token.
+    pub fn has_both_kinds(&self) -> bool {
+        self.writes.iter().any(|write| write.result.is_ok())
+            && self.writes.iter().any(|write| self.is_late(write))
     }
 
     /// Whether the node at this position has accepted a write that began after `since`.

@@ -107,9 +107,9 @@ impl Setup {
             .set("raft", "election_timeout_max", format!("{}s", seconds + 1))
     }
 
-    /// Keeps a busy machine from causing elections.
+    /// Keeps a busy machine from causing elections. The leader must not die or change.
     pub(crate) fn stable_leader(self) -> Self {
-        self.elections_after(5)
+        self.elections_after(25)
     }
 
     /// Gives each node an ext4 image.
