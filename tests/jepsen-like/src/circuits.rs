@@ -10,8 +10,6 @@ use crate::rules::{Lasts, Options};
 
 mod ruled;
 
-pub use self::ruled::random_added;
-
 /// A circuit, by its position in [`Circuits`].
 pub type CircuitIndex = usize;
 
@@ -124,6 +122,26 @@ impl Circuits {
         policy.expiry.is_none() && policy.expiry_strategy.is_none()
     }
 
+    /// Other options for a circuit, of the kind that it has.
+    pub fn other_options(&self, index: CircuitIndex, rng: &mut impl Rng) -> Options {
+        let mut options = random_options(rng);
+        if self.inherits_openings(index) {
+            options = Options {
+                expiry: None,
+                progressive: None,
+                initial_ms: None,
+                max_ms: None,
+                factor: None,
+                ..options
+            };
+        }
+        if self.has_rules(index) {
+            // Mostly off, so that other rules open the circuit.
+            options.max_attempts = Some(if rng.random_bool(0.6) { u32::MAX } else { 5 });
+        }
+        options
+    }
+
     /// Creates circuits from these specifications, in this order.
     pub fn new(specs: Vec<Spec>) -> Self {
         let mut circuits = Self::default();
@@ -197,7 +215,7 @@ pub fn policy_of(opening: Opening) -> v1::Policy {
 }
 
 /// Random options in the same ranges as in [`Circuits::random`].
-pub fn random_options(rng: &mut impl Rng) -> Options {
+fn random_options(rng: &mut impl Rng) -> Options {
     let lasts = if rng.random_bool(0.5) {
         Options {
             expiry: Some(Lasts::Ms(rng.random_range(200..1500))),

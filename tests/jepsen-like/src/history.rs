@@ -1,5 +1,6 @@
 //! The history of a run: every operation of the clients with its start, end and result.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use brama_proto::v1;
@@ -9,14 +10,15 @@ use serde::{Deserialize, Serialize};
 use crate::circuits::CircuitIndex;
 use crate::controls::{BulkChange, Mode, Profile, Selection};
 use crate::rpc::Failure;
-use crate::rules::{OptionName, Options, PerClass, Rules};
+use crate::rules::{OptionName, Options, Rules};
 use crate::time::{Clock, Micros};
 
 mod answers;
 
-pub use answers::{
-    ItemAnswer, OptionSet, ShownCircuit, ShownCounts, ShownMode, ShownProfile, Totals, WindowFigures,
-};
+pub use answers::{ItemAnswer, OptionSet, ShownCircuit, ShownMode, ShownProfile, Totals};
+
+/// The error classes that the workload reports.
+pub const CLASSES: [&str; 3] = ["404", "503", "timeout"];
 
 /// One operation of one client.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -215,8 +217,8 @@ pub struct Item {
 /// What an item says beyond its outcomes. By default nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Details {
-    /// The failures of each class. The others have none.
-    pub classes: PerClass<u32>,
+    /// The failures of each of the [`CLASSES`]. The others have no class.
+    pub classes: [u32; CLASSES.len()],
     /// The calls for the rates, if they are not the outcomes of the item.
     pub sample: Option<Sample>,
     /// The time after which to try again, in milliseconds.
@@ -228,6 +230,16 @@ pub struct Details {
     /// Whether it was sent with `Fleet.Sync`. The revision in the answer is then an upper bound.
     #[serde(default)]
     pub by_sync: bool,
+}
+
+impl Details {
+    /// The failures by class, as in a protocol message.
+    pub fn wire_classes(&self) -> BTreeMap<String, u64> {
+        let all = CLASSES.into_iter().zip(self.classes);
+        all.filter(|(_, failures)| *failures > 0)
+            .map(|(class, failures)| (class.to_owned(), u64::from(failures)))
+            .collect()
+    }
 }
 
 /// The calls of a period, for rates.

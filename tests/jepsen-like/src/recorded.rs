@@ -19,7 +19,6 @@ use crate::check::Evidence;
 use crate::circuits::{Circuits, Opening, Spec};
 use crate::history::Action;
 use crate::ledger::SeenEvent;
-use crate::rules::Options;
 use crate::time::Micros;
 
 const CIRCUITS: &str = "circuits.jsonl";
@@ -32,7 +31,10 @@ const SPANS: &str = "spans.jsonl";
 struct Circuit {
     scope: Option<String>,
     identifier: String,
-    policy: Options,
+    /// A readable form of the policy.
+    policy: String,
+    /// The policy in the protocol's encoding, in hexadecimal.
+    encoded: String,
     opening: Opening,
     max_probes: u32,
 }
@@ -56,7 +58,8 @@ pub fn write(folder: &Path, evidence: &Evidence) -> anyhow::Result<()> {
     let circuits = evidence.circuits.iter().map(|(_, spec)| Circuit {
         scope: spec.name.scope.clone(),
         identifier: spec.name.identifier.clone(),
-        policy: Options::of(&spec.policy),
+        policy: format!("{:?}", spec.policy),
+        encoded: hex::encode(spec.policy.encode_to_vec()),
         opening: spec.opening,
         max_probes: spec.max_probes,
     });
@@ -73,29 +76,32 @@ pub fn write(folder: &Path, evidence: &Evidence) -> anyhow::Result<()> {
     write_lines(&folder.join(SPANS), &evidence.spans)
 }
 
+fn decode<M: Message + Default>(hexadecimal: &str) -> anyhow::Result<M> {
+    Ok(M::decode(hex::decode(hexadecimal)?.as_slice())?)
+}
+
 /// Reads the evidence that [`write()`] wrote to a folder.
 ///
 /// # Errors
 /// If a file is missing, or a line of it is invalid.
 pub fn read(folder: &Path) -> anyhow::Result<Evidence> {
-    let circuits = read_lines(&folder.join(CIRCUITS))?
-        .into_iter()
-        .map(|circuit: Circuit| Spec {
+    let mut circuits = Circuits::default();
+    for line in read_lines::<Circuit>(&folder.join(CIRCUITS))? {
+        let policy = decode(&line.encoded)
+            .with_context(|| format!("{} in {CIRCUITS} has no valid policy", line.identifier))?;
+        circuits.extend([Spec {
             name: v1::CircuitName {
-                scope: circuit.scope,
-                identifier: circuit.identifier,
+                scope: line.scope,
+                identifier: line.identifier,
             },
-            policy: circuit.policy.wire(),
-            opening: circuit.opening,
-            max_probes: circuit.max_probes,
-        });
-    let circuits = Arc::new(Circuits::new(circuits.collect()));
+            policy,
+            opening: line.opening,
+            max_probes: line.max_probes,
+        }]);
+    }
     let mut events = BTreeMap::new();
     for line in read_lines::<Event>(&folder.join(EVENTS))? {
-        let decoded = hex::decode(&line.encoded)
-            .map_err(anyhow::Error::from)
-            .and_then(|bytes| Ok(v1::Event::decode(bytes.as_slice())?));
-        let event = decoded
+        let event = decode(&line.encoded)
             .with_context(|| format!("revision {} in {EVENTS} is not a valid event", line.revision))?;
         events.insert(line.revision, SeenEvent::new(event, line.arrived));
     }
@@ -104,7 +110,7 @@ pub fn read(folder: &Path) -> anyhow::Result<Evidence> {
         .into_iter()
         .filter(|kind| ops.iter().any(|op| op.action.kind() == *kind));
     Ok(Evidence {
-        circuits,
+        circuits: Arc::new(circuits),
         kinds: kinds.collect(),
         ops: ops.into(),
         events,

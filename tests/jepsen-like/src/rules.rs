@@ -4,16 +4,15 @@
 //! bases of that, and the global options for all circuits. An option that is not set is inherited
 //! from the next level, and finally from the built-in defaults.
 //!
+//! Only the options that a check needs are here. Those of rates, counts, classes and reporters are
+//! missing, because the model in the tests of the core checks these rules.
+//!
 //! This shares no code with the product on purpose, so that an error in either of them is noticed.
 
 use brama_proto::v1;
 use serde::{Deserialize, Serialize};
 
 use crate::history::OptionSet;
-
-pub use self::added::{AddedOptions, AddedRules, Class, ClassRule, ClassRules, PerClass, Window};
-
-mod added;
 
 /// The longest progressive opening and the highest `max_expiry`: 30 days.
 const LONGEST_MS: u64 = 30 * 24 * 3600 * 1000;
@@ -39,8 +38,12 @@ pub struct Options {
     pub successes: Option<u32>,
     /// `probe_timeout`, in milliseconds.
     pub probe_timeout_ms: Option<u64>,
-    /// The options that need feature level 3; `None` if none of them is set.
-    pub added: Option<AddedOptions>,
+    /// `expiry_jitter`, in thousandths.
+    pub jitter: Option<u32>,
+    /// `honor_retry_after`.
+    pub honor_retry_after: Option<bool>,
+    /// `ramp_duration`, in milliseconds.
+    pub ramp_ms: Option<u64>,
 }
 
 /// How long an opening lasts.
@@ -61,12 +64,6 @@ pub enum OptionName {
     Probes,
     /// `half_open_successes`.
     Successes,
-    /// `failure_rate_threshold`.
-    FailureRate,
-    /// `min_reporters`.
-    MinReporters,
-    /// `classes`.
-    Classes,
 }
 
 /// The effective value of every option.
@@ -90,18 +87,12 @@ pub struct Rules {
     pub successes: u32,
     /// `probe_timeout`, in milliseconds.
     pub probe_timeout_ms: u64,
-    /// The options that need feature level 3.
-    #[serde(default)]
-    pub added: AddedRules,
-}
-
-/// What decides how long an opening lasts by a policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Span {
-    /// The length without jitter, in milliseconds; `None` until a manual operation.
-    pub ms: Option<u64>,
-    /// `expiry_jitter`.
+    /// `expiry_jitter`, in thousandths.
     pub jitter: u32,
+    /// `honor_retry_after`.
+    pub honor_retry_after: bool,
+    /// `ramp_duration`, in milliseconds; 0: off.
+    pub ramp_ms: u64,
 }
 
 /// How long an opening can last, in milliseconds: `expiry_jitter` lengthens it by a random part.
@@ -126,7 +117,9 @@ impl Options {
             probes: policy.half_open_max_probes,
             successes: policy.half_open_successes,
             probe_timeout_ms: policy.probe_timeout_ms,
-            added: AddedOptions::of(policy).if_any(),
+            jitter: policy.expiry_jitter.map(thousandths),
+            honor_retry_after: policy.honor_retry_after,
+            ramp_ms: policy.ramp_duration_ms,
         }
     }
 
@@ -149,7 +142,10 @@ impl Options {
             half_open_max_probes: self.probes,
             half_open_successes: self.successes,
             probe_timeout_ms: self.probe_timeout_ms,
-            ..self.added.unwrap_or_default().wire()
+            expiry_jitter: self.jitter.map(|jitter| f64::from(jitter) / 1000.0),
+            honor_retry_after: self.honor_retry_after,
+            ramp_duration_ms: self.ramp_ms,
+            ..Default::default()
         }
     }
 
@@ -166,10 +162,9 @@ impl Options {
             probes: self.probes.or(inherited.probes),
             successes: self.successes.or(inherited.successes),
             probe_timeout_ms: self.probe_timeout_ms.or(inherited.probe_timeout_ms),
-            added: match (self.added, inherited.added) {
-                (Some(own), Some(inherited)) => Some(own.over(&inherited)),
-                (own, inherited) => own.or(inherited),
-            },
+            jitter: self.jitter.or(inherited.jitter),
+            honor_retry_after: self.honor_retry_after.or(inherited.honor_retry_after),
+            ramp_ms: self.ramp_ms.or(inherited.ramp_ms),
         }
     }
 
@@ -195,25 +190,20 @@ impl Options {
     #[must_use]
     pub fn configured(&self, set: &Self, clear: &[OptionName]) -> Self {
         let mut after = set.over(self);
-        let mut added = after.added.unwrap_or_default();
         for option in clear {
             match option {
                 OptionName::MaxAttempts => after.max_attempts = None,
                 OptionName::Probes => after.probes = None,
                 OptionName::Successes => after.successes = None,
-                OptionName::FailureRate => added.failure_rate = None,
-                OptionName::MinReporters => added.min_reporters = None,
-                OptionName::Classes => added.classes = None,
             }
         }
-        after.added = added.if_any();
         after
     }
 }
 
 impl OptionName {
-    /// The options that exist at every feature level.
-    pub const FIRST: [Self; 3] = [Self::MaxAttempts, Self::Probes, Self::Successes];
+    /// All of these options.
+    pub const ALL: [Self; 3] = [Self::MaxAttempts, Self::Probes, Self::Successes];
 
     /// The name in the `clear` field of the request.
     pub fn name(self) -> &'static str {
@@ -221,9 +211,6 @@ impl OptionName {
             Self::MaxAttempts => "max_attempts",
             Self::Probes => "half_open_max_probes",
             Self::Successes => "half_open_successes",
-            Self::FailureRate => "failure_rate_threshold",
-            Self::MinReporters => "min_reporters",
-            Self::Classes => "classes",
         }
     }
 }
@@ -254,9 +241,9 @@ impl Rules {
             probes: set.probes.unwrap_or(1),
             successes: set.successes.unwrap_or(1),
             probe_timeout_ms: set.probe_timeout_ms.unwrap_or(30_000),
-            added: set
-                .added
-                .map_or_else(AddedRules::default, |added| AddedRules::of(&added)),
+            jitter: set.jitter.unwrap_or(0),
+            honor_retry_after: set.honor_retry_after.unwrap_or(false),
+            ramp_ms: set.ramp_ms.unwrap_or(0),
         }
     }
 
@@ -272,21 +259,19 @@ impl Rules {
             probes: policy.half_open_max_probes,
             successes: policy.half_open_successes,
             probe_timeout_ms: policy.probe_timeout_ms,
-            added: AddedRules::shown(policy),
+            jitter: thousandths(policy.expiry_jitter),
+            honor_retry_after: policy.honor_retry_after,
+            ramp_ms: policy.ramp_duration_ms,
         }
     }
 
     /// How long the `n`-th opening in a row (from 1) can last; `None` until a manual operation.
     pub fn opening(&self, n: u32) -> Option<Length> {
-        self.span(n).length()
-    }
-
-    /// What decides how long the `n`-th opening in a row (from 1) lasts.
-    pub fn span(&self, n: u32) -> Span {
-        Span {
-            ms: self.opening_ms(n),
-            jitter: self.added.jitter,
-        }
+        let ms = self.opening_ms(n)?;
+        Some(Length {
+            least: ms,
+            most: ms + ms * u64::from(self.jitter) / 1000,
+        })
     }
 
     /// The longest opening that `honor_retry_after` accepts, in milliseconds.
@@ -321,17 +306,6 @@ impl Rules {
     }
 }
 
-impl Span {
-    /// How long an opening can last; `None` until a manual operation.
-    pub fn length(self) -> Option<Length> {
-        let ms = self.ms?;
-        Some(Length {
-            least: ms,
-            most: ms + ms * u64::from(self.jitter) / 1000,
-        })
-    }
-}
-
 impl Length {
     /// A length without a random part.
     pub fn exactly(ms: u64) -> Self {
@@ -341,32 +315,6 @@ impl Length {
     /// Whether an opening can last this long, in microseconds. It always lasts whole milliseconds.
     pub fn contains(self, us: u64) -> bool {
         us.is_multiple_of(1000) && (self.least..=self.most).contains(&(us / 1000))
-    }
-
-    /// How long an opening can last after a change of its policy. `known`: how long it can have
-    /// lasted before. The random part stays the same part of the new length.
-    pub fn changed(known: Option<Self>, before: Span, now: Span) -> Option<Self> {
-        if before == now {
-            return known;
-        }
-        let (Some(known), Some(before_ms), Some(ms)) = (known, before.ms, now.ms) else {
-            return now.length();
-        };
-        let longest = |ms: u64, jitter: u32| ms as f64 * f64::from(jitter) / 1000.0;
-        let (was, is) = (longest(before_ms, before.jitter), longest(ms, now.jitter));
-        let (least, most) = if was > 0.0 {
-            let part = |ms: u64| (ms as f64 / was).min(1.0);
-            let more = |ms: u64| ms.saturating_sub(before_ms);
-            // Lengths are rounded down.
-            (part(more(known.least)), part(more(known.most) + 1))
-        } else {
-            (0.0, 1.0)
-        };
-        Some(Self {
-            // A millisecond covers the rounding errors of this calculation.
-            least: ms + ((is * least) as u64).saturating_sub(1),
-            most: ms + (is * most) as u64,
-        })
     }
 }
 
@@ -403,24 +351,6 @@ fn gcd(a: u128, b: u128) -> u128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_changed_policy_keeps_the_random_part_of_an_opening() {
-        let span = |ms, jitter| Span { ms: Some(ms), jitter };
-        let changed = |length, before, now| Length::changed(Some(length), before, now).unwrap();
-        // 40,001 of at most 50,000 ms, as in the script `expiry_jitter` of the product.
-        let lasts = Length::exactly(140_001);
-        let longer = changed(lasts, span(100_000, 500), span(1_000_000, 500));
-        assert!(longer.contains(1_400_019_000), "{longer:?}");
-        assert!(longer.most - longer.least < 20, "{longer:?}");
-        assert_eq!(
-            changed(lasts, span(100_000, 500), span(500, 0)),
-            Length::exactly(500)
-        );
-        let unknown = changed(Length::exactly(500), span(500, 0), span(1000, 500));
-        assert_eq!((unknown.least, unknown.most), (1000, 1500));
-        assert!(!unknown.contains(1_000_001), "not whole milliseconds");
-    }
 
     fn progressive(initial_ms: u64, max_ms: u64, factor: u32) -> Rules {
         let own = Options {
@@ -487,6 +417,9 @@ mod tests {
             expiry: Some(Lasts::Never),
             factor: Some(1500),
             progressive: Some(true),
+            jitter: Some(300),
+            honor_retry_after: Some(true),
+            ramp_ms: Some(900),
             ..Options::default()
         };
         assert_eq!(Options::of(&own.wire()), own);

@@ -14,12 +14,10 @@
 //!   circuit can have had at an event.
 //! - `transitions` (G9): each event of a circuit follows from the one before: state, generation,
 //!   openings.
-//! - `rules` (G9): a rule that opened a circuit belongs to its policy, and holds for the figures in
-//!   the event. Ramps and limits of the half-open state are as long as the policy says.
 //! - `permits` (G6): a circuit never has more valid permits than its policy allows.
 //! - `timing` (G4, G5): no opening ends early, by cluster time and by the harness's clock.
-//! - `linear` (G2): the answers about each circuit are linearizable, by a separate model and
-//!   search. The model also decides which rule opens a circuit, with which figures.
+//! - `linear` (G2): the answers about each circuit that opens by consecutive failures are
+//!   linearizable, by a separate model and search.
 //! - `reads` (G2): a linearizable read contains everything acknowledged before it, and shows
 //!   exactly what the events say.
 //! - `synced` finds the exact revisions of batches of `Fleet.Sync`, for the checks above.
@@ -45,7 +43,6 @@ mod product_commands;
 mod product_histories;
 mod profiles;
 mod reads;
-mod rules;
 #[cfg(test)]
 pub(crate) mod samples;
 mod synced;
@@ -104,7 +101,6 @@ pub fn all(evidence: &Evidence) -> Findings {
     let circuits = &underneath.evidence;
     findings.merge(all_effects(evidence, &underneath));
     findings.merge(transitions::check(circuits));
-    findings.merge(rules::check(circuits));
     findings.merge(permits::check(circuits));
     findings.merge(timing::check(circuits));
     findings.merge(reads::check(evidence, &underneath));

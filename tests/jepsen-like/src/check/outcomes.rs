@@ -4,7 +4,6 @@ use brama_proto::v1::{self, Event, EventType};
 
 use super::effects::named_item;
 use crate::history::{Item, Totals};
-use crate::rules::Class;
 
 /// What an event adds to the totals of its circuit. `next` is the next event of the circuit.
 pub(super) fn totals_of(event: &Event, next: Option<&Event>) -> Totals {
@@ -45,7 +44,7 @@ pub(super) fn expected_details(item: &Item, ignores_failures: bool) -> Event {
     });
     Event {
         summary: (!is_plain).then(|| summary(&item.outcomes)),
-        classes: Class::wire(&item.details.classes),
+        classes: item.details.wire_classes(),
         retry_after_ms: item.details.retry_after_ms,
         sample: sample.filter(|sample| *sample != own),
         ..Event::default()

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use brama_proto::v1::{EventType, RuleKind};
+use brama_proto::v1::EventType;
 
 use self::candidates::{Configuration, candidates};
 use super::bulk::BulkEvents;
@@ -20,7 +20,7 @@ use crate::circuits::CircuitIndex;
 use crate::controls::BulkChange;
 use crate::findings::Findings;
 use crate::history::{Action, Answer, OpResult};
-use crate::rules::{AddedOptions, ClassRules, Lasts, OptionName, Options, Rules, Window};
+use crate::rules::{Lasts, OptionName, Options, Rules};
 
 mod candidates;
 
@@ -191,118 +191,40 @@ pub(super) enum PolicyPart {
     Openings,
     /// How many permits are valid at once, and for how long.
     Permits,
-    /// How long the circuit can be half-open, and the state after that.
-    HalfOpen,
     /// How long the ramp lasts after the circuit closed.
     Ramp,
-    /// The threshold of this rule, and the number of reporters.
-    Rule(RuleKind),
 }
 
-/// Extracts one of the options that need feature level 3.
-macro_rules! added {
-    ($option:ident) => {
-        |from| Options {
-            added: from.added.and_then(|all| {
-                let one = AddedOptions {
-                    $option: all.$option,
-                    ..AddedOptions::default()
-                };
-                one.if_any()
-            }),
+/// A [`Field`] for each of these options.
+macro_rules! fields {
+    ($($option:ident),*) => {
+        &[$(|from| Options {
+            $option: from.$option,
             ..Options::default()
-        }
+        }),*]
     };
 }
 
 impl PolicyPart {
     fn fields(self) -> &'static [Field] {
         match self {
-            Self::Openings => &[
-                |from| Options {
-                    expiry: from.expiry,
-                    ..Options::default()
-                },
-                |from| Options {
-                    progressive: from.progressive,
-                    ..Options::default()
-                },
-                |from| Options {
-                    initial_ms: from.initial_ms,
-                    ..Options::default()
-                },
-                |from| Options {
-                    max_ms: from.max_ms,
-                    ..Options::default()
-                },
-                |from| Options {
-                    factor: from.factor,
-                    ..Options::default()
-                },
-                added!(jitter),
-                added!(honor_retry_after),
+            Self::Openings => fields![
+                expiry,
+                progressive,
+                initial_ms,
+                max_ms,
+                factor,
+                jitter,
+                honor_retry_after
             ],
-            Self::Permits => &[
-                |from| Options {
-                    probes: from.probes,
-                    ..Options::default()
-                },
-                |from| Options {
-                    probe_timeout_ms: from.probe_timeout_ms,
-                    ..Options::default()
-                },
-            ],
-            Self::HalfOpen => &[added!(half_open_timeout_ms), added!(half_open_timeout_closes)],
-            Self::Ramp => &[added!(ramp_ms)],
-            Self::Rule(kind) => match kind {
-                RuleKind::ClassMaxAttempts => &[added!(classes), added!(min_reporters)],
-                RuleKind::MaxAttempts => &[
-                    |from| Options {
-                        max_attempts: from.max_attempts,
-                        ..Options::default()
-                    },
-                    added!(min_reporters),
-                ],
-                RuleKind::FailureCount => &[added!(failure_count), added!(min_reporters)],
-                RuleKind::FailureRate => &[
-                    added!(failure_rate),
-                    added!(min_reporters),
-                    added!(minimum_calls),
-                    added!(window),
-                ],
-                RuleKind::SlowCallRate => &[
-                    added!(slow_call_rate),
-                    added!(min_reporters),
-                    added!(minimum_calls),
-                    added!(window),
-                ],
-                // `RetryAfter`
-                _ => &[added!(honor_retry_after), added!(min_reporters)],
-            },
+            Self::Permits => fields![probes, probe_timeout_ms],
+            Self::Ramp => fields![ramp_ms],
         }
     }
 }
 
 /// Options that are all set, so that clearing them shows which ones `clear` names.
 fn full() -> Options {
-    let added = AddedOptions {
-        window: Some(Window::Ms(1)),
-        minimum_calls: Some(1),
-        failure_rate: Some(1),
-        failure_count: Some(1),
-        slow_call_ms: Some(1),
-        slow_call_rate: Some(1),
-        slow_as_failure: Some(false),
-        min_reporters: Some(1),
-        classes: Some(ClassRules::default()),
-        half_open_failures: Some(1),
-        half_open_timeout_ms: Some(1),
-        half_open_timeout_closes: Some(false),
-        ramp_ms: Some(1),
-        ramp_min: Some(1),
-        jitter: Some(1),
-        honor_retry_after: Some(false),
-    };
     Options {
         max_attempts: Some(0),
         expiry: Some(Lasts::Never),
@@ -313,7 +235,9 @@ fn full() -> Options {
         probes: Some(0),
         successes: Some(0),
         probe_timeout_ms: Some(0),
-        added: Some(added),
+        jitter: Some(0),
+        honor_retry_after: Some(false),
+        ramp_ms: Some(0),
     }
 }
 

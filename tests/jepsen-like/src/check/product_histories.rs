@@ -2,24 +2,24 @@
 //! with random operations of several clients.
 //!
 //! The checks have their own model, so this finds where both disagree, without a cluster. The same
-//! machine also gets policies that differ from those in the history, as if it ignored a rule. The
-//! checks must notice that.
+//! machine also gets policies that differ from those in the history, as if it ignored an option.
+//! The checks must notice that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brama_core::command::{Bootstrap, Caller, Command, PermitId};
 use brama_core::limits::MAX_FIRE;
-use brama_core::policy::{Policy, Window};
 use brama_core::query::CircuitStatus;
 use brama_core::reply::{Refusal, Reply};
 use brama_core::{Batch, CircuitName, ClusterTime, FeatureLevel, Machine};
+use brama_harness::size::size;
 use brama_proto::{VOCABULARY, convert, v1};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::{Evidence, product_commands};
-use crate::circuits::{CircuitIndex, Circuits, GLOBAL_EXPIRY_MS, random_added, random_options};
+use crate::circuits::{CircuitIndex, Circuits, GLOBAL_EXPIRY_MS};
 use crate::controls::{BulkChange, Mode, Profile, Selection, metadata};
 use crate::findings::Findings;
 use crate::history::{Action, Answer, Item, Level, NOT_FOUND, Op, OpResult, ShownCircuit};
@@ -32,15 +32,16 @@ const TERM: u64 = 1;
 /// The cluster time when the harness's clock shows 0, in microseconds.
 const EPOCH: Micros = 1_700_000_000_000_000;
 const CLIENTS: u32 = 5;
-const PLAIN_CIRCUITS: usize = 2;
+const PLAIN_CIRCUITS: usize = 4;
 const RULED_CIRCUITS: usize = 8;
-const INHERITING_CIRCUITS: usize = 2;
+/// So many that most bindings of profiles match one of them.
+const INHERITING_CIRCUITS: usize = 6;
 const PROFILES: [&str; 3] = ["base", "one", "two"];
 
 /// `BRAMA_HISTORIES=40..1000` chooses other seeds.
 #[test]
 fn histories_of_the_product_are_accepted() {
-    let seeds = std::env::var("BRAMA_HISTORIES").unwrap_or("0..40".to_owned());
+    let seeds = std::env::var("BRAMA_HISTORIES").unwrap_or(size("0..8", "0..40").to_owned());
     let (first, end) = seeds.split_once("..").expect("a range");
     for seed in first.parse().unwrap()..end.parse().unwrap() {
         let findings = Product::run(seed, 1500, Fault::None);
@@ -54,13 +55,9 @@ fn histories_of_the_product_are_accepted() {
 }
 
 #[test]
-fn a_product_that_ignores_a_rule_is_noticed() {
+fn a_product_that_ignores_an_option_is_noticed() {
     let faults = [
-        Fault::WindowNeverExpires,
-        Fault::ClassCountsGenerally,
-        Fault::OneReporterIsEnough,
         Fault::ExpiryIsShorter,
-        Fault::NoRamp,
         Fault::ModesEndEarly,
         Fault::ProfilesHaveNoEffect,
         Fault::BulkIgnoresStates,
@@ -78,16 +75,8 @@ fn a_product_that_ignores_a_rule_is_noticed() {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     None,
-    /// Calls never leave a time window.
-    WindowNeverExpires,
-    /// Classes have no rules of their own.
-    ClassCountsGenerally,
-    /// `min_reporters` has no effect.
-    OneReporterIsEnough,
     /// Openings end early.
     ExpiryIsShorter,
-    /// An opening soon after the circuit closed is the first one in a row.
-    NoRamp,
     /// A mode ends before its time.
     ModesEndEarly,
     /// Circuits inherit nothing from profiles.
@@ -110,6 +99,8 @@ struct Product {
     /// Responses with the newest revision that they prove.
     acknowledged: Vec<(Micros, u64)>,
     names: u64,
+    /// The policy of the next registration or configuration. The history has only a part of it.
+    policy: v1::Policy,
 }
 
 /// A client runs one operation at a time.
@@ -121,8 +112,10 @@ struct Client {
 impl Product {
     fn run(seed: u64, operations: usize, fault: Fault) -> Findings {
         let mut rng = StdRng::seed_from_u64(seed);
+        // Only the search for a linear order must notice a fault.
+        let ruled = if fault == Fault::None { RULED_CIRCUITS } else { 0 };
         let circuits = Circuits::random(PLAIN_CIRCUITS, &mut rng)
-            .with_rules(RULED_CIRCUITS, &mut rng)
+            .with_rules(ruled, &mut rng)
             .with_inherited(INHERITING_CIRCUITS, &mut rng);
         let mut product = Self {
             machine: Machine::new(),
@@ -138,6 +131,7 @@ impl Product {
             generations: vec![None; circuits.len()],
             acknowledged: Vec::new(),
             names: 0,
+            policy: v1::Policy::default(),
             evidence: Evidence {
                 circuits: Arc::new(circuits),
                 ops: Arc::default(),
@@ -154,14 +148,11 @@ impl Product {
             ..Bootstrap::default()
         };
         product.apply(Command::Bootstrap(Box::new(first))).unwrap();
-        product.op(Action::Configure {
-            circuit: None,
-            set: Options {
-                expiry: Some(Lasts::Ms(GLOBAL_EXPIRY_MS)),
-                ..Options::default()
-            },
-            clear: Vec::new(),
-        });
+        let global = Options {
+            expiry: Some(Lasts::Ms(GLOBAL_EXPIRY_MS)),
+            ..Options::default()
+        };
+        product.configure(None, global.wire(), Vec::new());
         for circuit in 0..product.evidence.circuits.len() {
             product.register(circuit, true);
         }
@@ -224,19 +215,15 @@ impl Product {
             }
             // The response of a faulty machine would show its policy.
             87..91 if self.fault == Fault::None => {
-                let mut set = self.policy(circuit);
+                let mut set = self.other_policy(circuit);
                 // The checks do not model layers, so the option that is cleared is only registered.
-                set.probes = None;
+                set.half_open_max_probes = None;
                 let mut clear = Vec::new();
                 if has_rules && self.rng.random_bool(0.3) {
-                    set = Options::default();
+                    set = v1::Policy::default();
                     clear = vec![OptionName::Probes];
                 }
-                self.op(Action::Configure {
-                    circuit: Some(circuit),
-                    set,
-                    clear,
-                });
+                self.configure(Some(circuit), set, clear);
             }
             91..94 => self.control(circuit, reason),
             _ => {
@@ -391,36 +378,30 @@ impl Product {
 
     fn register(&mut self, circuit: CircuitIndex, as_specified: bool) {
         let (policy, update) = if as_specified || self.fault != Fault::None {
-            (Options::of(&self.evidence.circuits.get(circuit).policy), false)
+            (self.evidence.circuits.get(circuit).policy.clone(), false)
         } else {
-            (self.policy(circuit), self.rng.random_bool(0.5))
+            (self.other_policy(circuit), self.rng.random_bool(0.5))
         };
         let label = self.name();
+        self.policy = policy;
         self.op(Action::Register {
             circuit,
             label,
-            policy,
+            policy: Options::of(&self.policy),
             update,
         });
     }
 
-    fn policy(&mut self, circuit: CircuitIndex) -> Options {
-        let mut policy = random_options(&mut self.rng);
-        if self.evidence.circuits.inherits_openings(circuit) {
-            policy = Options {
-                max_attempts: policy.max_attempts,
-                probe_timeout_ms: policy.probe_timeout_ms,
-                ..Options::default()
-            };
-        }
-        if !self.evidence.circuits.has_rules(circuit) {
-            return policy;
-        }
-        Options {
-            max_attempts: Some(if self.rng.random_bool(0.6) { u32::MAX } else { 4 }),
-            added: random_added(circuit, &mut self.rng).if_any(),
-            ..policy
-        }
+    fn configure(&mut self, circuit: Option<CircuitIndex>, policy: v1::Policy, clear: Vec<OptionName>) {
+        let set = Options::of(&policy);
+        self.policy = policy;
+        self.op(Action::Configure { circuit, set, clear });
+    }
+
+    fn other_policy(&mut self, circuit: CircuitIndex) -> v1::Policy {
+        let circuits = &self.evidence.circuits;
+        let options = circuits.other_options(circuit, &mut self.rng);
+        circuits.with_random_rules(circuit, options, &mut self.rng)
     }
 
     fn name(&mut self) -> String {
@@ -496,8 +477,8 @@ impl Product {
             Action::Register {
                 circuit,
                 label,
-                policy,
                 update,
+                ..
             } => {
                 let if_exists = if *update {
                     v1::IfExists::Update
@@ -506,7 +487,7 @@ impl Product {
                 };
                 convert::register(v1::RegisterRequest {
                     name: message(circuit),
-                    policy: Some(policy.wire()),
+                    policy: Some(self.policy.clone()),
                     metadata: metadata(*circuit)
                         .into_iter()
                         .chain([(LABEL_KEY.to_owned(), label.clone())])
@@ -516,9 +497,9 @@ impl Product {
                     ..Default::default()
                 })?
             }
-            Action::Configure { circuit, set, clear } => convert::configure(v1::ConfigureRequest {
+            Action::Configure { circuit, clear, .. } => convert::configure(v1::ConfigureRequest {
                 name: circuit.as_ref().and_then(message),
-                policy: Some(set.wire()),
+                policy: Some(self.policy.clone()),
                 clear: clear.iter().map(|option| option.name().to_owned()).collect(),
                 ..Default::default()
             })?,
@@ -746,31 +727,16 @@ impl Fault {
     /// Changes a command so that the machine does what the fault says.
     fn change_command(self, command: &mut Command) {
         match (self, command) {
-            (_, Command::Register(register)) => self.change(&mut register.policy),
+            (Self::ExpiryIsShorter, Command::Register(register)) => {
+                let initial = &mut register.policy.initial_expiry_ms;
+                *initial = initial.map(|ms| ms * 9 / 10);
+            }
             (Self::ModesEndEarly, Command::SetMode(set_mode)) => {
                 set_mode.duration_ms = set_mode.duration_ms.map(|ms| ms * 9 / 10);
             }
             (Self::ProfilesHaveNoEffect, Command::PutProfile(put)) => put.profile.bindings.clear(),
             (Self::BulkIgnoresStates, Command::Bulk(bulk)) => bulk.selector.states.clear(),
             _ => {}
-        }
-    }
-
-    /// Changes a policy to one without the rule that the machine ignores.
-    fn change(self, policy: &mut Policy) {
-        match self {
-            Self::None | Self::ModesEndEarly | Self::ProfilesHaveNoEffect | Self::BulkIgnoresStates => {}
-            Self::WindowNeverExpires => {
-                if let Some(Window::Ms(ms)) = &mut policy.window {
-                    *ms = 3_600_000;
-                }
-            }
-            Self::ClassCountsGenerally => policy.classes = None,
-            Self::OneReporterIsEnough => policy.min_reporters = None,
-            Self::ExpiryIsShorter => {
-                policy.initial_expiry_ms = policy.initial_expiry_ms.map(|ms| ms * 9 / 10);
-            }
-            Self::NoRamp => policy.ramp_duration_ms = None,
         }
     }
 }

@@ -257,7 +257,7 @@ impl ExpectedStates<'_> {
             return;
         };
         // If an item closed the circuit, the rules of the circuit decide which of its failures came
-        // after that. `linear` knows them.
+        // after that.
         let is_closing = closes(&seen.event);
         let failure_count = if is_closing && shown.failure_count == 0 && self.all.has_rules(circuit) {
             0

@@ -8,7 +8,7 @@ use brama_proto::v1::{self, Cause, EventType, State};
 use super::Evidence;
 use crate::circuits::{Circuits, Opening, Spec, name, policy_of};
 use crate::controls::{BulkChange, Mode, Selection};
-use crate::history::{Action, Answer, Item, ItemAnswer, Op, OpResult, ShownCircuit, ShownCounts, Totals};
+use crate::history::{Action, Answer, Item, ItemAnswer, Op, OpResult, ShownCircuit, Totals};
 use crate::ledger::SeenEvent;
 use crate::rules::{Lasts, Options, Rules};
 use crate::time::Micros;
@@ -235,7 +235,6 @@ pub(super) fn shown(state: i32, generation: u64) -> ShownCircuit {
         probe_successes: 0,
         opening_us: None,
         rules: None,
-        counts: ShownCounts::default(),
         mode: None,
         profile: None,
     }

@@ -107,7 +107,7 @@ struct Opening<'a> {
 }
 
 impl Opening<'_> {
-    /// Applies a longer `retry_after`. `linear` checks the exact length.
+    /// Applies a longer `retry_after`. The opening ends no later than the item asked.
     fn extend(&mut self, event: &Event, item: &Item, findings: &mut Findings) {
         let is = length(&self.begun.event, event);
         let asked = item.details.retry_after_ms.unwrap_or(0) * 1000;
@@ -182,12 +182,12 @@ fn check_length(
 }
 
 /// How long an opening by these rules can last. If the dependency said when to try again, that time
-/// replaces the expiry, unless another rule or probe opened the circuit: `linear` knows which.
+/// replaces the expiry, unless another rule or probe opened the circuit.
 fn lengths(rules: &Rules, event: &Event, causes: &Causes<'_>) -> Vec<Length> {
     let asked = causes
         .item(event)
         .and_then(|item| item.details.retry_after_ms)
-        .filter(|_| rules.added.honor_retry_after)
+        .filter(|_| rules.honor_retry_after)
         .map(|ms| Length::exactly(ms.min(rules.longest_ms())));
     let by_policy = rules.opening(event.openings_in_a_row);
     let decided = event.rule.as_ref().map(|rule| rule.kind());
@@ -308,7 +308,6 @@ mod tests {
     use brama_proto::v1::State;
 
     use crate::check::samples::{Sample, at, half_opened, opened_by_hand};
-    use crate::rules::AddedOptions;
 
     /// An operation that was sent at 10 ms opens the circuit for 1,000 ms. The half-opening has the
     /// given stamp and arrival.
@@ -402,11 +401,7 @@ mod tests {
             let mut sample = Sample::new(1);
             sample.register(0);
             if let Action::Register { policy, .. } = &mut sample.last_op().action {
-                let jitter = AddedOptions {
-                    jitter: Some(500),
-                    ..AddedOptions::default()
-                };
-                policy.added = jitter.if_any();
+                policy.jitter = Some(500);
             }
             sample.open("open-1", Some(2));
             sample.event(opened_by_hand("open-1", 0, ms));

@@ -46,7 +46,7 @@ impl Ramp {
             .filter(|event| matches!(event.r#type(), EventType::Configured | EventType::ProfileChanged))
             .filter_map(|event| policies.at(circuit, event.revision + 1, PolicyPart::Ramp))
             .flatten()
-            .map(|rules| self.began_at + rules.added.ramp_ms * 1000)
+            .map(|rules| self.began_at + rules.ramp_ms * 1000)
             .collect()
     }
 }

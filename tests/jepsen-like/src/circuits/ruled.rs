@@ -1,13 +1,21 @@
 //! Circuits with the rules that need feature level 3: rates, counts, slow calls, classes,
 //! reporters, `retry_after`, limits of the half-open state, ramps and jitter.
+//!
+//! No check here decides when these rules hold: the model in the tests of the core does. All other
+//! checks apply to these circuits, and the state hashes show that all nodes decide alike.
 
+use brama_proto::v1;
+use brama_proto::v1::class_rule::Kind;
 use rand::Rng;
 
 use super::{CircuitIndex, Circuits, Opening, Spec, name, policy_of};
-use crate::rules::{AddedOptions, Class, ClassRule, ClassRules, Options, Window};
+use crate::rules::Options;
 
 /// `max_attempts` = off.
 const OFF: u32 = u32::MAX;
+
+/// Sets random options for one rule.
+type Rule<R> = fn(&mut v1::Policy, &mut R);
 
 impl Circuits {
     /// Adds `count` circuits with random rules. With at least eight, each option is set in one of
@@ -19,151 +27,141 @@ impl Circuits {
         self
     }
 
-    /// Whether the circuit has rules that need feature level 3.
+    /// Whether the circuit has options that need feature level 3.
     pub fn has_rules(&self, index: CircuitIndex) -> bool {
-        Options::of(&self.specs[index].policy).added.is_some()
+        let policy = &self.specs[index].policy;
+        let plain = Options {
+            jitter: None,
+            honor_retry_after: None,
+            ramp_ms: None,
+            ..Options::of(policy)
+        };
+        plain.wire() != *policy
+    }
+
+    /// A policy with these options. It also has random rules if the circuit has some.
+    pub fn with_random_rules<R: Rng>(
+        &self,
+        index: CircuitIndex,
+        options: Options,
+        rng: &mut R,
+    ) -> v1::Policy {
+        let mut policy = options.wire();
+        if self.has_rules(index) {
+            let rule: Rule<R> = match rng.random_range(0..6) {
+                0 => retry_after,
+                1 => classes,
+                2..=4 if has_reporters(index) => reporters,
+                2 | 4 => failure_rate,
+                3 => slow_calls,
+                _ => failure_count,
+            };
+            rule(&mut policy, rng);
+            if rng.random_bool(0.5) {
+                recovery(&mut policy, index, rng);
+            }
+        }
+        policy
     }
 }
 
 /// A circuit whose rule depends on its position.
-fn ruled(index: CircuitIndex, rng: &mut impl Rng) -> Spec {
+fn ruled<R: Rng>(index: CircuitIndex, rng: &mut R) -> Spec {
     let opening = Opening::Doubling {
         initial: rng.random_range(100..300),
         max: rng.random_range(500..1500),
     };
     let max_probes = rng.random_range(1..=3);
-    let rule = match index % 8 {
-        0 => retry_after(),
-        1 | 5 => classes(rng),
-        2 => failure_rate(rng),
-        3 => slow_calls(rng),
-        6 => reporters(rng),
-        _ => failure_count(rng),
-    };
-    let options = Options {
+    let mut policy = v1::Policy {
         // Otherwise runs of failures would open the circuit before any other rule does.
         max_attempts: Some(if has_reporters(index) { 3 } else { OFF }),
-        probes: Some(max_probes),
-        successes: Some(rng.random_range(1..=2)),
+        half_open_max_probes: Some(max_probes),
+        half_open_successes: Some(rng.random_range(1..=2)),
         probe_timeout_ms: Some(rng.random_range(150..600)),
-        added: Some(rule.over(&recovery(index, rng))),
-        ..Options::of(&policy_of(opening))
+        ..policy_of(opening)
     };
+    let rule: Rule<R> = match index % 8 {
+        0 => retry_after,
+        1 | 5 => classes,
+        2 => failure_rate,
+        3 => slow_calls,
+        6 => reporters,
+        _ => failure_count,
+    };
+    rule(&mut policy, rng);
+    recovery(&mut policy, index, rng);
     Spec {
         name: name(index),
-        policy: options.wire(),
+        policy,
         opening,
         max_probes,
     }
 }
 
-/// Whether the circuit gets `min_reporters`. The others get rates. Only the tests of the core have
-/// a model of both together.
+/// Whether the circuit gets `min_reporters`. The others get rates.
 fn has_reporters(index: CircuitIndex) -> bool {
     index % 8 == 6
 }
 
-/// Random rules for a circuit that has some.
-pub fn random_added(index: CircuitIndex, rng: &mut impl Rng) -> AddedOptions {
-    let rule = match rng.random_range(0..6) {
-        0 => retry_after(),
-        1 => classes(rng),
-        2..=4 if has_reporters(index) => reporters(rng),
-        2 | 4 => failure_rate(rng),
-        3 => slow_calls(rng),
-        _ => failure_count(rng),
-    };
-    if rng.random_bool(0.5) {
-        rule.over(&recovery(index, rng))
-    } else {
-        rule
-    }
-}
-
-/// How a circuit returns from open to closed.
-///
-/// Only circuits at even positions have a ramp, and only the others a limit of the half-open state.
-/// If a deadline closed a circuit with a ramp, no response would say when the ramp ends.
-fn recovery(index: CircuitIndex, rng: &mut impl Rng) -> AddedOptions {
-    let both = AddedOptions {
-        half_open_failures: Some(rng.random_range(1..=3)),
-        jitter: Some([0, 300, 1000][rng.random_range(0..3)]),
-        ..AddedOptions::default()
-    };
+/// How a circuit returns from open to closed. Circuits at even positions have a ramp, and the
+/// others a limit of the half-open state.
+fn recovery(policy: &mut v1::Policy, index: CircuitIndex, rng: &mut impl Rng) {
+    policy.half_open_failures = Some(rng.random_range(1..=3));
+    policy.expiry_jitter = Some([0.0, 0.3, 1.0][rng.random_range(0..3)]);
     if index.is_multiple_of(2) {
-        AddedOptions {
-            ramp_ms: Some(rng.random_range(200..1500)),
-            ramp_min: Some(rng.random_range(50..500)),
-            ..both
-        }
+        policy.ramp_duration_ms = Some(rng.random_range(200..1500));
+        policy.ramp_min = Some(rng.random_range(0.05..0.5));
     } else {
-        AddedOptions {
-            half_open_timeout_ms: Some(rng.random_range(300..900)),
-            half_open_timeout_closes: Some(rng.random_bool(0.5)),
-            ..both
-        }
+        let to = [v1::State::Closed, v1::State::Open][rng.random_range(0..2)];
+        policy.half_open_timeout_ms = Some(rng.random_range(300..900));
+        policy.half_open_timeout_to = Some(to.into());
     }
 }
 
-fn retry_after() -> AddedOptions {
-    AddedOptions {
-        honor_retry_after: Some(true),
-        ..AddedOptions::default()
-    }
+fn retry_after(policy: &mut v1::Policy, _: &mut impl Rng) {
+    policy.honor_retry_after = Some(true);
 }
 
-fn classes(rng: &mut impl Rng) -> AddedOptions {
-    let rules = ClassRules::default()
-        .with(Class::Timeout, ClassRule::MaxAttempts(rng.random_range(2..=4)))
-        .with(Class::NotFound, ClassRule::Ignored);
-    AddedOptions {
-        classes: Some(rules),
-        ..AddedOptions::default()
-    }
+fn classes(policy: &mut v1::Policy, rng: &mut impl Rng) {
+    let kinds = [
+        ("timeout", Kind::MaxAttempts(rng.random_range(2..=4))),
+        ("404", Kind::Ignored(true)),
+    ];
+    let rules = kinds.map(|(class, kind)| (class.to_owned(), v1::ClassRule { kind: Some(kind) }));
+    policy.classes = Some(v1::ClassRules { rules: rules.into() });
 }
 
-fn failure_rate(rng: &mut impl Rng) -> AddedOptions {
-    AddedOptions {
-        window: Some(window(rng)),
-        minimum_calls: Some(rng.random_range(5..=20)),
-        failure_rate: Some(rng.random_range(400..=800)),
-        ..AddedOptions::default()
-    }
+fn failure_rate(policy: &mut v1::Policy, rng: &mut impl Rng) {
+    policy.window = Some(window(rng));
+    policy.minimum_calls = Some(rng.random_range(5..=20));
+    policy.failure_rate_threshold = Some(rng.random_range(0.4..0.8));
 }
 
-fn failure_count(rng: &mut impl Rng) -> AddedOptions {
-    AddedOptions {
-        window: Some(window(rng)),
-        failure_count: Some(rng.random_range(6..=20)),
-        ..AddedOptions::default()
-    }
+fn failure_count(policy: &mut v1::Policy, rng: &mut impl Rng) {
+    policy.window = Some(window(rng));
+    policy.failure_count_threshold = Some(rng.random_range(6..=20));
 }
 
-fn slow_calls(rng: &mut impl Rng) -> AddedOptions {
-    AddedOptions {
-        window: Some(window(rng)),
-        minimum_calls: Some(rng.random_range(5..=15)),
-        slow_call_ms: Some(rng.random_range(1..100)),
-        slow_call_rate: Some(rng.random_range(150..=400)),
-        slow_as_failure: Some(rng.random_bool(0.5)),
-        ..AddedOptions::default()
-    }
+fn slow_calls(policy: &mut v1::Policy, rng: &mut impl Rng) {
+    policy.window = Some(window(rng));
+    policy.minimum_calls = Some(rng.random_range(5..=15));
+    policy.slow_call_duration_ms = Some(rng.random_range(1..100));
+    policy.slow_call_rate_threshold = Some(rng.random_range(0.15..0.4));
+    policy.slow_as_failure = Some(rng.random_bool(0.5));
 }
 
-fn reporters(rng: &mut impl Rng) -> AddedOptions {
-    AddedOptions {
-        min_reporters: Some(rng.random_range(2..=3)),
-        ..AddedOptions::default()
-    }
+fn reporters(policy: &mut v1::Policy, rng: &mut impl Rng) {
+    policy.min_reporters = Some(rng.random_range(2..=3));
 }
 
 /// Short enough that calls leave it during the run.
-fn window(rng: &mut impl Rng) -> Window {
-    if rng.random_bool(0.6) {
-        Window::Ms(rng.random_range(1000..3000))
+fn window(rng: &mut impl Rng) -> v1::Window {
+    let kind = if rng.random_bool(0.6) {
+        v1::window::Kind::Ms(rng.random_range(1000..3000))
     } else {
-        Window::Calls(rng.random_range(10..60))
-    }
+        v1::window::Kind::Calls(rng.random_range(10..60))
+    };
+    v1::Window { kind: Some(kind) }
 }
 
 #[cfg(test)]
@@ -173,23 +171,17 @@ mod tests {
 
     use super::*;
 
+    /// Otherwise the search for a linear order would leave out a circuit, or refute one.
     #[test]
-    fn each_option_is_set_in_one_of_eight_circuits() {
+    fn only_ruled_circuits_have_rules() {
         for seed in 0..20 {
             let mut rng = StdRng::seed_from_u64(seed);
-            let circuits = Circuits::random(20, &mut rng).with_rules(8, &mut rng);
-            let mut all = AddedOptions::default();
-            for (index, spec) in circuits.iter() {
-                assert_eq!(circuits.has_rules(index), index >= 20);
-                all = all.over(&Options::of(&spec.policy).added.unwrap_or_default());
+            let circuits = Circuits::random(20, &mut rng)
+                .with_rules(8, &mut rng)
+                .with_inherited(4, &mut rng);
+            for (index, _) in circuits.iter() {
+                assert_eq!(circuits.has_rules(index), (20..28).contains(&index));
             }
-            let all = serde_json::to_value(all).unwrap();
-            let missing = all
-                .as_object()
-                .unwrap()
-                .values()
-                .filter(|option| option.is_null());
-            assert_eq!(missing.count(), 0, "{all}");
         }
     }
 }

@@ -4,7 +4,7 @@ use brama_proto::v1;
 use serde::{Deserialize, Serialize};
 
 use crate::controls::Mode;
-use crate::rules::{Class, PerClass, Rules};
+use crate::rules::Rules;
 use crate::time::of_timestamp;
 
 /// The state of a circuit in an answer.
@@ -38,9 +38,6 @@ pub struct ShownCircuit {
     pub opening_us: Option<u64>,
     /// The effective policy; `None` if the answer has none.
     pub rules: Option<Rules>,
-    /// What the rules of the policy have counted.
-    #[serde(default)]
-    pub counts: ShownCounts,
     /// The mode; `None` if it is normal.
     #[serde(default)]
     pub mode: Option<ShownMode>,
@@ -79,36 +76,6 @@ pub struct ShownProfile {
 /// others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OptionSet(u16);
-
-/// What the rules of a policy have counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct ShownCounts {
-    /// Failed probes so far.
-    pub probe_failures: u32,
-    /// How long the circuit can be half-open, in microseconds.
-    pub half_open_us: Option<u64>,
-    /// How long the current ramp lasts, in microseconds.
-    pub ramp_us: Option<u64>,
-    /// The calls in the window.
-    pub window: Option<WindowFigures>,
-    /// The sessions that reported the failures.
-    pub reporters: u32,
-    /// The failures of the last report with classes.
-    pub last_classes: PerClass<u32>,
-}
-
-/// The calls in the window of a circuit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WindowFigures {
-    /// All calls.
-    pub calls: u64,
-    /// The calls that failed.
-    pub failures: u64,
-    /// The slow calls.
-    pub slow: u64,
-    /// What `failure_count_threshold` counts.
-    pub reported_failures: u64,
-}
 
 /// Counts since a circuit was registered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -246,17 +213,6 @@ impl ShownCircuit {
         let circuit = circuit.cloned().unwrap_or_default();
         let totals = circuit.totals.unwrap_or_default();
         let mode = circuit.mode.as_ref().and_then(ShownMode::of);
-        // With a mode, `changed_at` is when the mode was set.
-        let changed_at = match &circuit.mode {
-            Some(mode) => mode.underlying_changed_at,
-            None => circuit.changed_at,
-        };
-        let window = circuit.window.as_ref().map(|window| WindowFigures {
-            calls: window.calls,
-            failures: window.failures,
-            slow: window.slow,
-            reported_failures: window.reported_failures,
-        });
         Self {
             node: header.map_or(0, |header| header.node_id),
             at: header.map_or(0, |header| header.revision),
@@ -270,14 +226,6 @@ impl ShownCircuit {
                 failures: totals.failures,
                 ignored: totals.ignored,
                 slow: circuit.slow_calls,
-            },
-            counts: ShownCounts {
-                probe_failures: circuit.probe_failures,
-                half_open_us: between(&changed_at, &circuit.half_open_until),
-                ramp_us: between(&changed_at, &circuit.ramp_ends_at),
-                window,
-                reporters: circuit.reporters,
-                last_classes: Class::of_wire(&circuit.last_classes),
             },
             last_reason: circuit.last_reason,
             probes_in_flight: circuit.probes_in_flight,

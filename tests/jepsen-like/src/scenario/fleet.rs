@@ -1,5 +1,6 @@
-//! Tests G6 with a thousand clients that share one circuit: measures how soon all of them reject
-//! calls after the deciding failure, and how many calls pass while the circuit is half-open.
+//! Tests G6 with a thousand clients that share one circuit: all of them reject calls after the
+//! deciding failure, and only the probes pass while the circuit is half-open. `scripts/bench fleet`
+//! measures how soon they reject.
 //!
 //! The clients use `crates/client`. They run in a few separate processes ([`replicas`]) and make
 //! calls all the time. Each process writes the changes that its clients observe as lines of text,
@@ -17,8 +18,6 @@ use tokio::sync::mpsc;
 use crate::toolkit::*;
 
 const CIRCUIT: &str = "payment_api";
-/// The limit from the acknowledged failure to the last client that rejects, p99.
-const MAX_DELAY: Micros = 50_000;
 const PROBES: u32 = 3;
 /// The duration of a probe's call, in which other clients ask for permits.
 const PROBE_TIME: Duration = Duration::from_millis(300);
@@ -45,7 +44,7 @@ struct Observed {
     observation: Observation,
 }
 
-/// Share a circuit between many clients: measure how soon all reject, and how many probe
+/// Share a circuit between many clients: all reject, and only a few probe
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u16).range(1..=5000))]
@@ -86,22 +85,18 @@ pub(super) async fn run(
     let mut client_processes = Clients::start(&endpoints, clients, processes)?;
     client_processes.all(Observation::Passes).await?;
 
-    let (mut last, mut each) = (Vec::new(), Vec::new());
     for _ in 0..times {
         // Let calls continue until their outcomes are reported.
         sleep(Duration::from_millis(500)).await;
         circuit.failure("the deciding one").await?;
-        let acknowledged = now()?;
-        let seen = client_processes.all(Observation::Rejects).await?;
-        let delay = |at: &Micros| at.saturating_sub(acknowledged);
-        last.push(seen.iter().map(delay).max().unwrap_or(0));
-        each.extend(seen.iter().map(delay));
+        client_processes.all(Observation::Rejects).await?;
         circuit.reset(None).await?;
         client_processes.all(Observation::Passes).await?;
     }
-    let what = format!("the last of {clients} clients in {processes} processes rejects after");
-    findings.limit_p99("bound", &what, last, MAX_DELAY);
-    findings.figure("each one rejects after", distribution(&mut each));
+    findings.checked(
+        "G6",
+        format!("all {clients} clients in {processes} processes obeyed {times} openings and resets"),
+    );
 
     for _ in 0..times.div_ceil(10) {
         // A slow client would miss a short open period.
@@ -186,20 +181,20 @@ impl Clients {
         }
     }
 
-    /// Waits until each client has made this observation, and returns the times.
-    async fn all(&mut self, observation: Observation) -> Result<Vec<Micros>> {
+    /// Waits until each client has made this observation.
+    async fn all(&mut self, observation: Observation) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
-        let mut when = vec![None; self.clients];
+        let mut is_missing = vec![true; self.clients];
         let mut left = self.clients;
         while left > 0 {
             let seen = self
                 .next(deadline, &format!("{left} clients are missing: {observation:?}"))
                 .await?;
-            if seen.observation == observation && when[seen.client].replace(seen.at).is_none() {
+            if seen.observation == observation && std::mem::take(&mut is_missing[seen.client]) {
                 left -= 1;
             }
         }
-        Ok(when.into_iter().flatten().collect())
+        Ok(())
     }
 
     /// Collects the starts and ends of probes until the calls of all clients pass again.

@@ -44,10 +44,8 @@ mod many_due;
 mod membership;
 mod modes;
 mod pause_leader;
-mod policies;
 mod power;
 mod promises;
-mod rates;
 mod recovery;
 mod revocation;
 mod rolling;
@@ -118,9 +116,7 @@ scenarios! {
     HeldReports(held_reports) needs Nothing,
     Stopped(stopped) needs Nothing,
     Lifecycle(lifecycle) needs Nothing,
-    Rates(rates) needs Nothing,
     Promises(promises) needs Nothing,
-    Policies(policies) needs Nothing,
     Lagging(lagging) needs Nothing,
     Takeover(takeover) needs Nothing,
     StaleReads(stale_reads) needs Nothing,

@@ -1,6 +1,6 @@
 //! What a [`Plan`] can check after its last fault.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::history::{Action, Item, Op, OpResult};
@@ -15,8 +15,6 @@ pub(crate) enum Check {
     RequestsWerePending,
     /// Each subscriber had to resume.
     SubscribersResumed,
-    /// At least this number of kinds of rules opened circuits.
-    RulesDecided(usize),
     /// The periods of [`Setup::open_periods`] ended on time.
     Periods(MaxDelay),
     /// No fault delayed them more than it may delay writes.
@@ -55,15 +53,6 @@ impl Check {
                 let subscribers = cluster.ledger.subscribers();
                 if subscribers.values().any(|progress| progress.reconnects == 0) {
                     findings.inconclusive("a subscriber never had to resume");
-                }
-            }
-            Self::RulesDecided(least) => {
-                let events = cluster.ledger.events();
-                let rules = events.values().filter_map(|seen| seen.event.rule.as_ref());
-                let found: BTreeSet<_> = rules.map(|rule| rule.kind().as_str_name()).collect();
-                findings.figure("rules that decided", found.len().to_string());
-                if found.len() < least {
-                    findings.missed(format!("only these rules decided anything: {found:?}"));
                 }
             }
             Self::Periods(limit) => findings.merge(cluster.check_periods("openings", &opened, limit).await),

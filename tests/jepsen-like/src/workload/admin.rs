@@ -10,11 +10,11 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 use super::{BETWEEN_ATTEMPTS, Client, LABEL_KEY, ONCE, RETRY_TIMEOUT, is_quiet, may_unregister};
-use crate::circuits::{CircuitIndex, expiry, random_added, random_options};
+use crate::circuits::{CircuitIndex, expiry};
 use crate::controls::metadata;
 use crate::history::{Action, Answer};
 use crate::rpc::{Failure, timed};
-use crate::rules::{AddedOptions, OptionName, Options};
+use crate::rules::{OptionName, Options};
 
 impl Client {
     /// Registers all circuits, with retries.
@@ -41,45 +41,22 @@ impl Client {
         let _ = if is_quiet(circuit) || self.rng.random_bool(0.6) {
             self.register_as_specified(circuit).await
         } else {
-            let policy = self.random_policy(circuit);
+            let options = self.circuits.other_options(circuit, &mut self.rng);
+            let policy = self.circuits.with_random_rules(circuit, options, &mut self.rng);
             let update = self.rng.random_bool(0.5);
             self.register_with(circuit, policy, update).await
         };
     }
 
-    /// Random options for a circuit. Only circuits with rules get others.
-    fn random_policy(&mut self, circuit: CircuitIndex) -> Options {
-        let mut policy = random_options(&mut self.rng);
-        if self.circuits.inherits_openings(circuit) {
-            policy = Options {
-                expiry: None,
-                progressive: None,
-                initial_ms: None,
-                max_ms: None,
-                factor: None,
-                ..policy
-            };
-        }
-        if !self.circuits.has_rules(circuit) {
-            return policy;
-        }
-        Options {
-            // Mostly off, so that other rules open the circuit.
-            max_attempts: Some(if self.rng.random_bool(0.6) { u32::MAX } else { 5 }),
-            added: random_added(circuit, &mut self.rng).if_any(),
-            ..policy
-        }
-    }
-
     async fn register_as_specified(&mut self, circuit: CircuitIndex) -> Result<(), Failure> {
-        let policy = Options::of(&self.circuits.get(circuit).policy);
+        let policy = self.circuits.get(circuit).policy.clone();
         self.register_with(circuit, policy, false).await
     }
 
     async fn register_with(
         &mut self,
         circuit: CircuitIndex,
-        policy: Options,
+        policy: v1::Policy,
         update: bool,
     ) -> Result<(), Failure> {
         let label = self.reason("register");
@@ -90,7 +67,7 @@ impl Client {
         };
         let request = v1::RegisterRequest {
             name: self.name(circuit),
-            policy: Some(policy.wire()),
+            policy: Some(policy.clone()),
             if_exists: if_exists.into(),
             metadata: metadata(circuit)
                 .into_iter()
@@ -103,7 +80,7 @@ impl Client {
         let action = Action::Register {
             circuit,
             label,
-            policy,
+            policy: Options::of(&policy),
             update,
         };
         self.call_once(
@@ -150,7 +127,7 @@ impl Client {
         let (set, clear) = if self.rng.random_bool(0.3) {
             // No client sets this option by hand. Otherwise `clear` would show the registered
             // value, and the checks do not model layers.
-            (Options::default(), vec![OptionName::Probes])
+            (v1::Policy::default(), vec![OptionName::Probes])
         } else {
             (self.some_options(circuit), Vec::new())
         };
@@ -164,18 +141,14 @@ impl Client {
     /// # Errors
     /// The last failure, if a configuration is not acknowledged for a long time.
     pub async fn end_half_open_limits(&mut self) -> Result<(), Failure> {
-        let no_limit = AddedOptions {
+        let set = v1::Policy {
             half_open_timeout_ms: Some(0),
-            ..AddedOptions::default()
-        };
-        let set = Options {
-            added: no_limit.if_any(),
-            ..Options::default()
+            ..Default::default()
         };
         let circuits = self.circuits.clone();
         for circuit in (0..circuits.len()).filter(|circuit| circuits.has_rules(*circuit)) {
             let deadline = Instant::now() + RETRY_TIMEOUT;
-            while let Err(failure) = self.configure_with(Some(circuit), set, Vec::new()).await {
+            while let Err(failure) = self.configure_with(Some(circuit), set.clone(), Vec::new()).await {
                 if Instant::now() > deadline {
                     return Err(failure);
                 }
@@ -196,24 +169,22 @@ impl Client {
             OptionName::MaxAttempts => set.max_attempts.is_some(),
             OptionName::Probes => set.probes.is_some(),
             OptionName::Successes => set.successes.is_some(),
-            OptionName::FailureRate | OptionName::MinReporters | OptionName::Classes => false,
         };
-        let clear = OptionName::FIRST.into_iter().filter(|option| !is_set(option));
+        let clear = OptionName::ALL.into_iter().filter(|option| !is_set(option));
         let clear = clear.collect();
         // The history contains the result.
-        let _ = self.configure_with(None, set, clear).await;
+        let _ = self.configure_with(None, set.wire(), clear).await;
     }
 
     /// Random values for one part of a policy.
-    fn some_options(&mut self, circuit: CircuitIndex) -> Options {
-        let all = self.random_policy(circuit);
-        if all.added.is_some() && self.rng.random_bool(0.5) {
-            return Options {
-                added: all.added,
-                ..Options::default()
-            };
+    fn some_options(&mut self, circuit: CircuitIndex) -> v1::Policy {
+        if self.circuits.has_rules(circuit) && self.rng.random_bool(0.5) {
+            return self
+                .circuits
+                .with_random_rules(circuit, Options::default(), &mut self.rng);
         }
-        match self.rng.random_range(0..3) {
+        let all = self.circuits.other_options(circuit, &mut self.rng);
+        let some = match self.rng.random_range(0..3) {
             0 => Options {
                 max_attempts: all.max_attempts,
                 successes: all.successes,
@@ -228,23 +199,24 @@ impl Client {
                 successes: None,
                 probes: None,
                 probe_timeout_ms: None,
-                added: None,
                 // Returns to openings of one length, if they were progressive.
                 progressive: Some(all.progressive.unwrap_or(false)),
                 ..all
             },
-        }
+        };
+        some.wire()
     }
 
     pub(super) async fn configure_with(
         &mut self,
         circuit: Option<CircuitIndex>,
-        set: Options,
+        policy: v1::Policy,
         clear: Vec<OptionName>,
     ) -> Result<(), Failure> {
+        let set = Options::of(&policy);
         let request = v1::ConfigureRequest {
             name: circuit.and_then(|circuit| self.name(circuit)),
-            policy: Some(set.wire()),
+            policy: Some(policy),
             clear: clear.iter().map(|option| option.name().to_owned()).collect(),
             global: None,
             ..Default::default()

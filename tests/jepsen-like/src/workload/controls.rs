@@ -176,7 +176,7 @@ impl Client {
             ..Options::default()
         };
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        while let Err(failure) = self.configure_with(None, set, Vec::new()).await {
+        while let Err(failure) = self.configure_with(None, set.wire(), Vec::new()).await {
             if Instant::now() > deadline {
                 return Err(failure);
             }

@@ -12,9 +12,8 @@ use super::{
     ATTEMPT, BATCH_KEY, Client, ITEM_KEY, Mix, ONCE, RETRY_TIMEOUT, Retried, failed, is_quiet, session_id,
 };
 use crate::circuits::{CircuitIndex, Circuits};
-use crate::history::{Action, Answer, Details, Item, OpResult, Sample};
+use crate::history::{Action, Answer, CLASSES, Details, Item, OpResult, Sample};
 use crate::rpc::{Failure, answer, timed};
-use crate::rules::{Class, PerClass};
 
 /// Some clients give up after this time, so that unknown results occur.
 const SHORT_RETRY_TIMEOUT: Duration = Duration::from_millis(150);
@@ -294,7 +293,7 @@ impl Client {
 /// Random classes, figures for rates and times to wait, for an item with these outcomes.
 pub(crate) fn random_details(outcomes: &str, rng: &mut impl Rng) -> Details {
     let failures = outcomes.chars().filter(|outcome| *outcome == 'F').count() as u32;
-    let mut classes = PerClass::default();
+    let mut classes = [0; CLASSES.len()];
     if failures > 0 && rng.random_bool(0.6) {
         // The rule of a class only applies if all failures of the item have it.
         let all = rng.random_bool(0.7);
@@ -305,7 +304,7 @@ pub(crate) fn random_details(outcomes: &str, rng: &mut impl Rng) -> Details {
             rng.random_range(0..=failures)
         };
         if rng.random_bool(0.5) {
-            classes[(first + 1) % Class::ALL.len()] = failures - classes[first];
+            classes[(first + 1) % CLASSES.len()] = failures - classes[first];
         }
     }
     // As from a client: nothing with an early item, and the calls of a period with a regular one.
@@ -346,7 +345,7 @@ pub(crate) fn wire_item(circuits: &Circuits, batch: &str, position: usize, item:
             (BATCH_KEY.to_owned(), batch.to_owned()),
             (ITEM_KEY.to_owned(), position.to_string()),
         ]),
-        classes: Class::wire(&item.details.classes),
+        classes: item.details.wire_classes(),
         retry_after_ms: item.details.retry_after_ms,
         consecutive: item.details.picked.map(|(successes, failures)| v1::Summary {
             successes: successes.into(),

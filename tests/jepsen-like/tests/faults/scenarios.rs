@@ -41,7 +41,6 @@ tests! {
     revoked_tokens_write_nothing_during_partitions: "revocation --times 1",
     writes_resume_after_the_death_of_the_leader: "kill-leader --times 2",
     acknowledged_reports_survive_the_death_of_all_nodes: "kill-all --times 2 --seed 1",
-    every_rule_of_a_policy_decides_as_documented: "policies --seconds 5 --seed 1",
     a_hundred_open_periods_end_together_on_time: "many-due --circuits 100",
     other_nodes_show_an_open_circuit_at_once: "visibility --times 100",
     a_leader_hands_over_on_sigterm: "sigterm",

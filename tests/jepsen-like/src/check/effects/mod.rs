@@ -58,6 +58,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
             });
             continue;
         };
+        let has_rules = || evidence.circuits.has_rules(circuit);
         match event.r#type() {
             EventType::Success | EventType::Failure | EventType::CallsReported => {
                 let Some((batch, item)) = named_item(event) else {
@@ -84,7 +85,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
             | EventType::ModeChanged => {
                 if event.cause() == Cause::Manual {
                     requests.check_manual_event(event, circuit, &mut manual, &mut findings);
-                } else if event.cause() != Cause::Expiry && !is_after_wait(event) {
+                } else if event.cause() != Cause::Expiry && !(has_rules() && is_after_wait(event)) {
                     let known = named_item(event).is_some_and(|(batch, item)| {
                         requests
                             .item(batch, item)
@@ -105,10 +106,10 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
                 granted.insert((permit, event.generation), circuit);
             }
             // These follow from earlier events: see `timing`, `permits` and `linear`.
-            EventType::CircuitHalfOpened
-            | EventType::ProbeExpired
-            | EventType::ExpiryChanged
-            | EventType::ReporterSuspect => {}
+            EventType::CircuitHalfOpened | EventType::ProbeExpired | EventType::ExpiryChanged => {}
+            EventType::ReporterSuspect => findings.require(has_rules(), "G9", || {
+                format!("{}: the circuit has no `min_reporters`", show(event))
+            }),
             // See `registrations` and `policies`.
             EventType::Registration | EventType::Configured => {}
             // `underneath` replaces the types of transitions under a mode, if the circuit has one.
@@ -284,8 +285,7 @@ impl<'a> Requests<'a> {
 }
 
 /// Whether a rate has opened a circuit without a report, at the end of the wait for reporters.
-/// `linear` checks that it holds.
-pub(super) fn is_after_wait(event: &Event) -> bool {
+fn is_after_wait(event: &Event) -> bool {
     let rule = event.rule.as_ref().map(|rule| rule.kind());
     event.r#type() == EventType::CircuitOpened
         && matches!(rule, Some(RuleKind::FailureRate | RuleKind::SlowCallRate))

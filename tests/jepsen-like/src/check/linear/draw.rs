@@ -7,8 +7,7 @@ use std::fmt::Write;
 use super::entry::{APPLIED, CircuitView, Entry, HintMode, Input, Item, LATE, Outcome, Output};
 use super::model::{Circuit, Phase, State};
 use super::search::DeadEnd;
-use crate::history::{Op, ShownCounts, Totals};
-use crate::rules::Length;
+use crate::history::{Op, Totals};
 use crate::time::Micros;
 
 /// The maximum number of operations of each group that are shown.
@@ -186,7 +185,7 @@ impl Drawing<'_> {
             show_input(&entry.input),
             entry.output.as_ref().map_or("?".to_owned(), show_output)
         );
-        for change in entry.observed.iter().flat_map(|observed| &observed.changes) {
+        for change in entry.observed.iter().flatten() {
             let _ = write!(line, "; event {change:?}");
         }
         line
@@ -212,7 +211,7 @@ fn show_input(input: &Input) -> String {
         Input::Unregister => "unregister".into(),
         Input::Configure { .. } => "configure".into(),
         Input::ConfigureAll { .. } => "configure all".into(),
-        Input::Report { items, .. } => {
+        Input::Report(items) => {
             let items: Vec<_> = items.iter().map(show_item).collect();
             format!("report {}", items.join(", "))
         }
@@ -233,7 +232,6 @@ fn show_input(input: &Input) -> String {
         } => format!("{change:?} for all of {selection:?}"),
         Input::Inherit(options) => format!("a profile changes to {options:?}"),
         Input::EndMode => "the mode ends".into(),
-        Input::EndWait => "the wait for reporters ends".into(),
         Input::Read => "read".into(),
         Input::RaiseLevel(level) => format!("raise the feature level to the {level:?}"),
     }
@@ -243,21 +241,18 @@ fn show_item(item: &Item) -> String {
     let letter = |outcome: &Outcome| match outcome {
         Outcome::Success => 'S',
         Outcome::Failure => 'F',
-        Outcome::Slow => 'L',
     };
     let outcomes: String = item.outcomes.iter().map(letter).collect();
-    let details = if item.details == Default::default() {
-        String::new()
-    } else {
-        format!(" {:?}", item.details)
-    };
+    let picked = item
+        .picked
+        .map_or(String::new(), |picked| format!(", picked {picked:?}"));
     let generation = item
         .generation
         .map_or(String::new(), |generation| format!(" of generation {generation}"));
     let permit = item
         .permit
         .map_or(String::new(), |permit| format!(" with permit {permit:08x}"));
-    format!("{outcomes}{generation}{permit}{details}")
+    format!("{outcomes}{generation}{permit}{picked}")
 }
 
 fn show_output(output: &Output) -> String {
@@ -320,7 +315,7 @@ fn show_output(output: &Output) -> String {
 
 fn show_view(view: &CircuitView) -> String {
     format!(
-        "{} {} failures {} openings {} totals {} permits {} successes {} lasts {:?} us reason {:?} revision {}{}{}",
+        "{} {} failures {} openings {} totals {} permits {} successes {} lasts {:?} us reason {:?} revision {}{}",
         state_name(view.state),
         view.generation,
         view.failures,
@@ -331,11 +326,6 @@ fn show_view(view: &CircuitView) -> String {
         view.lasts_us,
         view.reason,
         view.revision,
-        if view.counts == ShownCounts::default() {
-            String::new()
-        } else {
-            format!(" {:?}", view.counts)
-        },
         view.mode.map_or(String::new(), |mode| format!(" {mode:?}"))
     )
 }
@@ -363,34 +353,25 @@ pub(super) fn show_state(state: &State) -> String {
         openings,
         totals,
         reason,
-        memory,
         mode,
         ..
     } = circuit;
     let phase = match phase {
         Phase::Closed => "closed".to_owned(),
         Phase::Open { began, lasts, .. } => match lasts {
-            Some(Length { least, most }) => {
-                format!("open since {began} us or later, for {least} to {most} ms")
-            }
+            Some(ms) => format!("open since {began} us or later, for {ms} ms"),
             None => "open until a manual operation".to_owned(),
         },
-        Phase::HalfOpen {
-            successes,
-            failures,
-            permits,
-            ..
-        } => format!(
-            "half_open with {} permits, {successes} successes and {failures} failures",
-            permits.len()
-        ),
+        Phase::HalfOpen { successes, permits } => {
+            format!(
+                "half_open with {} permits and {successes} successes",
+                permits.len()
+            )
+        }
     };
-    let memory = memory
-        .as_ref()
-        .map_or(String::new(), |memory| format!(", {memory:?}"));
     let mode = mode.as_ref().map_or(String::new(), |mode| format!(", {mode:?}"));
     format!(
-        "{phase}, generation {}{generation}, failures {failures}, openings {openings}, totals {}, reason {reason:?}{memory}{mode}; log at {} or later, time {} us or later",
+        "{phase}, generation {}{generation}, failures {failures}, openings {openings}, totals {}, reason {reason:?}{mode}; log at {} or later, time {} us or later",
         if *generation_is_minimum { "at least " } else { "" },
         show_totals(totals),
         state.revision,

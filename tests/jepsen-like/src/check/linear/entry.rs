@@ -9,12 +9,9 @@ use crate::check::levels::{FeatureLevel, Levels};
 use crate::check::profiles::Profiles;
 use crate::circuits::{CircuitIndex, Circuits};
 use crate::controls::{BulkChange, Mode, Selection};
-use crate::history::{
-    Action, Answer, Details, ItemAnswer, Level, NOT_FOUND, Op, OpResult, ShownCircuit, ShownCounts, Totals,
-};
+use crate::history::{Action, Answer, ItemAnswer, Level, NOT_FOUND, Op, OpResult, ShownCircuit, Totals};
 use crate::rules::{OptionName, Options, Rules};
 use crate::time::Micros;
-use crate::workload::session_id;
 
 /// As in `brama.v1.ItemResult`.
 pub(super) const APPLIED: i32 = 1;
@@ -42,7 +39,9 @@ pub(super) struct Entry {
     /// `None` if the answer is unknown.
     pub(super) output: Option<Output>,
     pub(super) position: Position,
-    pub(super) times: ClusterTimes,
+    /// The cluster time of the operation, or an earlier one. It decides whether a replaced mode
+    /// returns.
+    pub(super) time: Micros,
     /// What events say about each item of a report. Empty if there are none.
     pub(super) observed: Vec<ItemEffect>,
 }
@@ -53,17 +52,10 @@ pub(super) struct Known<'a> {
     /// `None` if the answer is unknown.
     pub(super) output: Option<&'a Output>,
     pub(super) position: Position,
-    pub(super) times: ClusterTimes,
+    /// See [`Entry::time`].
+    pub(super) time: Micros,
     /// See [`Entry::observed`].
     pub(super) observed: &'a [ItemEffect],
-}
-
-/// The cluster times at which an operation can have taken effect. They decide which calls are in a
-/// window, and whether a ramp has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ClusterTimes {
-    pub(super) least: Micros,
-    pub(super) most: Micros,
 }
 
 /// The range of the log's revision right after the operation.
@@ -92,11 +84,7 @@ pub(super) enum Input {
         clear: Vec<OptionName>,
     },
     /// All items of a batch for this circuit.
-    Report {
-        /// The id of the session; 0 without one.
-        reporter: u128,
-        items: Vec<Item>,
-    },
+    Report(Vec<Item>),
     Acquire {
         permit: u128,
     },
@@ -130,8 +118,6 @@ pub(super) enum Input {
     Inherit(Options),
     /// The mode ends, because its time is over.
     EndMode,
-    /// The wait for reporters ends, and a rate holds.
-    EndWait,
 }
 
 /// One item of a batch.
@@ -141,7 +127,8 @@ pub(super) struct Item {
     pub(super) outcomes: Vec<Outcome>,
     pub(super) generation: Option<u64>,
     pub(super) permit: Option<u128>,
-    pub(super) details: Details,
+    /// See [`Details::picked`](crate::history::Details::picked).
+    pub(super) picked: Option<(u8, u8)>,
 }
 
 /// The outcome of a call.
@@ -149,8 +136,6 @@ pub(super) struct Item {
 pub(super) enum Outcome {
     Success,
     Failure,
-    /// The call takes longer than the policy allows.
-    Slow,
 }
 
 /// An answer.
@@ -205,7 +190,6 @@ pub(super) struct CircuitView {
     pub(super) successes: u32,
     pub(super) lasts_us: Option<u64>,
     pub(super) rules: Option<Rules>,
-    pub(super) counts: ShownCounts,
     /// `None` if it is normal.
     pub(super) mode: Option<ModeView>,
 }
@@ -225,23 +209,8 @@ impl Entry {
         Known {
             output: self.output.as_ref(),
             position: self.position,
-            times: self.times,
+            time: self.time,
             observed: &self.observed,
-        }
-    }
-}
-
-impl ClusterTimes {
-    /// Nothing limits the time.
-    pub(super) const ANY: Self = Self {
-        least: 0,
-        most: Micros::MAX,
-    };
-
-    pub(super) fn exactly(time: Micros) -> Self {
-        Self {
-            least: time,
-            most: time,
         }
     }
 }
@@ -266,7 +235,7 @@ impl Input {
     pub(super) fn looks_at_permits(&self) -> bool {
         match self {
             Self::Acquire { .. } | Self::Read | Self::Register { .. } | Self::SetMode { .. } => true,
-            Self::Report { items, .. } => items.iter().any(|item| item.permit.is_some()),
+            Self::Report(items) => items.iter().any(|item| item.permit.is_some()),
             _ => false,
         }
     }
@@ -362,14 +331,6 @@ impl<'a> Entries<'a> {
         let ended = ended.map(|revision| (*revision, Input::EndMode));
         let others = raised.chain(inherited).chain(ended);
         entries.extend(others.map(|(revision, input)| self.at_event(revision, input)));
-        entries.extend(
-            self.event_hints
-                .after_waits(circuit)
-                .map(|(revision, observed)| Entry {
-                    observed: vec![observed.clone()],
-                    ..self.at_event(revision, Input::EndWait)
-                }),
-        );
         entries
     }
 
@@ -385,7 +346,7 @@ impl<'a> Entries<'a> {
             input,
             output: None,
             position: Position::exactly(revision),
-            times: self.event_hints.time_of(revision),
+            time: self.event_hints.time_of(revision),
             observed: Vec::new(),
         }
     }
@@ -408,17 +369,6 @@ impl<'a> Entries<'a> {
             // The command changed nothing, or never took effect.
             _ => return None,
         };
-        let times = match own {
-            Some(own) => self.event_hints.time_of(own),
-            None => {
-                let after = self.event_hints.times_after(position.least.max(op.floor));
-                let before = self.event_hints.times_before(position.most);
-                ClusterTimes {
-                    least: after.least,
-                    most: before.most.max(after.least),
-                }
-            }
-        };
         let until = if op.is_ok() {
             op.ended
         } else {
@@ -438,7 +388,7 @@ impl<'a> Entries<'a> {
                 changed: own.is_some(),
             }),
             position,
-            times,
+            time: self.event_hints.time_of(position.least),
             observed: Vec::new(),
         })
     }
@@ -458,7 +408,7 @@ impl<'a> Entries<'a> {
             until: op.ended,
             certain: true,
             exclusive: false,
-            times: self.times(op, position, &output, &observed),
+            time: self.event_hints.time_of(position.least),
             input,
             output: Some(output),
             position,
@@ -496,15 +446,14 @@ impl<'a> Entries<'a> {
         entries: &mut Vec<Entry>,
     ) {
         let effects = self.event_hints.effects(op);
-        let times = match effects.as_slice() {
-            // The time in the operation's own event is no hint: nothing else decides what is in the
-            // window.
-            [EffectHint::At(revision)] => self.event_hints.time_of(*revision),
-            _ => self.event_hints.times_after(op.floor),
-        };
+        // The time in the operation's own event is no hint: nothing else says when its mode ends.
+        let time = self.event_hints.time_of(match effects.as_slice() {
+            [EffectHint::At(revision)] => *revision,
+            _ => op.floor,
+        });
         let effects = hint_mode.of(effects).into_iter();
         entries.extend(effects.map(|effect| Entry {
-            times,
+            time,
             observed: observed.to_vec(),
             ..self.unanswered(op, input.clone(), effect)
         }));
@@ -519,25 +468,6 @@ impl<'a> Entries<'a> {
         let own = items.iter().enumerate().filter(|(_, item)| item.circuit == of);
         let observed = own.map(|(position, _)| self.event_hints.observed(batch, position).cloned());
         observed.collect::<Option<_>>().unwrap_or_default()
-    }
-
-    /// When an answered operation took effect, by cluster time.
-    fn times(&self, op: &Op, position: Position, output: &Output, observed: &[ItemEffect]) -> ClusterTimes {
-        match (observed, output) {
-            ([first, ..], _) => ClusterTimes::exactly(first.time),
-            // The last event of the circuit is that of the operation.
-            (_, Output::Changed(view)) => self.event_hints.time_of(view.revision),
-            // The same, unless the circuit has no mode.
-            (_, Output::ModeSet(view)) if view.mode.is_some() => self.event_hints.time_of(view.revision),
-            _ => {
-                let after = self.event_hints.times_after(position.least.max(op.floor));
-                let before = self.event_hints.times_before(position.most);
-                ClusterTimes {
-                    least: after.least,
-                    most: before.most.max(after.least),
-                }
-            }
-        }
     }
 
     /// An entry for an effect without an answer.
@@ -565,7 +495,7 @@ impl<'a> Entries<'a> {
             input,
             output: None,
             position,
-            times: ClusterTimes::ANY,
+            time: 0,
             observed: Vec::new(),
         }
     }
@@ -606,11 +536,7 @@ impl<'a> Entries<'a> {
                     .filter(|item| item.circuit == of)
                     .map(Item::of)
                     .collect();
-                let reporter = match action {
-                    Action::Report { session, .. } => u128::from_be_bytes(session_id(session)),
-                    _ => 0,
-                };
-                (!own.is_empty()).then_some(Input::Report { reporter, items: own })
+                (!own.is_empty()).then_some(Input::Report(own))
             }
             Action::Acquire { circuit, permit } if *circuit == of => Some(Input::Acquire {
                 permit: number(permit),
@@ -759,7 +685,6 @@ impl<'a> Entries<'a> {
             successes: shown.probe_successes,
             lasts_us: (shown.state_underneath() == 2).then_some(opening_us).flatten(),
             rules: shown.rules,
-            counts: shown.counts,
             mode: shown.mode.as_ref().map(|mode| ModeView {
                 mode: mode.mode,
                 lasts_us: mode.lasts_us,
@@ -776,7 +701,7 @@ impl Item {
             outcomes: item.outcomes.chars().map(Outcome::of).collect(),
             generation: item.generation,
             permit: item.permit.as_deref().map(number),
-            details: item.details,
+            picked: item.details.picked,
         }
     }
 }
@@ -785,7 +710,6 @@ impl Outcome {
     fn of(letter: char) -> Self {
         match letter {
             'S' => Self::Success,
-            'L' => Self::Slow,
             _ => Self::Failure,
         }
     }

@@ -13,8 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use brama_proto::v1::{Cause, EventType};
 
-use super::entry::ClusterTimes;
-use super::item_effect::{ItemEffect, ItemEffects};
+use super::item_effect::{self, ItemEffect};
 use crate::check::bulk::BulkEvents;
 use crate::check::effects::named_item;
 use crate::check::policies;
@@ -42,7 +41,7 @@ pub(super) struct EventHints<'a> {
     bulk: BulkEvents<'a>,
     revision_times: RevisionTimes,
     events: &'a BTreeMap<u64, SeenEvent>,
-    observed: ItemEffects<'a>,
+    observed: HashMap<(&'a str, usize), ItemEffect>,
 }
 
 /// Where in the event log an unanswered operation may have taken effect.
@@ -77,7 +76,7 @@ impl<'a> EventHints<'a> {
             bulk: BulkEvents::of(evidence),
             revision_times: RevisionTimes::of(&evidence.ops),
             events: &evidence.events,
-            observed: ItemEffects::of(evidence),
+            observed: item_effect::of_items(evidence),
         };
         for (revision, seen) in &evidence.events {
             let event = &*seen.event;
@@ -169,16 +168,6 @@ impl<'a> EventHints<'a> {
         self.ended_modes.get(&circuit).map_or(&[], Vec::as_slice)
     }
 
-    /// What was decided at the ends of waits for reporters, by revision.
-    pub(super) fn after_waits(&self, circuit: CircuitIndex) -> impl Iterator<Item = (u64, &ItemEffect)> {
-        let own = self
-            .observed
-            .after_waits
-            .iter()
-            .filter(move |(of, ..)| *of == circuit);
-        own.map(|(_, revision, observed)| (*revision, observed))
-    }
-
     /// The events of bulk commands.
     pub(super) fn bulk(&self) -> &BulkEvents<'a> {
         &self.bulk
@@ -186,33 +175,14 @@ impl<'a> EventHints<'a> {
 
     /// What events say about a reported item.
     pub(super) fn observed<'b>(&'b self, batch: &'b str, position: usize) -> Option<&'b ItemEffect> {
-        self.observed.get(batch, position)
+        self.observed.get(&(batch, position))
     }
 
-    /// The cluster time of this event.
-    pub(super) fn time_of(&self, revision: u64) -> ClusterTimes {
-        match self.events.get(&revision) {
-            Some(seen) => ClusterTimes::exactly(time(seen)),
-            None => self.times_after(revision),
-        }
-    }
-
-    /// The cluster times of log entries after this event.
-    pub(super) fn times_after(&self, revision: u64) -> ClusterTimes {
+    /// The cluster time of the last event up to this revision.
+    pub(super) fn time_of(&self, revision: u64) -> Micros {
         let last = self.events.range(..=revision).next_back();
-        ClusterTimes {
-            least: last.map_or(0, |(_, seen)| time(seen)),
-            ..ClusterTimes::ANY
-        }
-    }
-
-    /// The cluster times of a state that has no event after this one.
-    pub(super) fn times_before(&self, revision: u64) -> ClusterTimes {
-        let next = self.events.range(revision.saturating_add(1)..).next();
-        ClusterTimes {
-            most: next.map_or(Micros::MAX, |(_, seen)| time(seen)),
-            ..ClusterTimes::ANY
-        }
+        last.and_then(|(_, seen)| seen.event.time.as_ref())
+            .map_or(0, of_timestamp)
     }
 
     /// A time before which an answer had shown this revision.
@@ -229,10 +199,6 @@ impl<'a> EventHints<'a> {
         let end = begun.partition_point(|(found, _)| *found < revision);
         end.checked_sub(1).map_or(0, |last| begun[last].1)
     }
-}
-
-fn time(seen: &SeenEvent) -> Micros {
-    seen.event.time.as_ref().map_or(0, of_timestamp)
 }
 
 impl RevisionTimes {

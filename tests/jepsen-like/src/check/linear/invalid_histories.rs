@@ -503,6 +503,32 @@ fn an_opening_below_or_above_the_threshold_is_refuted() {
 }
 
 #[test]
+fn the_event_of_an_opening_has_its_rule_and_its_length() {
+    let history = |figure: Option<f64>, lasts_ms| {
+        let mut history = SequentialHistory::new();
+        history.report("FFFFF", counted(OPEN, 2, 5));
+        let (batch, _) = history.sample.last_op().action.batch().unwrap();
+        let failures = outcome(EventType::Failure, 5, batch);
+        history.sample.event(v1::Event {
+            cause: Cause::Threshold.into(),
+            metadata: failures.metadata,
+            rule: figure.map(|figure| v1::DecidingRule {
+                kind: v1::RuleKind::MaxAttempts.into(),
+                figure,
+                threshold: 5.0,
+                ..Default::default()
+            }),
+            ..opened_by_hand("", 0, lasts_ms)
+        });
+        history
+    };
+    history(Some(5.0), 1000).is_accepted();
+    history(Some(6.0), 1000).is_refuted();
+    history(None, 1000).is_refuted();
+    history(Some(5.0), 999).is_refuted();
+}
+
+#[test]
 fn a_policy_that_is_not_in_effect_is_refuted() {
     let history = |failures: u32| {
         let mut history = SequentialHistory::new();

@@ -2,10 +2,13 @@
 //!
 //! The model of the circuit and the search share no code with the product on purpose: an error of
 //! the product cannot repeat itself here and stay hidden. From the event log they take which
-//! unanswered operations took effect, where the search begins, and the cluster time of each report.
-//! Answers are the responses, and what events say about the effect of a report: which rule opened
-//! the circuit, with its figures. The events also tell which circuits a bulk command changed, when
-//! a profile changed, and when a mode ended.
+//! unanswered operations took effect, and where the search begins. Answers are the responses, and
+//! what events say about the effect of a report: whether it opened or closed the circuit, after how
+//! many failures, and for how long. The events also tell which circuits a bulk command changed,
+//! when a profile changed, and when a mode ended.
+//!
+//! The model knows only circuits that open by consecutive failures. Those with
+//! [other rules](crate::circuits::Circuits::has_rules) are left out.
 //!
 //! | file | purpose |
 //! | --- | --- |
@@ -25,8 +28,6 @@
 mod draw;
 mod entry;
 mod event_hints;
-#[cfg(test)]
-mod invalid_decisions;
 #[cfg(test)]
 mod invalid_histories;
 mod item_effect;
@@ -70,7 +71,9 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
         level: levels.first(),
         ..State::default()
     };
-    let all = search_all(&entries, &initial, evidence.circuits.len());
+    let mut circuits: Vec<CircuitIndex> = (0..evidence.circuits.len()).collect();
+    circuits.retain(|circuit| !evidence.circuits.has_rules(*circuit));
+    let all = search_all(&entries, &initial, &circuits);
     let mut findings = Findings::default();
     let (mut explained, mut operations) = (0, 0);
     for found in all {
@@ -109,20 +112,16 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
     findings
 }
 
-/// Searches all circuits, in parallel on all processors.
-fn search_all(entries: &Entries<'_>, initial: &State, circuits: usize) -> Vec<CircuitResult> {
+/// Searches these circuits, in parallel on all processors.
+fn search_all(entries: &Entries<'_>, initial: &State, circuits: &[CircuitIndex]) -> Vec<CircuitResult> {
     let next = AtomicUsize::new(0);
     let all = Mutex::new(Vec::new());
     let threads = thread::available_parallelism().map_or(1, usize::from);
     thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                loop {
-                    let circuit = next.fetch_add(1, Ordering::Relaxed);
-                    if circuit >= circuits {
-                        break;
-                    }
-                    let found = search_one(entries, initial, circuit);
+                while let Some(circuit) = circuits.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let found = search_one(entries, initial, *circuit);
                     all.lock().push(found);
                 }
             });

@@ -7,41 +7,31 @@
 //! - A failed probe raises `failure_count` by one.
 //! - Opening an open circuit begins a new generation, but does not count as another opening in a
 //!   row.
-//! - Closing a closed circuit changes nothing but its ramp. Resetting a closed circuit begins a new
-//!   generation only if it has failures, openings, calls in the window or a ramp to forget.
+//! - Closing a closed circuit changes nothing. Resetting a closed circuit begins a new generation
+//!   only if it has failures or openings to forget.
 //! - The outcomes of an item count one by one. Outcomes after a transition count in the new state,
-//!   unless the item names a generation. A window of time is checked after each item, a window of
-//!   calls after each call.
+//!   unless the item names a generation.
 //!
-//! | file | content |
-//! | --- | --- |
-//! | `report` | counts the outcomes of reports |
-//! | `memory` | what a closed circuit remembers for its rules, and which rule holds |
+//! The circuit opens only by `max_attempts`, and has no option that needs feature level 3.
 //!
 //! **Modes.** The circuit underneath a mode goes on as without one, except that no call needs a
-//! permit. Only what the answers show differs: the state that clients obey, and no ramp. While the
-//! circuit is open underneath and all calls pass, the answers to reports have no failures, because
-//! no outcome counts. A mode that let all calls pass ends a ramp.
+//! permit. Only what the answers show differs: the state that clients obey. While the circuit is
+//! open underneath and all calls pass, the answers to reports have no failures, because no outcome
+//! counts.
 //!
 //! **Profiles.** What a circuit inherits changes at once, but the length of its current opening
 //! only with a later step of the leader, at the latest when the opening ends.
 //!
 //! **Feature levels.** At the first level a failed probe does not change `failure_count`, and an
 //! opening keeps its end when its policy changes. Below the third level, events name no rules.
-//! Below the seventh, a replaced mode does not return. Circuits with other rules than
-//! `max_attempts` behave as at the newest level: runs with an upgrade have none.
+//! Below the seventh, a replaced mode does not return.
 //!
 //! **Time.** No operation moves the clock. The event of the end of a mode says where it is in the
-//! log; the model checks that it is not early. The end of an opening, the end of a half-open state
-//! and the expiry of a permit are steps that the model may take before an operation, once they can
-//! be due: the earliest time at which their cause can have taken effect, plus the length, minus the
-//! tolerance. So an early end has no explanation. A late end has one, because `timing` measures
-//! delays. These times come from the harness's clock, never from the event log.
-//!
-//! **Cluster time.** Which calls are in a window, and whether a ramp has ended, depends on the
-//! cluster time of the log entry. The events of a report contain it, so the result is exact. A read
-//! has no event: its state is as old as the log entries between two events. Then the model tries
-//! one moment for each possible result, and accepts exactly these results.
+//! log; the model checks that it is not early. The end of an opening and the expiry of a permit are
+//! steps that the model may take before an operation, once they can be due: the earliest time at
+//! which their cause can have taken effect, plus the length, minus the tolerance. So an early end
+//! has no explanation. A late end has one, because `timing` measures delays. These times come from
+//! the harness's clock, never from the event log.
 //!
 //! **Revisions.** Each answer names the revision at which it was given. The state has a lower limit
 //! for the revision of the log, so an answer with an older revision does not fit. The revisions of
@@ -50,15 +40,13 @@
 
 use brama_proto::v1;
 
-use self::memory::{Memory, Ramp};
-use super::entry::{CircuitView, ClusterTimes, Input, Item, Known, ModeView, Output, Position, ReasonId};
+use super::entry::{CircuitView, Input, Item, Known, ModeView, Output, Position, ReasonId};
 use crate::check::levels::FeatureLevel;
 use crate::controls::{BulkChange, Mode, Selection};
-use crate::history::{ShownCounts, Totals};
-use crate::rules::{Length, OptionName, Options, Rules, Span};
+use crate::history::Totals;
+use crate::rules::{OptionName, Options, Rules};
 use crate::time::Micros;
 
-mod memory;
 mod report;
 
 /// Cluster time may run this much faster than the harness's clock: 0.1 % (in millionths).
@@ -91,14 +79,12 @@ pub(super) struct Circuit {
     /// Whether `generation` is only a lower limit, because no answer has shown it since the
     /// registration.
     pub(super) generation_is_minimum: bool,
-    /// Consecutive failures, without those of classes with a rule of their own.
+    /// Consecutive failures.
     pub(super) failures: u32,
     pub(super) openings: u32,
     pub(super) own: Options,
     pub(super) totals: Totals,
     pub(super) reason: Option<ReasonId>,
-    /// `None` if there is nothing to remember, as for most circuits.
-    pub(super) memory: Option<Box<Memory>>,
     /// `None` if the mode is normal.
     pub(super) mode: Option<Box<ModeSetting>>,
 }
@@ -125,18 +111,13 @@ pub(super) enum Phase {
     Open {
         /// The opening did not begin before this time.
         began: Micros,
-        /// `None` if it only ends by a manual operation.
-        lasts: Option<Length>,
-        /// Set if the policy determines the end, also after it changes: what it said last.
-        by_policy: Option<Span>,
-        /// Set if a `retry_after` caused the opening: its start and its end, by cluster time.
-        asked: Option<(Micros, Micros)>,
+        /// In milliseconds; `None` if it only ends by a manual operation.
+        lasts: Option<u64>,
+        /// Whether the policy determines the end, also after it changes.
+        follows_policy: bool,
     },
     HalfOpen {
-        /// The state did not begin before this time. Only for circuits with a limit of this state.
-        began: Micros,
         successes: u32,
-        failures: u32,
         /// Sorted by permit, each with the time before which it does not expire.
         permits: Vec<(u128, Micros)>,
     },
@@ -163,42 +144,13 @@ impl State {
     pub(super) fn step(&self, input: &Input, known: Known<'_>, window: Window) -> Vec<Self> {
         let mut after = Vec::new();
         for before in self.after_timers(input, window) {
-            let at = |cluster| Moment {
+            let at = Moment {
                 low: before.now.max(window.low),
-                cluster,
+                cluster: known.time,
             };
-            if known.times.least == known.times.most || !before.depends_on_cluster_time() {
-                let at = at(known.times.least);
-                before.apply(input, known, at, &mut after);
-                continue;
-            }
-            for moment in before.moments(known.times) {
-                before.clone().apply(input, known, at(moment), &mut after);
-            }
-            // Most moments have the same result.
-            after.dedup();
+            before.apply(input, known, at, &mut after);
         }
         after
-    }
-
-    fn depends_on_cluster_time(&self) -> bool {
-        let circuit = self.circuit.as_ref();
-        circuit.is_some_and(|circuit| circuit.memory.is_some() || circuit.own.added.is_some())
-    }
-
-    /// The moments at which the result of an operation can differ: the earliest one, and those at
-    /// which calls leave the window or a deadline passes.
-    fn moments(&self, times: ClusterTimes) -> Vec<Micros> {
-        let mut moments = vec![times.least];
-        if let Some(rules) = self.rules() {
-            moments.extend(memory::changes_after(times.least, &rules));
-        }
-        let memory = self.circuit.as_ref().and_then(|circuit| circuit.memory.as_ref());
-        moments.extend(memory.into_iter().flat_map(|memory| memory.deadlines()));
-        moments.retain(|moment| (times.least..=times.most).contains(moment));
-        moments.sort_unstable();
-        moments.dedup();
-        moments
     }
 
     /// This state, and all states that timers can have led to before `input`. Expired permits are
@@ -207,12 +159,7 @@ impl State {
         let mut states = vec![self.clone()];
         // An opening ends by its current policy.
         let updated = self.with_current_expiry();
-        let mut last = updated.clone();
-        // With a limit of the half-open state, a circuit can open again and again by itself.
-        while let Some(next) = last.as_ref().unwrap_or(self).after_timer(window.high) {
-            states.push(next.clone());
-            last = Some(next);
-        }
+        states.extend(updated.as_ref().unwrap_or(self).after_expiry(window.high));
         if let Some(updated) = updated {
             // The least likely one comes first.
             states.insert(0, updated);
@@ -244,19 +191,17 @@ impl State {
         let Phase::Open {
             began,
             lasts,
-            by_policy: Some(before),
-            asked: _,
-        } = &circuit.phase
+            follows_policy: true,
+        } = circuit.phase
         else {
             return None;
         };
-        let now = self.rules()?.span(circuit.openings);
-        (*before != now).then(|| {
+        let now = self.rules()?.opening_ms(circuit.openings);
+        (lasts != now).then(|| {
             let phase = Phase::Open {
-                began: *began,
-                lasts: Length::changed(*lasts, *before, now),
-                by_policy: Some(now),
-                asked: None,
+                began,
+                lasts: now,
+                follows_policy: true,
             };
             let circuit = Circuit {
                 phase,
@@ -269,53 +214,21 @@ impl State {
         })
     }
 
-    /// The state after the circuit's next timer; `None` if it cannot be due by `high`.
-    fn after_timer(&self, high: Micros) -> Option<Self> {
-        let circuit = self.circuit.as_ref()?;
-        let until = match &circuit.phase {
-            Phase::Open { began, lasts, .. } => began + at_least((*lasts)?.least),
-            Phase::HalfOpen { began, .. } if circuit.own.added.is_some() => {
-                began + at_least(self.half_open_limit()?)
-            }
-            Phase::Closed | Phase::HalfOpen { .. } => return None,
+    /// The state after the end of the opening; `None` if that cannot be due by `high`.
+    fn after_expiry(&self, high: Micros) -> Option<Self> {
+        let Phase::Open { began, lasts, .. } = self.phase()? else {
+            return None;
         };
-        (until <= high).then(|| {
-            let mut next = self.clone();
-            next.now = next.now.max(until);
-            next.end_phase();
-            next
-        })
-    }
-
-    /// How long the circuit can be half-open, in milliseconds; `None` if there is no limit.
-    fn half_open_limit(&self) -> Option<u64> {
-        let rules = self.rules()?;
-        Some(rules.added.half_open_timeout_ms).filter(|ms| *ms > 0)
-    }
-
-    /// Ends the current phase now, because its time is over.
-    fn end_phase(&mut self) {
-        let Some(rules) = self.rules() else { return };
-        let began = self.now;
-        let Some(circuit) = &mut self.circuit else { return };
-        if matches!(circuit.phase, Phase::Open { .. }) {
-            circuit.generation += 1;
-            circuit.phase = Phase::HalfOpen {
-                began: if circuit.own.added.is_some() { began } else { 0 },
-                successes: 0,
-                failures: 0,
-                permits: Vec::new(),
-            };
-        } else if rules.added.half_open_timeout_closes {
-            // Circuits of the workload that close this way have no ramp.
-            self.close_by_itself();
-        } else {
-            let at = Moment {
-                low: began,
-                cluster: 0,
-            };
-            self.open(None, at);
-        }
+        let until = Some(began + at_least((*lasts)?)).filter(|until| *until <= high)?;
+        let mut next = self.clone();
+        next.now = next.now.max(until);
+        let circuit = next.circuit.as_mut()?;
+        circuit.generation += 1;
+        circuit.phase = Phase::HalfOpen {
+            successes: 0,
+            permits: Vec::new(),
+        };
+        Some(next)
     }
 
     /// Advances the current time. Past times no longer matter, so they are replaced by the earliest
@@ -330,9 +243,8 @@ impl State {
             Phase::Open {
                 began,
                 lasts: Some(lasts),
-                asked: None,
                 ..
-            } if *began + at_least(lasts.most) < low => *began = 0,
+            } if *began + at_least(*lasts) < low => *began = 0,
             Phase::HalfOpen { permits, .. } => {
                 for (_, until) in permits {
                     *until = (*until).max(low);
@@ -355,11 +267,11 @@ impl State {
 
     fn apply(mut self, input: &Input, known: Known<'_>, at: Moment, after: &mut Vec<Self>) {
         let output = known.output;
-        if let Input::Report { reporter, items } = input {
-            return self.report(*reporter, items, known, at, after);
+        if let Input::Report(items) = input {
+            return self.report(items, known, at, after);
         }
         let fits = match (input, self.circuit.is_some()) {
-            (Input::Register { policy, update }, _) => self.register(policy, *update, output, at),
+            (Input::Register { policy, update }, _) => self.register(policy, *update, output),
             (Input::ConfigureAll { set, clear }, _) => {
                 let before = self.global;
                 self.global = before.configured(set, clear);
@@ -378,7 +290,6 @@ impl State {
                 true
             }
             (Input::EndMode, _) => self.end_mode(at),
-            (Input::EndWait, _) => self.end_wait(known.observed, at),
             (
                 Input::Bulk {
                     selection,
@@ -399,19 +310,19 @@ impl State {
                 )
             }
             (_, false) => output.is_none_or(|output| *output == Output::Absent),
-            (Input::Configure { set, clear }, true) => self.configure(set, clear, output, at),
+            (Input::Configure { set, clear }, true) => self.configure(set, clear, output),
             (Input::Acquire { permit }, true) => self.acquire(*permit, at, output),
             (Input::Open { lasts_ms, reason }, true) => {
-                self.open(lasts_ms.map(|ms| ms.map(Length::exactly)), at);
-                self.manual(*reason, output, at)
+                self.open(*lasts_ms, at);
+                self.manual(*reason, output)
             }
             (Input::Close { reason }, true) => {
                 self.close();
-                self.manual(*reason, output, at)
+                self.manual(*reason, output)
             }
             (Input::Reset { reason }, true) => {
-                self.reset(at);
-                self.manual(*reason, output, at)
+                self.reset();
+                self.manual(*reason, output)
             }
             (
                 Input::SetMode {
@@ -424,13 +335,13 @@ impl State {
                 self.set_mode(*mode, *lasts_ms, *reason, at);
                 match output {
                     None => true,
-                    Some(Output::ModeSet(view)) => self.shows(view, at),
+                    Some(Output::ModeSet(view)) => self.shows(view),
                     Some(_) => false,
                 }
             }
             (Input::Read, true) => match output {
                 None => true,
-                Some(Output::Read(view)) => self.shows(view, at),
+                Some(Output::Read(view)) => self.shows(view),
                 Some(Output::Available {
                     available,
                     state,
@@ -442,7 +353,7 @@ impl State {
                 }
                 Some(_) => false,
             },
-            (Input::Report { .. }, true) => false,
+            (Input::Report(_), true) => false,
         };
         if fits && self.advance_log(known.position) {
             after.push(self);
@@ -458,7 +369,7 @@ impl State {
         true
     }
 
-    fn register(&mut self, policy: &Options, update: bool, output: Option<&Output>, at: Moment) -> bool {
+    fn register(&mut self, policy: &Options, update: bool, output: Option<&Output>) -> bool {
         let new = self.circuit.is_none();
         if new {
             self.circuit = Some(Circuit {
@@ -470,15 +381,14 @@ impl State {
                 own: *policy,
                 totals: Totals::default(),
                 reason: None,
-                memory: None,
                 mode: None,
             });
         } else if update {
-            self.change_policy(*policy, at);
+            self.change_policy(*policy);
         }
         match output {
             None => true,
-            Some(Output::Registered { created, view }) => *created == new && self.shows(view, at),
+            Some(Output::Registered { created, view }) => *created == new && self.shows(view),
             Some(_) => false,
         }
     }
@@ -489,18 +399,12 @@ impl State {
         }
     }
 
-    fn configure(
-        &mut self,
-        set: &Options,
-        clear: &[OptionName],
-        output: Option<&Output>,
-        at: Moment,
-    ) -> bool {
+    fn configure(&mut self, set: &Options, clear: &[OptionName], output: Option<&Output>) -> bool {
         let Some(before) = self.circuit.as_ref().map(|circuit| circuit.own) else {
             return false;
         };
         let own = before.configured(set, clear);
-        self.change_policy(own, at);
+        self.change_policy(own);
         let (changed, now) = (before != own, self.rules());
         output.is_none_or(|output| {
             matches!(output, Output::Configured { changed: answer, rules } if *answer == changed && Some(*rules) == now)
@@ -533,9 +437,7 @@ impl State {
                 generation,
                 permit,
             }) => {
-                // During a ramp, a closed circuit admits only a part of the calls.
-                let can_reject = !granted && (!closed || (!has_mode && self.ramp(at).is_some()));
-                (if *admitted { granted || closed } else { can_reject })
+                *admitted == (granted || closed)
                     && *permit == granted
                     && self.state() == Some(*state)
                     && self.has_generation(*generation)
@@ -546,91 +448,56 @@ impl State {
 
     /// Opens the circuit, for the time of its policy unless `own` replaces it. `Some(None)` means:
     /// until a manual operation.
-    fn open(&mut self, own: Option<Option<Length>>, at: Moment) {
+    fn open(&mut self, own: Option<Option<u64>>, at: Moment) {
         let Some(rules) = self.rules() else { return };
-        let before_ramp = self.ramp(at).map_or(0, |ramp| ramp.openings_before);
         let follows_policy = own.is_none() && self.level != FeatureLevel::First;
         if let Some(circuit) = &mut self.circuit {
             circuit.openings = match circuit.phase {
                 Phase::Open { .. } => circuit.openings.max(1),
-                // An opening during a ramp continues those before it.
-                Phase::Closed | Phase::HalfOpen { .. } => circuit.openings.max(before_ramp) + 1,
+                Phase::Closed | Phase::HalfOpen { .. } => circuit.openings + 1,
             };
-            let span = rules.span(circuit.openings);
             circuit.phase = Phase::Open {
                 began: at.low,
-                lasts: own.unwrap_or_else(|| span.length()),
-                by_policy: follows_policy.then_some(span),
-                asked: None,
+                lasts: own.unwrap_or_else(|| rules.opening_ms(circuit.openings)),
+                follows_policy,
             };
             circuit.generation += 1;
-            circuit.end_closed();
         }
     }
 
-    /// Changes the circuit's own options, and adjusts the length of its opening or ramp at once.
-    fn change_policy(&mut self, own: Options, at: Moment) {
+    /// Changes the circuit's own options, and adjusts the length of its opening at once.
+    fn change_policy(&mut self, own: Options) {
         if let Some(circuit) = &mut self.circuit {
             circuit.own = own;
-        }
-        if let (Some(ramp), Some(rules), Some(circuit)) = (self.ramp(at), self.rules(), &mut self.circuit) {
-            let ms = rules.added.ramp_ms;
-            let ends_at = ramp.ends_at - ramp.ms * 1000 + ms * 1000;
-            circuit.remember(|memory| {
-                memory.ramp = (ends_at > at.cluster).then_some(Ramp { ms, ends_at, ..ramp })
-            });
         }
         if let Some(updated) = self.with_current_expiry() {
             *self = updated;
         }
     }
 
-    /// Closes the circuit after successful probes, or after its time in the half-open state.
-    fn close_by_itself(&mut self) {
-        if let Some(circuit) = &mut self.circuit {
-            circuit.phase = Phase::Closed;
-            circuit.generation += 1;
-            circuit.failures = 0;
-            circuit.openings = 0;
-            circuit.end_closed();
-        }
-    }
-
     fn close(&mut self) {
         if let Some(circuit) = &mut self.circuit {
+            circuit.generation += u64::from(circuit.phase != Phase::Closed);
+            circuit.phase = Phase::Closed;
             circuit.openings = 0;
-            if circuit.phase == Phase::Closed {
-                circuit.remember(|memory| memory.ramp = None);
-            } else {
-                circuit.phase = Phase::Closed;
-                circuit.generation += 1;
-                circuit.end_closed();
-            }
         }
     }
 
     /// Whether a reset has nothing to forget.
-    fn is_fresh(&self, at: Moment) -> bool {
-        let (Some(circuit), Some(rules)) = (&self.circuit, self.rules()) else {
-            return false;
-        };
-        let memory = circuit.memory.as_deref();
-        circuit.phase == Phase::Closed
-            && circuit.longest_run() == 0
-            && circuit.openings == 0
-            && memory.is_none_or(|memory| memory.is_fresh(&rules, at.cluster))
+    fn is_fresh(&self) -> bool {
+        let circuit = self.circuit.as_ref();
+        circuit.is_some_and(|circuit| {
+            circuit.phase == Phase::Closed && circuit.failures == 0 && circuit.openings == 0
+        })
     }
 
-    fn reset(&mut self, at: Moment) {
-        let is_fresh = self.is_fresh(at);
+    fn reset(&mut self) {
+        let is_fresh = self.is_fresh();
         if let Some(circuit) = &mut self.circuit {
+            circuit.generation += u64::from(!is_fresh);
             circuit.phase = Phase::Closed;
             circuit.failures = 0;
             circuit.openings = 0;
-            if !is_fresh {
-                circuit.generation += 1;
-                circuit.end_closed();
-            }
         }
     }
 
@@ -640,9 +507,6 @@ impl State {
         let Some(circuit) = &mut self.circuit else {
             return false;
         };
-        if mode == Mode::Normal && before.passes_all() {
-            circuit.remember(|memory| memory.ramp = None);
-        }
         let replaced = circuit
             .mode
             .take()
@@ -695,20 +559,19 @@ impl State {
     fn bulk(&mut self, change: &BulkChange, reason: ReasonId, at: Moment) -> bool {
         match change {
             BulkChange::Open { expiry_ms } => {
-                self.open(expiry_ms.map(|ms| Some(Length::exactly(ms))), at);
+                self.open(expiry_ms.map(Some), at);
             }
             BulkChange::Close => {
-                let is_closed = self.phase() == Some(&Phase::Closed);
-                if is_closed && self.ramp(at).is_none() {
+                if self.phase() == Some(&Phase::Closed) {
                     return false;
                 }
                 self.close();
             }
             BulkChange::Reset => {
-                if self.is_fresh(at) {
+                if self.is_fresh() {
                     return false;
                 }
-                self.reset(at);
+                self.reset();
             }
             BulkChange::SetMode { mode, duration_ms } => {
                 return self.set_mode(*mode, *duration_ms, reason, at);
@@ -718,7 +581,7 @@ impl State {
                     return false;
                 };
                 let own = before.configured(set, clear);
-                self.change_policy(own, at);
+                self.change_policy(own);
                 return before != own;
             }
         }
@@ -728,24 +591,23 @@ impl State {
         true
     }
 
-    fn manual(&mut self, reason: ReasonId, output: Option<&Output>, at: Moment) -> bool {
+    fn manual(&mut self, reason: ReasonId, output: Option<&Output>) -> bool {
         if let Some(circuit) = &mut self.circuit {
             circuit.reason = Some(reason);
         }
         match output {
             None => true,
-            Some(Output::Changed(view)) => self.shows(view, at),
+            Some(Output::Changed(view)) => self.shows(view),
             Some(_) => false,
         }
     }
 
     /// Whether the current state fits this answer.
-    fn shows(&mut self, view: &CircuitView, at: Moment) -> bool {
+    fn shows(&mut self, view: &CircuitView) -> bool {
         let Some(rules) = self.rules() else {
             return false;
         };
-        let (state, counts) = (self.state(), self.counts(at.cluster));
-        let Some(circuit) = &mut self.circuit else {
+        let Some(circuit) = &self.circuit else {
             return false;
         };
         let (permits, successes) = match &circuit.phase {
@@ -766,37 +628,17 @@ impl State {
             reason: Some(setting.reason),
             state: circuit.phase.number(),
         });
-        let fits = Some(view.state) == state
+        let fits = Some(view.state) == self.state()
             && view.mode == mode
-            && view.failures == circuit.longest_run()
+            && view.failures == circuit.failures
             && view.openings == circuit.openings
             && view.totals == circuit.totals
             && view.reason == reason
             && view.permits as usize == permits
             && view.successes == successes
             && view.rules.is_none_or(|view| view == rules)
-            && view.counts == counts
-            && circuit.lasts(view.lasts_us);
+            && view.lasts_us == circuit.phase.lasts_us();
         fits && self.has_generation(view.generation)
-    }
-
-    /// What the rules have counted at this cluster time.
-    pub(super) fn counts(&self, time: Micros) -> ShownCounts {
-        let Some(circuit) = &self.circuit else {
-            return ShownCounts::default();
-        };
-        let mut counts = ShownCounts::default();
-        if let (Some(memory), Some(rules)) = (&circuit.memory, self.rules()) {
-            memory.show(&rules, time, &mut counts);
-            if circuit.mode.is_some() {
-                counts.ramp_us = None;
-            }
-        }
-        if let Phase::HalfOpen { failures, .. } = circuit.phase {
-            counts.probe_failures = failures;
-            counts.half_open_us = self.half_open_limit().map(|ms| ms * 1000);
-        }
-        counts
     }
 
     /// Whether the circuit can have this generation. The first answer that shows a generation
@@ -842,12 +684,6 @@ impl State {
             None => Rules::of(&circuit.own, &self.global),
         })
     }
-
-    /// The ramp, if it has not ended at this moment.
-    fn ramp(&self, at: Moment) -> Option<Ramp> {
-        let ramp = self.circuit.as_ref()?.memory.as_ref()?.ramp;
-        ramp.filter(|ramp| at.cluster < ramp.ends_at)
-    }
 }
 
 impl Phase {
@@ -860,46 +696,13 @@ impl Phase {
         };
         state.into()
     }
-}
 
-impl Circuit {
-    /// The longest current run of failures, of a class or of all others.
-    pub(super) fn longest_run(&self) -> u32 {
-        let of_classes = self.memory.as_ref().map_or(0, |memory| memory.longest_run());
-        self.failures.max(of_classes)
-    }
-
-    /// Whether the opening can last this long; `None` if the circuit is not open, or open until a
-    /// manual operation. Then it lasts exactly so.
-    fn lasts(&mut self, us: Option<Micros>) -> bool {
-        let lasts = match &mut self.phase {
-            Phase::Open {
-                asked: Some((start, end)),
-                ..
-            } => return us == Some(*end - *start),
-            Phase::Open { lasts, .. } => lasts,
-            Phase::Closed | Phase::HalfOpen { .. } => return us.is_none(),
-        };
-        match (lasts, us) {
-            (Some(lasts), Some(us)) if lasts.contains(us) => {
-                *lasts = Length::exactly(us / 1000);
-                true
-            }
-            (lasts, us) => lasts.is_none() && us.is_none(),
-        }
-    }
-
-    /// Forgets what only a closed circuit counts.
-    fn end_closed(&mut self) {
-        self.remember(Memory::end_closed);
-    }
-
-    fn remember(&mut self, change: impl FnOnce(&mut Memory)) {
-        if let Some(memory) = &mut self.memory {
-            change(memory);
-            if **memory == Memory::default() {
-                self.memory = None;
-            }
+    /// How long the opening lasts; `None` if the circuit is not open, or open until a manual
+    /// operation.
+    pub(super) fn lasts_us(&self) -> Option<Micros> {
+        match self {
+            Self::Open { lasts, .. } => lasts.map(|ms| ms * 1000),
+            Self::Closed | Self::HalfOpen { .. } => None,
         }
     }
 }

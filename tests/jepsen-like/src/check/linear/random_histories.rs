@@ -4,62 +4,49 @@
 
 use std::collections::BTreeSet;
 
+use brama_harness::size::size;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::draw::Drawing;
 use super::entry::{
-    APPLIED, CircuitView, ClusterTimes, Entry, HintMode, Input, Item, Known, LATE, ModeView, Outcome, Output,
-    Position,
+    APPLIED, CircuitView, Entry, HintMode, Input, Item, Known, LATE, ModeView, Outcome, Output, Position,
 };
 use super::model::{Phase, State, Window};
 use super::search::{SearchResult, search};
-use crate::circuits::random_added;
 use crate::controls::{BulkChange, Mode, Selection};
-use crate::history::{Details, ItemAnswer};
-use crate::rules::{Class, Lasts, OptionName, Options, Rules};
+use crate::history::ItemAnswer;
+use crate::rules::{Lasts, OptionName, Options, Rules};
 use crate::time::Micros;
 
 const BUDGET: usize = 5_000_000;
 
 #[test]
 fn generated_histories_are_accepted() {
-    let mut doubtful = 0;
-    for seed in 0..300 {
+    let (mut doubtful, seeds) = (0, size(60, 300));
+    for seed in 0..seeds {
         let history = RandomHistory::new(seed).run(120);
         doubtful += history.iter().filter(|entry| !entry.certain).count();
         assert_accepted(&history, seed);
     }
-    assert!(doubtful > 1000, "only {doubtful} operations were uncertain");
+    assert!(
+        doubtful as u64 > seeds * 10 / 3,
+        "only {doubtful} operations were uncertain"
+    );
 }
 
 #[test]
 fn a_long_history_is_accepted_within_the_budget() {
-    assert_accepted(&RandomHistory::new(7).in_doubt(0.03).run(20_000), 7);
-}
-
-/// The search must not take longer because of windows: they have no influence on the order.
-#[test]
-fn a_long_history_with_rules_is_accepted_within_the_budget() {
-    let history = RandomHistory::new(8).with_rules().in_doubt(0.03).run(5000);
-    assert_accepted(&history, 8);
-}
-
-#[test]
-fn generated_histories_with_rules_are_accepted() {
-    for seed in 0..100 {
-        let history = RandomHistory::new(seed).with_rules().run(120);
-        assert_accepted(&history, seed);
-    }
+    assert_accepted(&RandomHistory::new(7).in_doubt(0.03).run(size(4000, 20_000)), 7);
 }
 
 #[test]
 fn a_wrong_answer_late_in_a_long_history_is_refuted() {
-    let mut refused = 0;
+    let (mut refused, length) = (0, size(600, 4000));
     for seed in 0..12 {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut history = RandomHistory::new(seed).in_doubt(0.02).hinted().run(4000);
-        let mut late = history.split_off(3900);
+        let mut history = RandomHistory::new(seed).in_doubt(0.02).hinted().run(length);
+        let mut late = history.split_off(length - 100);
         if make_impossible(&mut late, &mut rng).is_none() {
             continue;
         }
@@ -77,7 +64,7 @@ fn a_wrong_answer_late_in_a_long_history_is_refuted() {
 #[test]
 fn an_impossible_answer_is_refuted() {
     let mut refused = BTreeSet::new();
-    for seed in 0..300 {
+    for seed in 0..size(100, 300) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut history = RandomHistory::new(seed).run(60);
         let Some(kind) = make_impossible(&mut history, &mut rng) else {
@@ -96,7 +83,8 @@ fn an_impossible_answer_is_refuted() {
 #[test]
 fn it_agrees_with_an_exhaustive_search_on_short_histories() {
     let (mut accepted, mut refused) = (0, 0);
-    for seed in 0..4000 {
+    let seeds = size(1000, 4000);
+    for seed in 0..seeds {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut history = RandomHistory::new(seed).in_doubt(0.4).run(6);
         give_alternatives(&mut history, &mut rng);
@@ -111,11 +99,11 @@ fn it_agrees_with_an_exhaustive_search_on_short_histories() {
             SearchResult::Refuted(_) => assert!(!expected, "seed {seed}: {result:?} of {history:#?}"),
             SearchResult::GaveUp => panic!("seed {seed}"),
         }
-        accepted += u32::from(expected);
-        refused += u32::from(!expected);
+        accepted += u64::from(expected);
+        refused += u64::from(!expected);
     }
     assert!(
-        accepted > 800 && refused > 800,
+        accepted > seeds / 5 && refused > seeds / 5,
         "{accepted} accepted, {refused} refused"
     );
 }
@@ -192,9 +180,6 @@ struct RandomHistory {
     is_hinted: bool,
     /// Increases with each change.
     revision: u64,
-    /// Set if the circuit has rules for windows, classes and sessions: its position, which decides
-    /// how it returns to closed.
-    has_rules: Option<usize>,
 }
 
 impl RandomHistory {
@@ -208,13 +193,7 @@ impl RandomHistory {
             doubt: 0.2,
             is_hinted: false,
             revision: 0,
-            has_rules: None,
         }
-    }
-
-    fn with_rules(mut self) -> Self {
-        self.has_rules = Some(self.rng.random_range(0..2));
-        self
     }
 
     fn in_doubt(self, doubt: f64) -> Self {
@@ -242,7 +221,7 @@ impl RandomHistory {
         // operations stay uncertain, but they are few.
         let (share, settled) = match input {
             Input::Read => (0.0, 0),
-            Input::Report { .. } => (self.doubt, until + self.rng.random_range(0..200_000)),
+            Input::Report(_) => (self.doubt, until + self.rng.random_range(0..200_000)),
             _ if self.is_hinted => (self.doubt, until + self.rng.random_range(0..200_000)),
             // A mode changes what all later operations see. In a run, events tell whether it was
             // set.
@@ -252,20 +231,18 @@ impl RandomHistory {
             _ => (self.doubt / 10.0, Micros::MAX),
         };
         let in_doubt = self.rng.random_bool(share);
-        // As if both clocks showed the same time.
-        let times = ClusterTimes::exactly(at);
         if in_doubt && self.rng.random_bool(0.5) {
-            return unanswered(call, settled, input, times);
+            return unanswered(call, settled, input);
         }
         let before = self.state.clone();
         let window = Window { low: at, high: at };
-        let mut all = before.step(&input, known(None, times), window);
+        let mut all = before.step(&input, known(None), window);
         // `step` returns states after timers last. A random choice makes them happen sooner or
         // later.
         let which = self.rng.random_range(0..all.len());
         let mut after = all.swap_remove(which);
         if let Some(circuit) = &mut after.circuit {
-            // The model knows the exact generation and length here.
+            // The model knows the exact generation here.
             *circuit = shape(circuit);
         }
         let output = answer(&before, &input, &after, window);
@@ -275,7 +252,7 @@ impl RandomHistory {
         after.now = at;
         self.state = after;
         if in_doubt {
-            return unanswered(call, settled, input, times);
+            return unanswered(call, settled, input);
         }
         let position = if self.rng.random_bool(0.5) {
             Position::ANY
@@ -294,7 +271,7 @@ impl RandomHistory {
             input,
             output: Some(output),
             position,
-            times,
+            time: 0,
             observed: Vec::new(),
         }
     }
@@ -302,12 +279,8 @@ impl RandomHistory {
     fn input(&mut self) -> Input {
         self.reasons += 1;
         let reason = self.reasons;
-        let has_rules = self.has_rules;
         let options = |rng: &mut StdRng| Options {
-            added: has_rules.map(|circuit| random_added(circuit, rng)),
-            max_attempts: rng
-                .random_bool(if has_rules.is_some() { 0.3 } else { 0.7 })
-                .then(|| rng.random_range(1..4)),
+            max_attempts: rng.random_bool(0.7).then(|| rng.random_range(1..4)),
             expiry: Some(Lasts::Ms(rng.random_range(20..400))),
             probes: rng.random_bool(0.7).then(|| rng.random_range(1..3)),
             successes: rng.random_bool(0.7).then(|| rng.random_range(1..3)),
@@ -333,15 +306,9 @@ impl RandomHistory {
                 reason,
             };
         }
-        let clear = vec![OptionName::FIRST[self.rng.random_range(0..3)]];
+        let clear = vec![OptionName::ALL[self.rng.random_range(0..3)]];
         match self.rng.random_range(0..100) {
-            0..40 => Input::Report {
-                reporter: self.has_rules.map_or(0, |_| self.rng.random_range(0..4)),
-                // With rules, the answer to the first of two items would be hard to find.
-                items: (0..self.has_rules.map_or_else(|| self.rng.random_range(1..3), |_| 1))
-                    .map(|_| self.item())
-                    .collect(),
-            },
+            0..40 => Input::Report((0..self.rng.random_range(1..3)).map(|_| self.item()).collect()),
             40..60 => {
                 let permit = self.rng.random_range(1..20);
                 self.permits.push(permit);
@@ -414,25 +381,16 @@ impl RandomHistory {
         } else {
             self.rng.random_range(1..=MAX_OUTCOMES)
         };
-        let has_rules = self.has_rules.is_some();
         let outcomes = (0..outcomes).map(|_| {
             if self.rng.random_bool(0.4) {
                 Outcome::Success
-            } else if has_rules && self.rng.random_bool(0.2) {
-                Outcome::Slow
             } else {
                 Outcome::Failure
             }
         });
-        let outcomes: Vec<_> = outcomes.collect();
-        let mut details = Details::default();
-        if has_rules && self.rng.random_bool(0.5) {
-            let failures = outcomes.iter().filter(|outcome| **outcome == Outcome::Failure);
-            details.classes[self.rng.random_range(0..Class::ALL.len())] = failures.count() as u32;
-        }
         Item {
-            outcomes,
-            details,
+            outcomes: outcomes.collect(),
+            picked: None,
             generation: self
                 .rng
                 .random_bool(0.5)
@@ -442,16 +400,16 @@ impl RandomHistory {
     }
 }
 
-fn known(output: Option<&Output>, times: ClusterTimes) -> Known<'_> {
+fn known(output: Option<&Output>) -> Known<'_> {
     Known {
         output,
         position: Position::ANY,
-        times,
+        time: 0,
         observed: &[],
     }
 }
 
-fn unanswered(call: Micros, until: Micros, input: Input, times: ClusterTimes) -> Entry {
+fn unanswered(call: Micros, until: Micros, input: Input) -> Entry {
     Entry {
         op: 0,
         call,
@@ -461,22 +419,21 @@ fn unanswered(call: Micros, until: Micros, input: Input, times: ClusterTimes) ->
         input,
         output: None,
         position: Position::ANY,
-        times,
+        time: 0,
         observed: Vec::new(),
     }
 }
 
 /// The answer with which the model goes from `before` to `after`.
 fn answer(before: &State, input: &Input, after: &State, window: Window) -> Output {
-    let times = ClusterTimes::exactly(window.low);
     let leads_there = |output: &Output| {
         before
-            .step(input, known(Some(output), times), window)
+            .step(input, known(Some(output)), window)
             .iter()
             .any(|to| shape_of(to) == shape_of(after))
     };
-    let most = before.circuit.as_ref().map_or(0, |circuit| circuit.longest_run()) + MAX_OUTCOMES;
-    possible(input, after, most, window.low)
+    let most = before.circuit.as_ref().map_or(0, |circuit| circuit.failures) + MAX_OUTCOMES;
+    possible(input, after, most)
         .into_iter()
         .find(leads_there)
         .unwrap_or_else(|| panic!("{input:?} gives no answer between {before:?} and {after:?}"))
@@ -486,30 +443,23 @@ fn shape_of(state: &State) -> Option<super::model::Circuit> {
     state.circuit.as_ref().map(shape)
 }
 
-/// The circuit without the difference between known and unknown generations and lengths. Jitter is
-/// always as long as possible.
+/// The circuit without the difference between known and unknown generations.
 fn shape(circuit: &super::model::Circuit) -> super::model::Circuit {
     let mut circuit = circuit.clone();
     circuit.generation_is_minimum = false;
-    if let Phase::Open {
-        lasts: Some(lasts), ..
-    } = &mut circuit.phase
-    {
-        lasts.least = lasts.most;
-    }
     circuit
 }
 
 /// `most` is the maximum number of failures that the circuit can have had in between.
-fn possible(input: &Input, after: &State, most: u32, time: Micros) -> Vec<Output> {
-    let Some(view) = view(after, time) else {
+fn possible(input: &Input, after: &State, most: u32) -> Vec<Output> {
+    let Some(view) = view(after) else {
         return match input {
             Input::Unregister => [true, false]
                 .map(|existed| Output::Unregistered { existed })
                 .into(),
             Input::Bulk { .. } => vec![Output::Bulk { changed: false }],
             Input::ConfigureAll { .. } => configured(&Options::default(), after),
-            Input::Report { items, .. } => vec![Output::Reported(vec![NOT_FOUND; items.len()])],
+            Input::Report(items) => vec![Output::Reported(vec![NOT_FOUND; items.len()])],
             _ => vec![Output::Absent],
         };
     };
@@ -521,9 +471,7 @@ fn possible(input: &Input, after: &State, most: u32, time: Micros) -> Vec<Output
                 view: view.clone(),
             })
             .into(),
-        Input::Unregister | Input::RaiseLevel(_) | Input::Inherit(_) | Input::EndMode | Input::EndWait => {
-            Vec::new()
-        }
+        Input::Unregister | Input::RaiseLevel(_) | Input::Inherit(_) | Input::EndMode => Vec::new(),
         Input::SetMode { .. } => vec![Output::ModeSet(view)],
         Input::Bulk { .. } => [true, false].map(|changed| Output::Bulk { changed }).into(),
         Input::Configure { .. } => configured(
@@ -534,7 +482,7 @@ fn possible(input: &Input, after: &State, most: u32, time: Micros) -> Vec<Output
             after,
         ),
         Input::ConfigureAll { .. } => configured(&Options::default(), after),
-        Input::Report { items, .. } => reported(items.len(), &view, most),
+        Input::Report(items) => reported(items.len(), &view, most),
         Input::Acquire { .. } => [(true, true), (true, false), (false, false)]
             .map(|(admitted, permit)| Output::Admission {
                 admitted,
@@ -600,12 +548,12 @@ fn configured(own: &Options, after: &State) -> Vec<Output> {
         .into()
 }
 
-fn view(state: &State, time: Micros) -> Option<CircuitView> {
+fn view(state: &State) -> Option<CircuitView> {
     let circuit = state.circuit.as_ref()?;
     let setting = circuit.mode.as_deref();
     let (number, permits, successes, lasts_ms) = match &circuit.phase {
         Phase::Closed => (1, 0, 0, None),
-        Phase::Open { lasts, .. } => (2, 0, 0, lasts.map(|lasts| lasts.most)),
+        Phase::Open { lasts, .. } => (2, 0, 0, *lasts),
         Phase::HalfOpen {
             successes, permits, ..
         } => (3, permits.len() as u32, *successes, None),
@@ -614,7 +562,7 @@ fn view(state: &State, time: Micros) -> Option<CircuitView> {
         revision: 0,
         state: setting.map_or(number, |setting| setting.mode.obeyed(number)),
         generation: circuit.generation,
-        failures: circuit.longest_run(),
+        failures: circuit.failures,
         openings: circuit.openings,
         totals: circuit.totals,
         reason: match setting {
@@ -625,7 +573,6 @@ fn view(state: &State, time: Micros) -> Option<CircuitView> {
         successes,
         lasts_us: lasts_ms.map(|ms| ms * 1000),
         rules: Some(Rules::of(&circuit.own, &state.global)),
-        counts: state.counts(time),
         mode: setting.map(|setting| ModeView {
             mode: setting.mode,
             lasts_us: None,
