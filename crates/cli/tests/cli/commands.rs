@@ -310,8 +310,8 @@ fn requesting_events_that_are_no_longer_kept_exits_with_8_and_names_the_oldest_c
         .expect(0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_change_with_an_unknown_outcome_exits_with_7_and_is_not_retried() {
+#[test]
+fn a_change_with_an_unknown_outcome_exits_with_7_and_is_not_retried() {
     let node = OneNode::start("");
     node.run(&["register", "doomed"]).expect(0);
     let link = node.link_that_loses("doomed");

@@ -104,8 +104,8 @@ fn a_bulk_command_changes_what_its_dry_run_lists() {
     assert!(top.contains("closed (metrics_only, no end set)"), "{top}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bulk_command_with_an_unknown_outcome_prints_what_a_retry_needs() {
+#[test]
+fn a_bulk_command_with_an_unknown_outcome_prints_what_a_retry_needs() {
     let cluster = OneNode::start("");
     for name in ["doomed-a", "doomed-b"] {
         cluster.run(&["register", name]).expect(0);

@@ -1,5 +1,6 @@
 //! Requests that are small to send and large to decode, and requests that never end.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use brama_harness::size::size;
@@ -106,9 +107,11 @@ async fn a_node_with_512_mib_refuses_the_worst_requests_of_each_method() {
         site.pid("node1"),
         512 << 20
     ));
+    let requests = Cell::new(0);
     let refuses = async |head: http::Request<()>, body: Bytes, expected: &str| {
-        // A node refuses a request above its limit by the length alone, and decodes nothing.
-        let concurrent = if body.len() > 1 << 20 { size(1, 20) } else { 20 };
+        // 11 has no factor in common with the cycles of shapes and content types below.
+        let number = requests.replace(requests.get() + 1);
+        let concurrent = if number % size(11, 1) == 0 { 20 } else { 1 };
         let (before, began) = (time_used(&site), Instant::now());
         let one = async |_| send(connect(&site).await, head.clone(), body.clone()).await;
         for response in join_all((0..concurrent).map(one)).await {

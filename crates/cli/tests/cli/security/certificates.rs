@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use brama_client::Client;
 
 use crate::security::site::Site;
+use crate::support::eventually;
 
 const CHECK: &str = "brama config check --config node1.toml";
 const STATUS: &str = "brama cluster status --endpoints 127.0.0.1:7401";
@@ -61,8 +62,8 @@ fn the_end_of_the_ca_is_seen() {
     site.says(CHECK, 2, "the certificate of the CA has expired");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refused_client_certificate_is_named_on_both_sides() {
+#[test]
+fn a_refused_client_certificate_is_named_on_both_sides() {
     let mut site = Site::init(1);
     site.start(&[1]);
     site.sh("brama token create job --role observe --certificate; brama cert client job");
@@ -77,14 +78,18 @@ async fn a_refused_client_certificate_is_named_on_both_sides() {
 
     site.sh("brama cert ca --out other; brama cert client job --ca-key other/ca.key --replace");
     site.says(&as_job("list"), 10, "job.crt: no trusted CA");
-    let client = Client::builder()
-        .endpoints([site.address(1)])
-        .timeout(brama_harness::TIMEOUT);
-    let client = client
-        .ca_file(site.path("ca.crt"))
-        .certificate_files(site.path("job.crt"), site.path("job.key"));
-    let error = client.connect().await.unwrap_err().to_string();
-    assert!(error.contains("job.crt: no trusted CA"), "{error}");
+    // The client tries until its timeout, which a busy machine can reach before the first refusal.
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    eventually(|| {
+        let client = Client::builder()
+            .endpoints([site.address(1)])
+            .timeout(Duration::from_secs(1))
+            .ca_file(site.path("ca.crt"))
+            .certificate_files(site.path("job.crt"), site.path("job.key"));
+        let error = runtime.block_on(client.connect()).unwrap_err().to_string();
+        println!("{error}");
+        error.contains("job.crt: no trusted CA").then_some(())
+    });
 }
 
 #[test]

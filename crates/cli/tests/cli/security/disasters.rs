@@ -50,6 +50,7 @@ fn a_cluster_with_a_replaced_node_is_restored_and_recovered_with_its_configurati
     site.until("brama register kept --if-exists keep; brama backup the.backup --endpoints db4.internal:7401");
     site.until("brama register lost --if-exists keep");
     kill(&mut site, &NODES);
+    site.allow_elections();
     site.sh("rm -r data; brama restore - --config node1.toml < the.backup");
     site.serve(4);
     site.serve(1);
@@ -93,6 +94,7 @@ fn a_node_that_is_newer_than_the_backup_and_starts_late_gets_its_vote() {
     site.sh("brama backup the.backup");
     replace_node_3(&mut site);
     kill(&mut site, &[1, 2, 4]);
+    site.allow_elections();
     site.sh("rm -r data; brama restore the.backup --config node2.toml");
     [2, 4].iter().for_each(|id| site.serve(*id));
     wait_for_voters(&site, &[2, 4]);
@@ -173,6 +175,7 @@ fn empty_nodes_that_find_backups_wait_for_a_decision() {
         site.end("node1", "TERM");
     };
 
+    site.allow_elections();
     lose_all_disks(&mut site);
     let listed = site.sh("brama inspect backups --json").json_lines();
     let sound = listed.iter().filter(|line| line["problem"].is_null());

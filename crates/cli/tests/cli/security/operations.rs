@@ -88,6 +88,7 @@ fn a_backup_is_restored() {
 
     let [restore, review] = blocks("backup.md", "Restore", "sh");
     ALL.iter().for_each(|id| site.end(&format!("node{id}"), "KILL"));
+    site.allow_elections();
     site.says(&restore, 1, "already has data");
     site.sh("mv data/node1 old1; mv data/node3 old3");
     site.says(&restore, 0, "tokens that were revoked since then are valid again");
@@ -110,7 +111,7 @@ fn a_backup_is_restored() {
         "another cluster",
     );
     site.until("brama audit | grep checkout");
-    site.sh("brama success pay --scope shop --token-file checkout.token");
+    site.until("brama success pay --scope shop --token-file checkout.token");
 
     // An old node returns.
     site.end("node3", "KILL");
@@ -154,6 +155,7 @@ fn a_cluster_is_recovered_from_one_node() {
     let original = site.sh(&format!("cd data/node2; {files}")).out;
     site.says(&recover, 0, "are lost");
     assert_eq!(site.sh(&format!("cd data/node2.old; {files}")).out, original);
+    site.allow_elections();
     // Node 1 would create an empty cluster.
     site.start(&ALL);
     site.sh(&review);

@@ -5,7 +5,6 @@ use std::time::Duration;
 use brama_client::{Client, ClientEvent, Policy, Subscription};
 use brama_harness::ports::Port;
 use brama_harness::size::size;
-use brama_harness::spec::ElectionTimeout;
 use brama_harness::{TIMEOUT, within};
 use futures::StreamExt as _;
 
@@ -111,7 +110,7 @@ async fn clients_continue(proxy: Proxy) {
     );
     all.site.spawn("sse", "bash sse.sh");
     // The leader is last. Only when both followers have restarted, they can elect another one.
-    all.site.election_timeout = ElectionTimeout::Short;
+    all.site.allow_elections();
     for (round, killed) in [None, Some(3), Some(2), Some(1)].into_iter().enumerate() {
         if let Some(killed) = killed {
             all.site.end(&format!("node{killed}"), "KILL");

@@ -214,6 +214,12 @@ impl Site {
         eventually(|| self.read(&format!("{name}.log")).contains(text).then_some(()));
     }
 
+    /// The nodes that start from now on can elect a leader, as a restored cluster of several must.
+    /// The leader can then change at any time.
+    pub(crate) fn allow_elections(&mut self) {
+        self.election_timeout = ElectionTimeout::Short;
+    }
+
     /// Starts a node, and does not wait for it.
     pub(crate) fn serve(&mut self, id: usize) {
         self.edit_config(id, |text| {

@@ -7,12 +7,14 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use brama_harness::TIMEOUT;
 use brama_harness::link::Link;
 use brama_harness::processes::{Cluster, Options, command};
 use brama_harness::spec::ElectionTimeout;
+use tokio::runtime::Runtime;
 
 /// The binary `brama`, without the `BRAMA_` variables of the test's environment.
 pub(crate) fn brama() -> Command {
@@ -64,8 +66,10 @@ impl OneNode {
         try_run(&self.endpoints, args)
     }
 
-    /// A link to the node that loses each request with this text. Needs a runtime with threads.
+    /// A link to the node that loses each request with this text.
     pub(crate) fn link_that_loses(&self, text: &'static str) -> Link {
+        static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a runtime"));
+        let _entered = RUNTIME.enter();
         let link = Link::to(self.process.node(0).spec.client);
         link.lose_requests_with(text);
         link
