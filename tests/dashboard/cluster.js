@@ -1,6 +1,8 @@
 // Three nodes as processes of `brama`, and requests to them.
 
 import { spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtemp, rm } from "node:fs/promises";
 import { createServer } from "node:net";
@@ -8,7 +10,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-const START_TIMEOUT_MS = 30_000;
+/** How long a test waits for what must happen. */
+export const PATIENCE_MS = 40_000;
 
 /**
  * @typedef Node
@@ -28,17 +31,23 @@ export class Cluster {
   /**
    * @param {string} folder For the data.
    * @param {Node[]} nodes
+   * @param {{ elections?: boolean }} [options] Without `elections`, no wait of a test outlasts an
+   *   election timeout. With them, a lost leader is replaced in seconds.
    */
-  constructor(folder, nodes) {
+  constructor(folder, nodes, { elections = false } = {}) {
     this.folder = folder;
     this.nodes = nodes;
+    const [min, max] = elections ? [2, 3] : [45, 60];
+    const settings = [`election_timeout_min=${min}s`, `election_timeout_max=${max}s`, "heartbeat_interval=300ms"];
+    this.timing = settings.map((setting) => `--set=raft.${setting}`);
   }
 
   /**
    * Starts three nodes, and waits until they are ready.
    * @param {(id: number) => Special} [special]
+   * @param {{ elections?: boolean }} [options]
    */
-  static async start(special = () => ({})) {
+  static async start(special = () => ({}), options = {}) {
     const folder = await mkdtemp(join(tmpdir(), "brama-dashboard-"));
     const ports = await freePorts(6);
     const members = [1, 2, 3].map((id) => `${id}=127.0.0.1:${ports[id + 2]}`).join(",");
@@ -49,7 +58,7 @@ export class Cluster {
       const { flags: more = [], prefix = [], variables } = special(id);
       return { id, url: `http://${client}`, command: [...prefix, binary(), ...flags, ...more], variables };
     });
-    const cluster = new Cluster(folder, nodes);
+    const cluster = new Cluster(folder, nodes, options);
     for (const node of nodes) cluster.begin(node);
     await Promise.all(nodes.map((node) => cluster.ready(node)));
     return cluster;
@@ -61,12 +70,12 @@ export class Cluster {
     const variables = Object.entries(process.env).filter(([key]) => !key.startsWith("BRAMA_"));
     const env = { ...Object.fromEntries(variables), ...node.variables };
     const [program, ...flags] = node.command;
-    node.process = spawn(program, flags, { env, stdio: ["ignore", "ignore", "inherit"] });
+    node.process = spawn(program, [...flags, ...this.timing], { env, stdio: ["ignore", "ignore", "inherit"] });
   }
 
   /** @param {Node} node */
   async ready(node) {
-    const deadline = Date.now() + START_TIMEOUT_MS;
+    const deadline = Date.now() + PATIENCE_MS;
     for (;;) {
       const answer = await fetch(`${node.url}/readyz`).catch(() => undefined);
       if (answer?.ok) return;
@@ -115,18 +124,26 @@ export class Cluster {
 }
 
 /**
- * A port for `brama init --port`: it and the next 12 are free. They are below the ports that the
- * system chooses for connections.
+ * Free ports in a row, by default enough for `brama init --port`. They are below the ports that the
+ * system gives to connections. UDP sockets mark them until this process ends, as in tests/harness.
  */
-export async function freePortRange() {
-  const isFree = async (/** @type {number} */ port) => {
-    const server = createServer().listen(port, "127.0.0.1");
-    return once(server, "listening").then(() => once(server.close(), "close")).then(() => true, () => false);
-  };
-  for (;;) {
-    const first = 10_000 + 20 * Math.floor(500 * Math.random());
-    const free = await Promise.all(Array.from({ length: 13 }, (_, i) => isFree(first + i)));
-    if (free.every(Boolean)) return first;
+export async function freePorts(count = 13) {
+  for (let attempt = 1; ; attempt++) {
+    const first = randomInt(7_500, 9_980);
+    const ports = Array.from({ length: count }, (_, i) => first + i);
+    const marks = ports.map(() => createSocket("udp4").unref());
+    try {
+      for (const [i, port] of ports.entries()) {
+        await once(marks[i].bind(port, "127.0.0.1"), "listening");
+        const trial = createServer().listen(port, "127.0.0.1");
+        await once(trial, "listening");
+        await once(trial.close(), "close");
+      }
+      return ports;
+    } catch (error) {
+      for (const mark of marks) mark.close();
+      if (attempt === 1_000) throw error;
+    }
   }
 }
 
@@ -135,14 +152,4 @@ export function binary() {
   const path = process.env.BRAMA_BIN;
   if (!path) throw new Error("set BRAMA_BIN to the path of the binary, or use tests/dashboard/run");
   return path;
-}
-
-/** @param {number} count */
-export async function freePorts(count) {
-  // They stay open until all are known, so that no port is chosen twice.
-  const servers = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => once(server, "listening")));
-  const ports = servers.map((server) => /** @type {import("node:net").AddressInfo} */ (server.address()).port);
-  await Promise.all(servers.map((server) => once(server.close(), "close")));
-  return ports;
 }

@@ -7,7 +7,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { checkAccessibility, keepPicture, startBrowser } from "./browser.js";
-import { Cluster } from "./cluster.js";
+import { Cluster, PATIENCE_MS } from "./cluster.js";
 
 const MARKUP = "<img src=x>";
 const HEALTHY = Array.from({ length: 37 }, (_, i) => `api_${String(i).padStart(2, "0")}`);
@@ -19,8 +19,6 @@ const POLICIES = {
 };
 const SCREENS = [{ width: 1280, height: 800 }, { width: 390, height: 844 }];
 const ROUND_MS = 1_000;
-/** A browser on a busy machine must not cause elections. */
-const PATIENT = ["--set", "raft.election_timeout_max=3s"];
 
 /** @type {Cluster} */
 let cluster;
@@ -90,7 +88,7 @@ const replicas = [1, 2, 3].flatMap((number) => [
 const [checkout] = replicas;
 
 before(async () => {
-  [cluster, browser] = await Promise.all([Cluster.start(() => ({ flags: PATIENT })), startBrowser()]);
+  [cluster, browser] = await Promise.all([Cluster.start(), startBrowser()]);
   await Promise.all(HEALTHY.map((identifier) => cluster.register(nameOf(identifier))));
   await Promise.all(Object.entries(POLICIES).map(([identifier, policy]) => cluster.register(nameOf(identifier), { policy })));
   const round = (/** @type {boolean} */ isDown) => Promise.all(replicas.map((replica) => replica.report(isDown)));
@@ -101,7 +99,7 @@ before(async () => {
     while (await sleep(ROUND_MS, true, { signal: end.signal }).catch(() => false)) await round(isPaymentsDown);
   })();
   const context = await browser.newContext({ timezoneId: "Asia/Tokyo", locale: "en-US" });
-  context.setDefaultTimeout(30_000);
+  context.setDefaultTimeout(PATIENCE_MS);
   page = await context.newPage();
   page.on("pageerror", (error) => problems.push(String(error)));
 });

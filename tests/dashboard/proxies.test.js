@@ -10,7 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { startBrowser } from "./browser.js";
-import { binary, Cluster, freePorts } from "./cluster.js";
+import { binary, Cluster, freePorts, PATIENCE_MS } from "./cluster.js";
 
 const run = promisify(execFile);
 const env = { PATH: `${process.env.PATH}:/usr/sbin` };
@@ -44,7 +44,7 @@ for (const { program, flags, begin, end } of PROXIES) {
       const command = [binary(), "serve", "--config", path, "--log-level", "error"];
       nodes.push({ id, url: `https://127.0.0.1:${ports[id - 1]}`, command });
     }
-    const cluster = new Cluster(folder, nodes);
+    const cluster = new Cluster(folder, nodes, { elections: true });
     t.after(() => cluster.stop());
     for (const node of nodes) cluster.begin(node);
 
@@ -52,6 +52,7 @@ for (const { program, flags, begin, end } of PROXIES) {
     t.after(() => browser.close());
     // The browser does not know the CA.
     const page = await browser.newPage({ ignoreHTTPSErrors: true });
+    page.setDefaultTimeout(PATIENCE_MS);
     const ready = async (/** @type {string} */ url) => {
       for (let attempt = 0; !(await page.request.get(`${url}/readyz`).catch(() => undefined))?.ok(); attempt++) {
         assert.ok(attempt < 300, `${url} is ready`);
@@ -64,6 +65,8 @@ for (const { program, flags, begin, end } of PROXIES) {
     const config = docs.split("```" + program)[1].split("```")[0]
       .replace(/db(\d)\.internal:7401/g, (_, id) => `127.0.0.1:${ports[id - 1]}`)
       .replace("*:443", address)
+      // A busy machine makes a handshake slow. A killed node refuses at once.
+      .replace(/(connect_timeout|timeout connect) \w+/g, "$1 30s")
       .replaceAll("/etc/brama", folder);
     const [crt, key] = [await read("node1.crt"), await read("node1.key")];
     for (const [ending, text] of Object.entries({ crt, key, pem: crt + key, conf: begin + config + end })) {

@@ -1,8 +1,8 @@
 // Signing in to a cluster of `brama init`, in a real browser.
 
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { execFile } from "node:child_process";
+import { mkdtemp, readFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -10,37 +10,38 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 import { keepPicture, startBrowser } from "./browser.js";
-import { binary, freePortRange } from "./cluster.js";
+import { binary, Cluster, freePorts, PATIENCE_MS } from "./cluster.js";
 import { startNginx, USER } from "./nginx.js";
 
 const run = promisify(execFile);
 /** Three ports for clients, and ten above them three for nodes. */
-const PORT = await freePortRange();
+const [PORT] = await freePorts();
 const PORTS = [PORT, PORT + 1, PORT + 2];
 const URL_OF_NODE = `https://127.0.0.1:${PORT}`;
 
 /** @type {string} */
 let folder;
-/** @type {import("node:child_process").ChildProcess[]} */
-let nodes = [];
+/** @type {Cluster} */
+let cluster;
 /** @type {import("playwright-core").Browser} */
 let browser;
 
 before(async () => {
   folder = await mkdtemp(join(tmpdir(), "brama-sign-in-"));
   await run(binary(), ["init", join(folder, "cluster"), "--port", String(PORT)]);
-  const config = (/** @type {number} */ id) => join(folder, "cluster", `node${id}.toml`);
-  nodes = [1, 2, 3].map((id) =>
-    spawn(binary(), ["serve", "--config", config(id), "--log-level", "warn", "--set", "raft.election_timeout_max=3s"], { stdio: "inherit" }),
-  );
+  const nodes = PORTS.map((port, i) => {
+    const command = [binary(), "serve", "--config", join(folder, "cluster", `node${i + 1}.toml`), "--log-level", "warn"];
+    return { id: i + 1, url: `https://127.0.0.1:${port}`, command };
+  });
+  cluster = new Cluster(folder, nodes);
+  for (const node of nodes) cluster.begin(node);
   // The browser does not know the CA. The option of a context does not reach shared workers.
   browser = await startBrowser(["--ignore-certificate-errors"]);
 });
 
 after(async () => {
   await browser?.close();
-  for (const node of nodes) node.kill("SIGKILL");
-  await rm(folder, { recursive: true, force: true });
+  await cluster?.stop();
 });
 
 /**
@@ -50,7 +51,7 @@ after(async () => {
 async function brama(line) {
   const files = join(folder, "cluster");
   const admin = ["--endpoints", `127.0.0.1:${PORT}`, "--ca", join(files, "ca.crt"), "--token-file", join(files, "admin.token")];
-  return (await run(binary(), [...line.split(" "), ...admin])).stdout;
+  return (await run(binary(), [...line.split(" "), ...admin, "--timeout=30s"])).stdout;
 }
 
 /**
@@ -69,7 +70,7 @@ async function responds(context, url, status) {
 test("people sign in with a token, which scripts cannot read", async () => {
   // The browser does not know the CA.
   const context = await browser.newContext({ ignoreHTTPSErrors: true });
-  context.setDefaultTimeout(20_000);
+  context.setDefaultTimeout(PATIENCE_MS);
   const page = await context.newPage();
   for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
   await page.goto(URL_OF_NODE);
@@ -105,7 +106,7 @@ test("people sign in with a token, which scripts cannot read", async () => {
 
 test("the page says who is signed in, and offers only what the token allows", async () => {
   const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 390, height: 844 } });
-  context.setDefaultTimeout(20_000);
+  context.setDefaultTimeout(PATIENCE_MS);
   for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
   const token = await brama("token create viewer --role observe --scope shop");
   for (const scope of ["shop", "bank"]) {
@@ -137,7 +138,7 @@ test("the dashboard works under a sub-path and behind Basic authentication", { s
   t.after(() => proxy.kill("SIGKILL"));
   const root = `https://127.0.0.1:${PORT + 5}/brama/`;
   const context = await browser.newContext({ ignoreHTTPSErrors: true });
-  context.setDefaultTimeout(20_000);
+  context.setDefaultTimeout(PATIENCE_MS);
   await responds(context, root, 401);
   for (const port of PORTS) await responds(context, `https://127.0.0.1:${port}/readyz`, 200);
   const token = await brama("token create alice --role operate");

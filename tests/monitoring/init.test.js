@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
-import { binary, Cluster, freePortRange } from "../dashboard/cluster.js";
+import { binary, Cluster, freePorts } from "../dashboard/cluster.js";
 import { Alertmanager, ROUTING_KEY } from "./alertmanager.js";
 import { Prometheus, until } from "./prometheus.js";
 
@@ -19,11 +19,9 @@ const NAME = 'pay "api" \\ {{ 1 }} é <!here>';
 test("after brama init, an alert that names the circuit reaches the pager, and ends there", async (t) => {
   const folder = await mkdtemp(join(tmpdir(), "brama-init-"));
   const files = join(folder, "brama");
-  const port = await freePortRange();
+  const [port] = await freePorts();
   const nodes = [1, 2, 3].map((id) => {
     const command = [binary(), "serve", "--config", join(files, `node${id}.toml`), "--log-level", "warn"];
-    // A busy machine must not cause elections.
-    for (const setting of ["heartbeat_interval=400ms", "election_timeout_min=3s", "election_timeout_max=4s"]) command.push("--set", `raft.${setting}`);
     return { id, url: `https://127.0.0.1:${port + id - 1}`, command };
   });
   const cluster = new Cluster(folder, nodes);

@@ -29,7 +29,7 @@ before(async () => {
     flags: ["--set", `limits.max_circuits=${MAX_CIRCUITS}`, "--set", "raft.compare_interval=1s"],
     // The first node has a limit of open files.
     prefix: id === 1 ? ["prlimit", `--nofile=${MAX_FILES}`] : [],
-  }));
+  }), { elections: Boolean(process.env.FAULTS) });
   folder = await mkdtemp(join(tmpdir(), "brama-monitoring-"));
   await copyFile(new URL("prometheus/alerts.yml", CONFIG), join(folder, "alerts.yml"));
   const config = await readFile(new URL("prometheus/prometheus.yml", CONFIG), "utf8");
