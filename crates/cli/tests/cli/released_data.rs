@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 /// The nodes in the data of 0.1.0. Node 2 was removed from its cluster.
 const NODES: [u64; 3] = [1, 3, 4];
 /// How long to wait while another test uses the ports.
-const PORTS_TIMEOUT: Duration = Duration::from_secs(180);
+const PORTS_TIMEOUT: Duration = Duration::from_secs(420);
 /// How long a cluster may take to start or to stop, and a command to end.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit code of a change that may have been applied.
