@@ -305,7 +305,7 @@ fn while_every_node_hangs_clients_decide_alone_and_report_later() {
         );
         let totals = steady.status().await.unwrap().totals;
         assert_eq!(totals.successes, made);
-        // The outcomes count. But the dependency has recovered since, so they do not open the circuit.
+        // The outcomes count, but do not open the circuit: the dependency has recovered since.
         let status = flaky.status().await.unwrap();
         assert_eq!((status.totals.successes, status.totals.failures), (2, 1));
         assert_eq!(status.state, StateName::Closed);

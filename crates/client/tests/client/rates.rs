@@ -17,6 +17,8 @@ use crate::support::{Cluster, patient};
 
 /// No run of failures is so long. But with this option, clients report each failure at once.
 const MAX_ATTEMPTS: u32 = 1_000_000;
+/// With more, the failing one weighs less.
+const CLIENTS: usize = 20;
 /// The shortest time between two rounds of calls.
 const MIN_STEP: Duration = Duration::from_millis(50);
 
@@ -181,7 +183,7 @@ impl<'a> Fleet<'a> {
 /// Checks rules with the same window. The clock must be paused.
 async fn check_with_exact_times(rules: &[Rule], step: Duration) {
     let cluster = FakeCluster::start().await.unwrap();
-    let clients = (0..size(20, 100)).map(|_| cluster.client().unwrap()).collect();
+    let clients = (0..CLIENTS).map(|_| cluster.client().unwrap()).collect();
     let mut fleet = Fleet::start(clients, rules, Some(&cluster)).await;
     fleet.step = step;
     fleet.one_client_fails(rules[0].window * size(1, 6)).await;
@@ -203,7 +205,7 @@ async fn the_times_of_reports_do_not_bias_the_rates_of_a_short_window() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reports_of_a_fleet_do_not_bias_the_rates_of_real_nodes() {
     let cluster = Cluster::of_three().await;
-    let clients = (0..20).map(|n| cluster.client(n % 3)).collect();
+    let clients = (0..CLIENTS).map(|n| cluster.client(n % 3)).collect();
     let (rules, seconds) = size((&ALL_CALLS[..], 1), (&RULES[..], 10));
     let fleet = Fleet::start(clients, rules, None).await;
     fleet.one_client_fails(Duration::from_secs(seconds)).await;
