@@ -156,7 +156,7 @@ mod tests {
     fn a_ramp_ends_by_itself() {
         let circuit = closed(1, 1);
         let mut after = status(StateName::Closed, 3, 3);
-        after.ramp_ends_at = Some(after.changed_at.plus_ms(60_000));
+        after.ramp_ends_at = Some(after.changed_at.plus_ms(3_600_000));
         after.policy.ramp_min = 0.001;
         circuit.update_from_status(&after, &clock());
         assert!(circuit.packed_state().is_closed() && !circuit.packed_state().is_closed_and_unchecked());
@@ -165,14 +165,14 @@ mod tests {
             .count();
         assert!(allowed < 50, "{allowed}");
         // A view from shortly before the end, and no further one.
-        circuit.update_from_status(&after, &ClusterClock::new(after.changed_at.plus_ms(59_980)));
+        circuit.update_from_status(&after, &ClusterClock::new(after.changed_at.plus_ms(3_599_980)));
         std::thread::sleep(std::time::Duration::from_millis(25));
         assert!(circuit.admit_checked(circuit.packed_state()).is_ok());
         assert!(circuit.packed_state().is_closed_and_unchecked());
     }
 
-    #[test]
-    fn a_suspected_client_stops_until_its_own_probe_succeeds() {
+    #[tokio::test(start_paused = true)]
+    async fn a_suspected_client_stops_until_its_own_probe_succeeds() {
         let circuit = closed(1, 1);
         let mut quick = status(StateName::Closed, 1, 2);
         quick.policy.expiry = brama_core::policy::Expiry::Ms(30);
@@ -204,10 +204,10 @@ mod tests {
         // Events of other clients do not end it.
         circuit.update_from_status(&status(StateName::Closed, 1, 5), &clock());
         assert!(admit().is_err());
-        std::thread::sleep(std::time::Duration::from_millis(40));
+        tokio::time::advance(std::time::Duration::from_millis(40)).await;
         end(&circuit, admit().unwrap(), Outcome::Failure);
         assert!(admit().is_err(), "the probe failed");
-        std::thread::sleep(std::time::Duration::from_millis(40));
+        tokio::time::advance(std::time::Duration::from_millis(40)).await;
         let probe = admit().unwrap();
         assert!(admit().is_err(), "one probe at a time");
         end(&circuit, probe, Outcome::Success);
@@ -223,8 +223,8 @@ mod tests {
         assert!(circuit.packed_state().is_closed_and_unchecked());
     }
 
-    #[test]
-    fn a_new_suspension_replaces_the_running_one() {
+    #[tokio::test(start_paused = true)]
+    async fn a_new_suspension_replaces_the_running_one() {
         let circuit = closed(1, 1);
         circuit.client.sessions.begin(7);
         let send = |revision, remaining_ms: Option<u64>| {
@@ -255,7 +255,7 @@ mod tests {
         );
         for (revision, outcome) in [(6, Outcome::Failure), (7, Outcome::Success)] {
             send(revision, Some(1));
-            std::thread::sleep(std::time::Duration::from_millis(5));
+            tokio::time::advance(std::time::Duration::from_millis(5)).await;
             end(&circuit, admit().unwrap(), outcome);
             assert_eq!(circuit.client.take_urgent().len(), 1, "{outcome:?}");
             take_items(&circuit);

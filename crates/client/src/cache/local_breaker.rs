@@ -523,8 +523,8 @@ mod tests {
         LocalBreaker::new(&status.name, &CircuitDetails::of(&view(status)), None, None)
     }
 
-    #[test]
-    fn a_circuit_without_failures_for_days_still_opens() {
+    #[tokio::test(start_paused = true)]
+    async fn a_circuit_without_failures_for_days_still_opens() {
         let mut breaker = local_breaker(&known(StateName::Closed, quick()));
         breaker.start_time = breaker.start_time.plus_ms(3 * 24 * 3600 * 1000);
         for _ in 0..3 {
@@ -534,8 +534,8 @@ mod tests {
         assert_eq!(breaker.state(), StateName::Open);
     }
 
-    #[test]
-    fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
+    #[tokio::test(start_paused = true)]
+    async fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
         let closed = CircuitStatus {
             failure_count: 2,
             ..known(StateName::Closed, quick())
@@ -554,7 +554,7 @@ mod tests {
             (false, Some("boom"))
         );
 
-        std::thread::sleep(Duration::from_millis(50));
+        tokio::time::advance(Duration::from_millis(50)).await;
         let probe = breaker.acquire().unwrap();
         assert!(probe.admitted && probe.permit.is_some());
         assert!(!breaker.acquire().unwrap().admitted, "one probe at a time");
@@ -572,8 +572,8 @@ mod tests {
         assert!(breaker.closed.is_some_and(|closed| closed.skips_successes));
     }
 
-    #[test]
-    fn an_opening_keeps_its_remaining_time() {
+    #[tokio::test(start_paused = true)]
+    async fn an_opening_keeps_its_remaining_time() {
         let open = CircuitStatus {
             openings_in_a_row: 1,
             expires_at: Some(ClusterTime::from_micros(1_060_000)),
@@ -584,7 +584,7 @@ mod tests {
         let rejected = breaker.acquire().unwrap();
         assert_eq!(rejected.reason.as_deref(), Some("open for long"));
         assert!(rejected.retry_after_ms.unwrap() <= 60);
-        std::thread::sleep(Duration::from_millis(70));
+        tokio::time::advance(Duration::from_millis(70)).await;
         assert!(breaker.acquire().unwrap().admitted);
 
         let without_expiry = CircuitStatus {
@@ -602,8 +602,8 @@ mod tests {
         assert!(probe.admitted && probe.permit.is_some());
     }
 
-    #[test]
-    fn it_accepts_a_policy_of_feature_level_1() {
+    #[tokio::test(start_paused = true)]
+    async fn it_accepts_a_policy_of_feature_level_1() {
         let policy = EffectivePolicy {
             initial_expiry_ms: Some(900),
             max_expiry_ms: Some(400),
@@ -638,8 +638,8 @@ mod tests {
         assert_eq!(breaker.state(), StateName::Open);
     }
 
-    #[test]
-    fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
+    #[tokio::test(start_paused = true)]
+    async fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
         let own = Policy {
             max_attempts: Some(2),
             expiry: Some(Expiry::Ms(40)),
@@ -685,8 +685,8 @@ mod tests {
         panic!("it is still closed")
     }
 
-    #[test]
-    fn it_has_all_rules_of_the_cluster() {
+    #[tokio::test(start_paused = true)]
+    async fn it_has_all_rules_of_the_cluster() {
         let only = |change: &dyn Fn(&mut EffectivePolicy)| {
             let mut policy = quick();
             policy.max_attempts = u32::MAX;
@@ -728,8 +728,8 @@ mod tests {
         assert!((3000..=4000).contains(&rejected.retry_after_ms.unwrap()));
     }
 
-    #[test]
-    fn failures_before_degraded_mode_count_in_no_window() {
+    #[tokio::test(start_paused = true)]
+    async fn failures_before_degraded_mode_count_in_no_window() {
         let policy = EffectivePolicy {
             max_attempts: 50,
             failure_count_threshold: 20,
@@ -745,8 +745,8 @@ mod tests {
         assert_eq!(calls_until_open(&mut local_breaker(&closed), failures()), 5);
     }
 
-    #[test]
-    fn half_open_options_and_the_ramp_apply() {
+    #[tokio::test(start_paused = true)]
+    async fn half_open_options_and_the_ramp_apply() {
         let policy = EffectivePolicy {
             half_open_failures: 2,
             half_open_timeout_ms: 40,
@@ -764,7 +764,7 @@ mod tests {
         let permit = probe.permit.map(|(id, _)| id);
         breaker.report(Outcome::Failure.into(), probe.generation, permit);
         assert_eq!(breaker.state(), StateName::HalfOpen);
-        std::thread::sleep(Duration::from_millis(50));
+        tokio::time::advance(Duration::from_millis(50)).await;
         let admitted = (0..1000).filter(|_| breaker.acquire().unwrap().admitted).count();
         assert_eq!(breaker.state(), StateName::Closed);
         assert!(admitted < 50, "{admitted}");

@@ -87,8 +87,8 @@ impl CachedCircuit {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_pause_doubles_up_to_a_second() {
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_doubles_up_to_a_second() {
         let mut backoff = PermitBackoff::default();
         let pause = |backoff: &PermitBackoff| {
             let until = backoff.until;

@@ -15,6 +15,11 @@ use super::rate_sample::ReportKind;
 use super::*;
 use crate::reports::item::Item;
 
+// With the whole harness, an impl of `brama-raft` conflicts with `From<T> for Cursor`.
+#[allow(unreachable_pub, reason = "it is a module of the harness")]
+#[path = "../../../../tests/harness/src/size.rs"]
+mod size;
+
 pub(crate) fn circuit(on_unreachable: OnUnreachable) -> Arc<CachedCircuit> {
     let client = Arc::new(ClientState::new(on_unreachable));
     CachedCircuit::new(CircuitName::new(None, "payment_api").unwrap(), client)
@@ -108,7 +113,7 @@ pub(crate) fn take_items(circuit: &CachedCircuit) -> Vec<Item> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(size::size(12, 64)))]
 
     /// Calls run one after the other on several threads, while items are taken and events arrive.
     /// The reported outcomes must be in the order of the calls.
@@ -305,8 +310,8 @@ fn messages_of_another_cluster_replace_the_cached_state() {
     assert_eq!((state.tag(), state.generation()), (Tag::Closed, 3));
 }
 
-#[test]
-fn an_event_ends_the_pause_after_a_refused_permit() {
+#[tokio::test(start_paused = true)]
+async fn an_event_ends_the_pause_after_a_refused_permit() {
     let circuit = closed(1, 1);
     circuit.update_from_event(
         &event(EventKind::CircuitHalfOpened, StateName::HalfOpen, 2, 2, 0),

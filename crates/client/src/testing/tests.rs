@@ -35,7 +35,7 @@ fn rejection(circuit: &Circuit) -> crate::Rejection {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_circuit_opens_recovers_obeys_a_mode_and_is_unregistered() {
     for (cluster, circuit) in both(Policy::new().max_attempts(2)).await {
         // Nothing is reported meanwhile, and no call waits.
@@ -77,7 +77,7 @@ async fn a_circuit_opens_recovers_obeys_a_mode_and_is_unregistered() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_suspect_stops_and_the_circuit_stays_closed() {
     for (cluster, circuit) in both(Policy::new().max_attempts(2).min_reporters(2)).await {
         fail(&circuit).await;
@@ -88,7 +88,7 @@ async fn a_suspect_stops_and_the_circuit_stays_closed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_policy_changes_how_often_the_client_reports() {
     for (cluster, circuit) in both(Policy::new()).await {
         let other = cluster.client().unwrap().circuit("a");
@@ -127,7 +127,7 @@ async fn a_new_policy_changes_how_often_the_client_reports() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_response_to_a_report_has_the_suspension() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();

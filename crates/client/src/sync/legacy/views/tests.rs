@@ -151,12 +151,12 @@ fn the_reply_to_a_report_can_arrive_before_the_mode() {
     assert!(!circuit.details().has_mode);
 }
 
-/// A circuit that is open underneath for 50 ms, with a mode for a second. The cluster is away.
+/// A circuit that is open underneath for 50 s, with a mode for 1,000 s. The cluster is away.
 fn offline(mode: Mode) -> Arc<CachedCircuit> {
     let circuit = closed(4, 10);
     let mut status = status(mode.shown_state(StateName::Open), 5, 11);
     let now = status.changed_at;
-    let ends_at = now.plus_ms(1000);
+    let ends_at = now.plus_ms(1_000_000);
     status.expires_at = (mode == Mode::ForcedOpen).then_some(ends_at);
     status.last_reason = (mode != Mode::ForcedOpen).then(|| "boom".into());
     status.mode = Some(Box::new(ModeStatus {
@@ -168,7 +168,7 @@ fn offline(mode: Mode) -> Arc<CachedCircuit> {
         underlying: UnderlyingState {
             state: StateName::Open,
             opened_at: Some(now),
-            expires_at: Some(now.plus_ms(50)),
+            expires_at: Some(now.plus_ms(50_000)),
             changed_at: now,
         },
         replaced: Vec::new(),
@@ -178,8 +178,8 @@ fn offline(mode: Mode) -> Arc<CachedCircuit> {
     circuit
 }
 
-#[test]
-fn a_mode_holds_without_the_cluster_until_its_end() {
+#[tokio::test(start_paused = true)]
+async fn a_mode_holds_without_the_cluster_until_its_end() {
     let forced_open = offline(Mode::ForcedOpen);
     let forced_closed = offline(Mode::ForcedClosed);
     let rejection = forced_open.ask_local_breaker().unwrap_err();
@@ -190,12 +190,12 @@ fn a_mode_holds_without_the_cluster_until_its_end() {
         forced_closed.ignored(call);
     };
     passes();
-    std::thread::sleep(Duration::from_millis(100));
+    tokio::time::advance(Duration::from_secs(100)).await;
     // Both are half-open underneath.
     forced_open.ask_local_breaker().unwrap_err();
     passes();
     passes();
-    std::thread::sleep(Duration::from_millis(950));
+    tokio::time::advance(Duration::from_secs(950)).await;
     for circuit in [forced_open, forced_closed] {
         assert!(circuit.ask_local_breaker().unwrap().permit.is_probe());
         circuit.ask_local_breaker().unwrap_err();
