@@ -306,13 +306,13 @@ mod rules {
         fn invalid_rules_are_rejected() {
             let rules =
                 read("append.before=7->abort; flush.before=1+->sleep(30);flush.before=2->error").unwrap();
-            let read: Vec<_> = rules
+            let found: Vec<_> = rules
                 .iter()
                 .map(|rule| (rule.point, rule.at, rule.and_later, rule.action))
                 .collect();
             let sleep = Action::Sleep(Duration::from_millis(30));
             assert_eq!(
-                read,
+                found,
                 [
                     (Point::AppendBefore, 7, false, Action::Abort),
                     (Point::FlushBefore, 1, true, sleep),
