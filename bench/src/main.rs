@@ -2,12 +2,13 @@
 //!
 //! `brama-bench run` measures one system. `brama-bench compare` runs both in turn and prints the
 //! ratios. `brama-bench size` and `brama-bench soak` test only Brama: with large amounts of data,
-//! and over a long time.
+//! and over a long time. `brama-bench cost` times single operations without nodes.
 
 mod against;
 mod compare;
 mod connect;
 mod connection;
+mod cost;
 mod cpu;
 mod etcd;
 mod failover;
@@ -24,6 +25,7 @@ mod size;
 mod soak;
 mod stream;
 mod system;
+mod timed;
 mod wire;
 mod workload;
 
@@ -37,6 +39,7 @@ use clap::{Parser, Subcommand};
 
 use crate::against::Against;
 use crate::compare::Compare;
+use crate::cost::Costs;
 use crate::floor::Floor;
 use crate::secure::Secure;
 use crate::size::Sizes;
@@ -86,6 +89,8 @@ enum Command {
     Against(Against),
     /// Compares unary reports with and without encryption and access control
     Secure(Secure),
+    /// Measures single operations of the state machine and the history, without nodes
+    Cost(Costs),
     /// Measures the cost of many circuits, sessions and subscribers
     ///
     /// Exit codes: 0 within all limits; 1 a limit was exceeded; 3 inconclusive.
@@ -145,6 +150,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Compare(compare) => return compare::run(&compare, &arguments.data).await,
         Command::Against(against) => against::compare(&against, &arguments.data).await?,
         Command::Secure(secure) => secure::compare(&secure, &arguments.data).await?,
+        Command::Cost(costs) => cost::measure(&costs, &arguments.data)?,
         Command::Size(sizes) => return Ok(print_findings(size::measure(&sizes, &arguments.data).await)),
         Command::Soak(soak) => return Ok(print_findings(soak::run(&soak, &arguments.data).await)),
     }

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use brama_core::FeatureLevel;
 use brama_core::policy::Policy;
+use brama_harness::size::size;
 use brama_outages::fleet::{self, Decisions};
 use brama_outages::local::Local;
 use brama_outages::scenario::{Capacity, Fault, Parameters, Scenario};
 use brama_outages::score::{Baseline, Score};
 
-const SEEDS: u64 = 3;
+use crate::seeds;
 
 fn adaptive() -> Policy {
     Policy::new().adaptive(true)
@@ -26,12 +27,16 @@ fn fleet_of(replicas: usize, rate: f64) -> Parameters {
 
 /// The mean score of Brama, and what it has decided with each seed.
 fn run(scenario: &Scenario, policy: &Policy) -> (Score, Vec<Decisions>) {
+    run_seeds(seeds(), scenario, policy)
+}
+
+fn run_seeds(seeds: u64, scenario: &Scenario, policy: &Policy) -> (Score, Vec<Decisions>) {
     let of_seed = |seed| {
         let scenario = scenario.clone().for_seed(seed);
         let (run, decided) = fleet::run(&scenario, seed, FeatureLevel::NEWEST, policy);
         (Baseline::new(&scenario, seed).score(&run), decided)
     };
-    let (scores, decisions): (Vec<_>, _) = (1..=SEEDS).map(of_seed).unzip();
+    let (scores, decisions): (Vec<_>, _) = (1..=seeds).map(of_seed).unzip();
     (Score::mean(&scores), decisions)
 }
 
@@ -43,7 +48,7 @@ fn of_local_guards(scenario: &Scenario) -> [Score; 3] {
         let baseline = Baseline::new(&scenario, seed);
         guards.map(|guard| baseline.score(&guard.run(&scenario, seed)))
     };
-    let seeds: Vec<_> = (1..=SEEDS).map(of_seed).collect();
+    let seeds: Vec<_> = (1..=seeds()).map(of_seed).collect();
     std::array::from_fn(|guard| Score::mean(&seeds.iter().map(|scores| scores[guard]).collect::<Vec<_>>()))
 }
 
@@ -96,7 +101,8 @@ fn an_overload_is_one_incident_with_few_events() {
         ("overload", with_limit.clone(), 78.0),
         ("cold", with_limit, 70.0),
     ] {
-        let (score, decisions) = run(&named(name), &policy);
+        // Single runs of an overload differ by several points.
+        let (score, decisions) = run_seeds(3, &named(name), &policy);
         assert!(score.good >= good, "{name}: {score:?}");
         let is_quiet = |decided: &Decisions| decided.sheddings == 1 && decided.shedding_events <= 6;
         assert!(decisions.iter().all(is_quiet), "{name}: {decisions:?}");
@@ -150,7 +156,7 @@ fn an_outage_wastes_fewer_calls_than_with_local_guards() {
 /// `CALLS` sets the calls of each fleet.
 #[test]
 fn a_healthy_dependency_with_errors_loses_under_one_call_in_a_thousand() {
-    let calls = std::env::var("CALLS").map_or(40_000.0, |calls| calls.parse().unwrap());
+    let calls = std::env::var("CALLS").map_or(size(20_000.0, 40_000.0), |calls| calls.parse().unwrap());
     for (replicas, rate) in [(3, 1.0), (3, 300.0), (60, 10.0), (10_000, 0.2)] {
         let parameters = Parameters {
             expiry: 60.0,

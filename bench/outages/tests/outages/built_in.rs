@@ -2,6 +2,7 @@
 
 use brama_core::FeatureLevel;
 use brama_core::policy::Policy;
+use brama_harness::size::size;
 use brama_outages::fleet::{self, Decisions};
 use brama_outages::local::Local;
 use brama_outages::scenario::{Fault, Parameters, Scenario};
@@ -44,9 +45,14 @@ fn compare_at(level: FeatureLevel, seeds: u64, scenario: &Scenario) -> Compared 
     }
 }
 
-/// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
 fn compare(scenario: &Scenario) -> Compared {
-    compare_at(FeatureLevel::NEWEST, 3, scenario)
+    // In this scenario, the timing of one probe decides a single run.
+    let seeds = if scenario.name == "busy-hangs" {
+        3
+    } else {
+        crate::seeds()
+    };
+    compare_at(FeatureLevel::NEWEST, seeds, scenario)
 }
 
 fn named(name: &str) -> Scenario {
@@ -110,6 +116,7 @@ fn no_scenario_is_worse_than_without_the_rules_for_fleets() {
     // A probe that fails by chance would cost a whole open period, at either level.
     let parameters = Parameters {
         noise: 0.0,
+        replicas: size(30, 60),
         ..Parameters::default()
     };
     for scenario in Scenario::all(&parameters) {
@@ -166,7 +173,7 @@ fn few_sick_replicas_of_a_small_fleet_cost_no_more_than_with_local_breakers() {
 
 #[test]
 fn few_sick_replicas_of_a_large_fleet_cost_no_more_than_with_local_breakers() {
-    for (replicas, rate) in [(30, 1.0), (60, 10.0), (300, 3.0)] {
+    for (replicas, rate) in [(30, 1.0), (60, size(3.0, 10.0)), (300, size(1.0, 3.0))] {
         assert_as_good_as_local(replicas, rate);
     }
 }

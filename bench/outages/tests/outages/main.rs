@@ -6,3 +6,8 @@
 
 mod adaptive;
 mod built_in;
+
+/// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
+fn seeds() -> u64 {
+    brama_harness::size::size(1, 3)
+}

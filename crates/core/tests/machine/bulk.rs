@@ -1,7 +1,5 @@
 //! Bulk commands for many circuits: they change them in steps, between other commands.
 
-use std::time::{Duration, Instant};
-
 use brama_core::bulk::{Bulk, BulkAction, BulkStatus};
 use brama_core::circuit::StateName;
 use brama_core::codec::encode_command;
@@ -10,13 +8,21 @@ use brama_core::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
 use brama_core::mode::Mode;
 use brama_core::policy::Policy;
 use brama_core::reply::{Refusal, Reply};
-use brama_core::selector::{Pattern, Selector};
+use brama_core::selector::Selector;
 use brama_core::snapshot::Frozen;
-use brama_core::{Command, FeatureLevel, Machine, Metadata};
+use brama_core::{Command, FeatureLevel, Machine};
 
+use crate::size::size;
 use crate::support::{Driver, TERM, item, register, session_report, unregister};
 
-const CIRCUITS: u64 = 10_000;
+/// The circuits of each scope. They need at least five steps.
+fn circuits() -> u64 {
+    size(2500, 10_000)
+}
+
+fn shop(n: u64) -> String {
+    format!("shop/{n:05}")
+}
 
 fn driver() -> Driver {
     driver_at(FeatureLevel::NEWEST)
@@ -26,8 +32,8 @@ fn driver() -> Driver {
 fn driver_at(level: FeatureLevel) -> Driver {
     let mut driver = Driver::new();
     driver.ok(Command::RaiseFeatureLevel { level });
-    for n in 0..CIRCUITS {
-        driver.ok(register(&format!("shop/{n:05}"), Policy::default()));
+    for n in 0..circuits() {
+        driver.ok(register(&shop(n), Policy::default()));
         driver.ok(register(&format!("web/{n:05}"), Policy::default()));
     }
     driver
@@ -73,7 +79,7 @@ fn all_circuits_change_in_short_steps_between_reports_and_across_leaders() {
 #[test]
 fn many_circuits_are_removed_in_short_steps_and_across_leaders() {
     let mut driver = driver();
-    driver.ok(crate::support::open("shop/05000"));
+    driver.ok(crate::support::open(&shop(circuits() / 2)));
     let bulk = Bulk {
         action: BulkAction::Unregister { force: false },
         ..force_open(1)
@@ -92,9 +98,9 @@ fn many_circuits_are_removed_in_short_steps_and_across_leaders() {
     }
     assert_eq!(
         (status.matched, status.changed, status.refused),
-        (CIRCUITS, CIRCUITS - 1, 1)
+        (circuits(), circuits() - 1, 1)
     );
-    assert_eq!(driver.machine.circuit_count(), CIRCUITS + 2);
+    assert_eq!(driver.machine.circuit_count(), circuits() + 2);
 }
 
 fn change_all_circuits(level: FeatureLevel, max_step: usize) {
@@ -104,6 +110,7 @@ fn change_all_circuits(level: FeatureLevel, max_step: usize) {
     assert!(entry.len() < 100, "{} bytes", entry.len());
 
     let mut status = start(&mut driver, bulk);
+    let last = shop(circuits() - 1);
     let mut steps = 1;
     while !status.is_done {
         let before = driver.machine.revision();
@@ -121,35 +128,35 @@ fn change_all_circuits(level: FeatureLevel, max_step: usize) {
             }
             4 => {
                 driver.ok(register("shop/00000a", Policy::default()));
-                driver.ok(register("shop/09999a", Policy::default()));
-                driver.ok(unregister("shop/09000"));
+                driver.ok(register(&format!("{last}a"), Policy::default()));
+                driver.ok(unregister(&shop(circuits() / 10 * 9)));
             }
             _ => {
                 // A circuit that has not had its turn, and one that has.
                 driver.ok(session_report(
                     steps,
                     1,
-                    vec![item("shop/09999", "S"), item("shop/00000", "S")],
+                    vec![item(&last, "S"), item("shop/00000", "S")],
                 ));
             }
         }
     }
-    assert_eq!(steps, u128::from(CIRCUITS) / max_step as u128);
+    assert_eq!(steps, u128::from(circuits()) / max_step as u128);
     assert_eq!(
         (status.matched, status.changed, status.refused),
-        (CIRCUITS - 1, CIRCUITS - 1, 0)
+        (circuits() - 1, circuits() - 1, 0)
     );
-    assert_eq!(driver.machine.circuit_counts().forced_open, CIRCUITS - 1);
+    assert_eq!(driver.machine.circuit_counts().forced_open, circuits() - 1);
     assert_eq!(
-        driver.status("shop/09999a").state,
+        driver.status(&format!("{last}a")).state,
         StateName::Closed,
         "registered later"
     );
     assert_eq!(driver.status("web/00001").state, StateName::Closed);
     // The end is counted from the command, also for the last circuits.
     let ends_at = crate::support::START.plus_ms(60_000);
-    for n in [0, CIRCUITS / 2, CIRCUITS - 1] {
-        let status = driver.status(&format!("shop/{n:05}"));
+    for n in [0, circuits() / 2, circuits() - 1] {
+        let status = driver.status(&shop(n));
         assert_eq!(
             (status.state, status.expires_at),
             (StateName::Open, Some(ends_at))
@@ -180,7 +187,7 @@ fn commands_are_applied_one_after_the_other_and_a_limited_number_waits() {
     driver.fire_due();
     for id in (1..=limit).chain([99]) {
         let status = driver.machine.bulk_status(id).unwrap();
-        assert!(status.is_done && status.changed == CIRCUITS, "{status:?}");
+        assert!(status.is_done && status.changed == circuits(), "{status:?}");
     }
 }
 
@@ -192,88 +199,4 @@ fn the_results_of_the_last_64_commands_are_kept() {
     }
     assert_eq!(driver.machine.bulk_status(1), None);
     assert!(driver.machine.bulk_status(2).unwrap().is_done);
-}
-
-/// Prints how long steps take, also with selectors that are expensive to compare.
-///
-/// `cargo test --release -p brama-core --test bulk -- --ignored --nocapture`
-#[test]
-#[ignore = "a measurement"]
-fn measure_steps() {
-    let mut driver = Driver::newest();
-    let metadata = Metadata::from([("team", "payments".to_owned()), ("text", "a".repeat(1000) + "b")]);
-    for n in 0..CIRCUITS {
-        for scope in ["shop", "web"] {
-            let mut command = register(&format!("{scope}/{n:05}"), Policy::default());
-            if let Command::Register(register) = &mut command {
-                register.metadata.clone_from(&metadata);
-            }
-            driver.ok(command);
-        }
-    }
-    let mode = |mode| BulkAction::SetMode {
-        mode,
-        duration_ms: None,
-    };
-    let configure = |max_attempts| BulkAction::Configure {
-        set: Box::new(Policy::new().max_attempts(max_attempts)),
-        clear: Vec::new(),
-        clear_added: Vec::new(),
-    };
-    let by_metadata = |key: &str, pattern: &str, conditions| Selector {
-        metadata: vec![(key.into(), Pattern::new(pattern)); conditions],
-        ..Selector::default()
-    };
-    // It is found only at the end of the text.
-    let slow = format!("*{}b*", "a".repeat(250));
-    let selected = |pattern: &str| Selector {
-        identifier: Some(Pattern::new(pattern)),
-        ..Selector::default()
-    };
-    for (id, (what, selector, action)) in (1..).zip([
-        ("mode", Selector::default(), mode(Mode::ForcedOpen)),
-        ("normal", selected("*0*"), mode(Mode::Normal)),
-        ("open", Selector::default(), BulkAction::Open { expiry: None }),
-        ("close", Selector::default(), BulkAction::Close),
-        ("reset, no change", Selector::default(), BulkAction::Reset),
-        ("configure", by_metadata("team", "pay*", 1), configure(3)),
-        ("configure, no change", Selector::default(), configure(3)),
-        ("no match", by_metadata("team", "ship*", 1), BulkAction::Close),
-        (
-            "no change, slow",
-            by_metadata("text", &slow, 8),
-            BulkAction::Close,
-        ),
-    ]) {
-        let bulk = Bulk {
-            selector,
-            action,
-            ..force_open(id)
-        };
-        let mut times: Vec<Duration> = Vec::new();
-        let began = Instant::now();
-        let mut status = start(&mut driver, bulk);
-        times.push(began.elapsed());
-        while !status.is_done {
-            let began = Instant::now();
-            step(&mut driver);
-            times.push(began.elapsed());
-            status = driver.machine.bulk_status(status.id).unwrap();
-        }
-        times.sort();
-        let at = |percent| times[(times.len() - 1) * percent / 100];
-        println!(
-            "{what}: {} steps, {:?}, 90 %: {:?}, longest {:?}; {} of {} changed",
-            times.len(),
-            at(50),
-            at(90),
-            at(100),
-            status.changed,
-            status.matched
-        );
-    }
-    let items = (0..1000).map(|n| item(&format!("shop/{n:05}"), "F")).collect();
-    let began = Instant::now();
-    driver.ok(session_report(1, 1, items));
-    println!("1000 report items: {:?}", began.elapsed());
 }

@@ -523,7 +523,8 @@ fn defect_29_the_expiry_can_be_set_and_disabled_and_the_status_has_totals() {
     driver.ok(configure(Some("a"), expiry(Expiry::Never)));
     driver.outcomes("a", "SF");
     assert_eq!(driver.status("a").expires_at, None);
-    driver.run(40 * 86_400_000);
+    driver.advance(40 * 86_400_000);
+    driver.fire_due();
     assert_eq!(driver.status("a").state, StateName::Open);
     driver.ok(reset("a"));
     driver.ok(configure(Some("a"), expiry(Expiry::Ms(2000))));

@@ -14,6 +14,7 @@ use proptest::option::{of, weighted};
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use crate::size::size;
 use crate::support::{Driver, TERM, close, configure, name, open, register, reset};
 
 const NAMES: [&str; 4] = ["a", "b", "s/a", "s/b"];
@@ -163,6 +164,8 @@ fn events(driver: &Driver) -> Vec<(EventKind, Event)> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(64, 256)))]
+
     /// A mode changes what clients obey, and nothing else.
     #[test]
     fn a_circuit_with_a_mode_goes_on_like_one_without(operations in vec(operation(), 1..80)) {

@@ -12,10 +12,13 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use crate::size::size;
 use crate::support::{Driver, START, item, register};
 use breaker::{Call, Rule, first_within};
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(size(64, 256)))]
+
     #[test]
     fn a_window_of_calls_opens_at_the_same_call_in_any_batches(
         calls in traffic(1000), rule in rule(), window in 2_usize..120, sizes in sizes(),

@@ -5,9 +5,13 @@ use brama_core::limits::MAX_FIRE;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::{Command, FeatureLevel, Machine};
 
+use crate::size::size;
 use crate::support::{Driver, TERM, configure, open, register};
 
-const CIRCUITS: u64 = 25_000;
+/// The open ones need at least four steps.
+fn circuits() -> u64 {
+    size(7500, 25_000)
+}
 
 fn expiry(ms: u64) -> Policy {
     Policy {
@@ -26,7 +30,7 @@ fn driver() -> Driver {
     driver.ok(Command::RaiseFeatureLevel {
         level: FeatureLevel::NEWEST,
     });
-    for n in 0..CIRCUITS {
+    for n in 0..circuits() {
         driver.ok(register(&name(n), Policy::default()));
         if n % 5 == 0 {
             driver.ok(open(&name(n)));
@@ -51,8 +55,8 @@ fn a_change_of_the_clusters_policy_updates_open_circuits_in_short_steps() {
             driver.machine = Machine::thaw(driver.machine.freeze());
         }
     }
-    assert_eq!(steps, CIRCUITS / 5 / MAX_FIRE as u64 + 1);
-    for n in (0..CIRCUITS).step_by(5) {
+    assert_eq!(steps, circuits() / 5 / MAX_FIRE as u64 + 1);
+    for n in (0..circuits()).step_by(5) {
         assert_eq!(
             driver.status(&name(n)).expires_at,
             Some(driver.now().plus_ms(5000))
@@ -69,7 +73,7 @@ fn a_second_change_during_the_steps_applies_to_all_circuits() {
     driver.ok(Command::Fire { term: TERM, due });
     driver.ok(configure(None, expiry(7000)));
     driver.fire_due();
-    for n in (0..CIRCUITS).step_by(5) {
+    for n in (0..circuits()).step_by(5) {
         assert_eq!(
             driver.status(&name(n)).expires_at,
             Some(driver.now().plus_ms(7000))

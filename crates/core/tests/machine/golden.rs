@@ -6,7 +6,7 @@
 //! refused. The runner does more checks with each command: see [`run::Script`].
 //!
 //! To update the scripts after an intended change, run
-//! `UPDATE_GOLDENFILES=1 cargo test -p brama-core --test golden`, and review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test -p brama-core --test machine golden`, and review the diff.
 
 mod arguments;
 mod commands;

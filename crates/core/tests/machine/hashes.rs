@@ -1,7 +1,7 @@
 //! Tests of the two hashes by which nodes compare their states: they must not change within a
-//! feature level. Also measures how long it takes to hash the whole state.
+//! feature level.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use brama_core::access::{Credential, Rights};
 use brama_core::bulk::{Bulk, BulkAction};
@@ -596,42 +596,4 @@ fn below_the_fifth_level_its_commands_are_refused() {
         }
         assert_eq!(machine.tokens().iter().len(), 0);
     }
-}
-
-/// `cargo test --release -p brama-core --test hashes -- --ignored --nocapture`
-#[test]
-#[ignore = "a measurement"]
-fn measure_hashing_of_a_large_state() {
-    const CIRCUITS: u64 = 100_000;
-    let mut machine = Machine::new();
-    for from in (0..CIRCUITS).step_by(500) {
-        let numbers = || from..from + 500;
-        let time = START.plus_ms(from);
-        let registrations = numbers().map(|n| register(&format!("service-{n}/upstream"), Policy::default()));
-        apply(&mut machine, time, registrations.collect());
-        let reports = numbers().map(|n| {
-            let item = item(&format!("service-{n}/upstream"), "SSFS");
-            session_report(n.into(), 1, vec![item])
-        });
-        apply(&mut machine, time, reports.collect());
-    }
-    let began = Instant::now();
-    let frozen = machine.freeze();
-    let freezing = began.elapsed();
-    let mut times: Vec<_> = (0..11)
-        .map(|_| {
-            let began = Instant::now();
-            assert_ne!(frozen.content_hash(), 0);
-            began.elapsed()
-        })
-        .collect();
-    times.sort();
-    println!(
-        "{} circuits, {} sessions, {} events: frozen in {freezing:?}; hashed in {:?} (median of 11), at most {:?}",
-        machine.circuit_count(),
-        machine.session_count(),
-        machine.revision() + 1 - machine.oldest_revision(),
-        times[5],
-        times[10]
-    );
 }

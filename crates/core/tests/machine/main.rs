@@ -17,7 +17,9 @@ mod incidents;
 mod model;
 mod peer_bugs;
 mod profiles;
-mod report_costs;
+#[allow(unreachable_pub, reason = "it is public in the harness")]
+#[path = "../../../../tests/harness/src/size.rs"]
+mod size;
 mod snapshot;
 mod summary;
 mod support;

@@ -18,11 +18,16 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
+use crate::size::size;
 use compare::Pair;
 
 proptest! {
-    // More cases: PROPTEST_CASES=10000 cargo test -p brama-core --test model
-    #![proptest_config(ProptestConfig { max_shrink_iters: 20_000, ..ProptestConfig::default() })]
+    // More cases: PROPTEST_CASES=10000 cargo test -p brama-core --test machine model
+    #![proptest_config(ProptestConfig {
+        cases: size(32, 256),
+        max_shrink_iters: 20_000,
+        ..ProptestConfig::default()
+    })]
 
     #[test]
     fn the_machine_agrees_with_the_reference_model(operations in operation::all(120)) {
@@ -99,9 +104,9 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
     let mut runner = TestRunner::deterministic();
     // At level 8, a rate seldom makes a client suspect. The next test counts that.
     let kinds = [
-        (FeatureLevel::NEWEST, operation::all(120).boxed(), 300),
-        (FeatureLevel::SEVENTH, operation::rules(80).boxed(), 300),
-        (FeatureLevel::SEVENTH, operation::fleet(80).boxed(), 40),
+        (FeatureLevel::NEWEST, operation::all(120).boxed(), size(60, 300)),
+        (FeatureLevel::SEVENTH, operation::rules(80).boxed(), size(60, 300)),
+        (FeatureLevel::SEVENTH, operation::fleet(80).boxed(), size(8, 40)),
     ];
     for (level, operations, cases) in kinds {
         for _ in 0..cases {
@@ -140,7 +145,7 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
         );
     for event in expected {
         let count = found.get(&event).copied().unwrap_or(0);
-        assert!(count >= 5, "{event}: {count} times, of {found:#?}");
+        assert!(count >= size(1, 5), "{event}: {count} times, of {found:#?}");
     }
 }
 
@@ -186,7 +191,7 @@ fn the_operations_reach_every_rule_for_fleets() {
     let mut found = BTreeMap::<&str, u32>::new();
     let mut runner = TestRunner::deterministic();
     let (fleet, long_runs) = (operation::fleet(80), operation::long_runs());
-    for case in 0..200 {
+    for case in 0..size(70, 200) {
         let operations = match case % 25 {
             0 => long_runs.new_tree(&mut runner).unwrap().current(),
             _ => fleet.new_tree(&mut runner).unwrap().current(),
@@ -203,7 +208,7 @@ fn the_operations_reach_every_rule_for_fleets() {
     println!("{found:#?}");
     for rule in FLEET_RULES {
         let count = found.get(rule).copied().unwrap_or(0);
-        assert!(count >= 3, "{rule}: {count} times");
+        assert!(count >= size(1, 3), "{rule}: {count} times");
     }
 }
 

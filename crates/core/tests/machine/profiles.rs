@@ -2,11 +2,10 @@
 //! The machine remembers the profile of a circuit instead.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
 
 use brama_core::circuit::StateName;
 use brama_core::codec::encode_command;
-use brama_core::command::{Due, IfExists, PutProfile, Register, RemoveProfile, ReportBatch};
+use brama_core::command::{IfExists, PutProfile, Register, RemoveProfile};
 use brama_core::limits::{MAX_ALL_BINDINGS, MAX_BINDINGS, MAX_PROFILES};
 use brama_core::policy::{Origin, Policy};
 use brama_core::profile::Profile;
@@ -20,7 +19,7 @@ use proptest::option::{of, weighted};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::support::{Driver, TERM, configure, name, reset, unregister};
+use crate::support::{Driver, configure, name, reset, unregister};
 
 const CIRCUITS: [&str; 4] = ["a", "b", "s/a", "s/b"];
 const PROFILES: [&str; 4] = ["one", "two", "three", "four"];
@@ -308,65 +307,4 @@ fn the_numbers_of_profiles_and_bindings_are_limited() {
     let refused = driver.apply(put("last", Profile::default()));
     assert_eq!(refused, Err(Refusal::TooManyProfiles { limit }));
     driver.ok(put("more", Profile::default()));
-}
-
-/// Prints what the largest number of profiles costs after a change of bindings.
-///
-/// `cargo test --release -p brama-core --test profiles -- --ignored --nocapture`
-#[test]
-#[ignore = "a measurement"]
-fn measure_a_change_of_bindings() {
-    const CIRCUITS: usize = 10_000;
-    let mut driver = Driver::newest();
-    let names: Vec<_> = (0..CIRCUITS).map(|n| format!("shop/{n:05}")).collect();
-    for name in &names {
-        let mut command = crate::support::register(name, Policy::default());
-        if let Command::Register(register) = &mut command {
-            register.metadata = Metadata::from([("team", "payments"), ("tier", "1")]);
-        }
-        driver.ok(command);
-        driver.ok(crate::support::open(name));
-    }
-    let change = |n: usize, team: &str| {
-        let binding = |i| Selector {
-            scope: Some("sh*".into()),
-            identifier: Some("*0*".into()),
-            metadata: vec![("team".into(), format!("{team}-{i}*").as_str().into())],
-            ..Selector::default()
-        };
-        let profile = Profile {
-            policy: with_attempts(Some(7)),
-            bindings: (0..MAX_ALL_BINDINGS / MAX_PROFILES).map(binding).collect(),
-            ..Profile::default()
-        };
-        put(&format!("profile-{n}"), profile)
-    };
-    for n in 0..MAX_PROFILES {
-        driver.ok(change(n, "pay"));
-    }
-    let timed = |driver: &mut Driver, command| {
-        let began = Instant::now();
-        driver.ok(command);
-        began.elapsed()
-    };
-    println!("change: {:?}", timed(&mut driver, change(0, "payroll")));
-    let mut steps = Vec::new();
-    while driver.machine.due(driver.now(), 1) == [Due::Openings] {
-        let due = vec![Due::Openings];
-        steps.push(timed(&mut driver, Command::Fire { term: TERM, due }));
-    }
-    println!("steps over open circuits: {steps:?}");
-    for round in ["first", "second"] {
-        let reports = names.chunks(1000).map(|part| {
-            let items = part.iter().map(|name| crate::support::item(name, "S")).collect();
-            Command::Report(ReportBatch {
-                session: None,
-                items,
-                is_deciding: false,
-            })
-        });
-        let mut times: Vec<_> = reports.map(|report| timed(&mut driver, report)).collect();
-        times.sort();
-        println!("{round} 1000 items of each circuit: {times:?}");
-    }
 }

@@ -5,7 +5,9 @@
 mod audit;
 mod cluster;
 mod days;
-mod speed;
+#[allow(unreachable_pub, reason = "it is public in the harness")]
+#[path = "../../../../tests/harness/src/size.rs"]
+mod size;
 mod traffic;
 mod trial;
 mod twins;

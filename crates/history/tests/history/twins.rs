@@ -18,6 +18,7 @@ use brama_history::trial::{Opening, Verdict};
 use brama_history::{CircuitMinute, Recorder, Slices};
 
 use crate::cluster::{Cluster, name};
+use crate::size::size;
 use crate::traffic::{Report, any_policy, never_opens, pick, plain_policy, traffic};
 
 const MINUTE_MS: u64 = 60_000;
@@ -36,7 +37,7 @@ struct Tally {
 
 #[test]
 fn a_trial_says_what_a_twin_with_that_policy_did() {
-    let seeds = std::env::var("BRAMA_TWINS").unwrap_or("0..50".to_owned());
+    let seeds = std::env::var("BRAMA_TWINS").unwrap_or(size("10..20", "0..50").to_owned());
     let (first, end) = seeds.split_once("..").expect("a range");
     let (mut tallies, mut long_runs) = (BTreeMap::new(), 0);
     // A slow call limit below feature level 7, and a circuit that closes just before a sample.

@@ -1,6 +1,5 @@
 //! Shared by the tests: a state machine, and a clock that fires timers like a leader without
 //! delays.
-#![allow(dead_code, reason = "each test program uses a part of it")]
 
 use brama_core::command::{
     Configure, Due, IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp,
