@@ -24,10 +24,8 @@ use std::process::ExitCode;
 
 use run::{RunOptions, SeedResult, run_all, run_one};
 
-/// The number of seeds in the test. On a busy machine fewer run, because the time is limited as
-/// well.
+/// The number of seeds in the test. `scripts/test --long` runs 1,000.
 const SEEDS: u64 = 30;
-const SECONDS: f64 = 20.0;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -64,7 +62,7 @@ fn main() -> ExitCode {
     }
     if let Some(count) = value("--seeds") {
         let from = value("--from").unwrap_or(0);
-        return code(run_all((from..from + count).collect(), options, None, true));
+        return code(run_all((from..from + count).collect(), options, true));
     }
     // The argument is a test filter. Without a match this test does not run.
     let filter = arguments.iter().find(|argument| !argument.starts_with('-'));
@@ -78,7 +76,7 @@ fn test() -> ExitCode {
     let options = RunOptions::default();
     println!("\nsimulation: seeds that failed once");
     let once = regressions::ALL.iter().map(|(_, seed)| *seed).collect();
-    if !run_all(once, options, None, false) {
+    if !run_all(once, options, false) {
         return ExitCode::FAILURE;
     }
     println!("simulation: repeated seeds");
@@ -103,7 +101,7 @@ fn test() -> ExitCode {
         return ExitCode::FAILURE;
     }
     println!("simulation: other seeds");
-    code(run_all((0..SEEDS).collect(), options, Some(SECONDS), false))
+    code(run_all((0..SEEDS).collect(), options, false))
 }
 
 fn code(well: bool) -> ExitCode {

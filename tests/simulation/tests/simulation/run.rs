@@ -201,18 +201,17 @@ pub(crate) fn run_one(seed: u64, options: RunOptions) -> SeedResult {
     }
 }
 
-/// Runs seeds in parallel on all processors, until the first failure or until the time is over.
+/// Runs seeds in parallel on all processors, until the first failure unless `verbose` is set.
 /// Returns whether all of them passed.
-pub(crate) fn run_all(seeds: Vec<u64>, options: RunOptions, seconds: Option<f64>, verbose: bool) -> bool {
+pub(crate) fn run_all(seeds: Vec<u64>, options: RunOptions, verbose: bool) -> bool {
     let total = seeds.len();
     let began = uptime();
     let left = Mutex::new(seeds.into_iter());
     let ended = Mutex::new((0_usize, Vec::new()));
     let seen = Mutex::new(BTreeMap::<String, u64>::new());
     let work = || loop {
-        let in_time = seconds.is_none_or(|seconds| uptime() - began < seconds);
         let well = verbose || ended.lock().unwrap().1.is_empty();
-        let Some(seed) = left.lock().unwrap().next().filter(|_| in_time && well) else {
+        let Some(seed) = left.lock().unwrap().next().filter(|_| well) else {
             return;
         };
         let outcome = run_one(seed, options);
