@@ -181,6 +181,23 @@ fn expensive_filters_are_rejected() {
     assert!(Filter::compile(&long).unwrap_err().contains("bytes"));
 }
 
+/// The processor time of `work`, which a busy machine does not prolong. Without `/proc`, the real
+/// time.
+fn processor_time(work: impl FnOnce()) -> Duration {
+    let began = Instant::now();
+    let of_thread = || {
+        let stat = std::fs::read_to_string("/proc/thread-self/stat").ok()?;
+        // The times in user mode and in the kernel, in hundredths of a second.
+        let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
+        let ticks: Option<u64> = times.map(|time| time.parse::<u64>().ok()).sum();
+        Some(Duration::from_millis(10 * ticks?))
+    };
+    let now = || of_thread().unwrap_or_else(|| began.elapsed());
+    let before = now();
+    work();
+    now() - before
+}
+
 /// No filter may crash the node.
 #[test]
 fn unusual_filters_do_not_panic() {
@@ -248,12 +265,12 @@ fn unusual_filters_do_not_panic() {
     }
     for source in sources {
         let checked = catch_unwind(|| {
-            let started = Instant::now();
-            if let Ok(filter) = Filter::compile(&source) {
-                let _ = filter.passes(&sample());
-                let _ = filter.passes(&without_circuit());
-            }
-            started.elapsed()
+            processor_time(|| {
+                if let Ok(filter) = Filter::compile(&source) {
+                    let _ = filter.passes(&sample());
+                    let _ = filter.passes(&without_circuit());
+                }
+            })
         });
         let took = checked.unwrap_or_else(|_| panic!("{source:?} panics"));
         assert!(took < Duration::from_secs(1), "{source:?} took {took:?}");
@@ -285,15 +302,8 @@ fn the_most_expensive_valid_filters_are_fast() {
     ];
     for source in filters {
         let filter = Filter::compile(&source).unwrap_or_else(|problem| panic!("{source}: {problem}"));
-        // The fastest of several runs, because the machine may be busy.
-        let took = (0..10)
-            .map(|_| {
-                let started = Instant::now();
-                let _ = filter.run(&largest);
-                started.elapsed()
-            })
-            .min()
-            .unwrap();
+        // Many runs, because the clock is coarse.
+        let took = processor_time(|| (0..20).for_each(|_| drop(filter.run(&largest)))) / 20;
         println!("{took:?} {source:.60}");
         assert!(took < MAX_RUN_TIME / 2, "{source} took {took:?}");
     }

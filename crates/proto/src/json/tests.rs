@@ -7,6 +7,10 @@ use serde_json::json;
 use super::*;
 use crate::v1;
 
+#[allow(unreachable_pub, reason = "it is public in the harness")]
+#[path = "../../../../tests/harness/src/size.rs"]
+mod size;
+
 fn message_type(name: &str) -> &'static MessageType {
     MessageType::named(&format!("brama.v1.{name}")).unwrap()
 }
@@ -87,7 +91,7 @@ fn reading_is_the_inverse_of_writing() {
         .all_messages()
         .filter(|message| message.package_name() == "brama.v1" && !message.is_map_entry());
     for message_type in types {
-        for seed in 0..200 {
+        for seed in 0..size::size(30, 200) {
             let message = random_message(&message_type, &mut StdRng::seed_from_u64(seed));
             let json_type = MessageType::named(message_type.full_name()).unwrap();
             let mut json = Vec::new();

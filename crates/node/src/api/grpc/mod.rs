@@ -180,6 +180,21 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn a_call_ends_before_the_deadline_of_its_client() {
+        let time_ms = |timeout: Option<&str>| {
+            let mut metadata = MetadataMap::new();
+            if let Some(timeout) = timeout {
+                metadata.insert("grpc-timeout", timeout.parse().unwrap());
+            }
+            (deadline(&metadata) - Instant::now()).as_millis()
+        };
+        assert_eq!(
+            [Some("200m"), Some("2S"), Some("1H"), None].map(time_ms),
+            [180, 1900, 59_900, 9900]
+        );
+    }
+
     #[test]
     fn grpc_timeouts_are_parsed() {
         assert_eq!(parse_timeout("10S"), Some(Duration::from_secs(10)));

@@ -5,6 +5,7 @@ use rand::{Rng, SeedableRng};
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind};
 use brama_core::time::ClusterTime;
+use brama_harness::size::size;
 
 use super::*;
 
@@ -134,7 +135,7 @@ impl Watcher {
 
 #[test]
 fn each_watcher_gets_its_events_once_in_order_and_is_notified_of_each() {
-    for seed in 0..200 {
+    for seed in 0..size(20, 200) {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut index = WatcherIndex::new();
         let mut log: Vec<KeptEvent> = Vec::new();
