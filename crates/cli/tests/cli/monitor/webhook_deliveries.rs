@@ -212,13 +212,9 @@ fn retry_after_is_heeded_and_410_pauses_the_webhook() {
     assert!(receiver.received()[1].at - first.at >= Duration::from_secs(2));
     assert!(paused["problem"].as_str().unwrap().contains("410"));
     assert!(run(&nodes, &["webhook", "list"]).out.contains("410"));
-    let audit = run(&nodes, &["audit"]).out;
-    assert!(
-        audit
-            .lines()
-            .any(|line| line.contains("pause the webhook w") && line.contains("410")),
-        "{audit}"
-    );
+    // The node records the pause after it has taken effect.
+    let is_pause = |line: &str| line.contains("pause the webhook w") && line.contains("410");
+    eventually(|| run(&nodes, &["audit"]).out.lines().any(is_pause).then_some(()));
 
     receiver.set(status("200 OK"));
     run(&nodes, &["webhook", "resume", "w"]);

@@ -233,6 +233,8 @@ fn a_tried_backup_touches_nothing_of_the_real_cluster() {
     ));
     site.until(&format!("{on_copy}; brama webhook list | grep failing"));
     site.says("brama list --timeout 1s", 6, "cannot reach any node");
+    // A history that is still opening its files could create them after the stop.
+    site.until(&format!("{on_copy}; brama audit | grep circuit_opened"));
     site.end("copy", "INT");
     assert!(receiver.accept().is_err());
     assert_eq!(site.sh(&format!("rmdir tmp; {files}")).out, before);
