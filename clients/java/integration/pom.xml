@@ -118,6 +118,22 @@
     </testResources>
     <plugins>
       <plugin>
+        <artifactId>maven-compiler-plugin</artifactId>
+        <executions>
+          <execution>
+            <id>default-testCompile</id>
+            <configuration>
+              <!-- The client's tests have the class that starts a node. -->
+              <compileSourceRoots>
+                <root>${project.build.testSourceDirectory}</root>
+                <root>${project.basedir}/../../brama-client/src/test/java</root>
+              </compileSourceRoots>
+              <testIncludes><file>brama/integration/*</file><file>**/LocalNode.java</file></testIncludes>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
         <configuration>
           <!-- Without MetaspaceSize, the classes of Spring cause several full collections. -->

@@ -52,7 +52,6 @@ import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManager;
 import javax.net.ssl.X509TrustManager;
-import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -68,16 +67,22 @@ import org.junit.jupiter.api.io.TempDir;
 final class ClusterTest {
   private static final Duration HOUR = Duration.ofHours(1);
 
-  private static DevCluster cluster;
+  private static String endpoint;
 
   @BeforeAll
-  static void start() throws IOException {
-    cluster = new DevCluster();
+  static void start() {
+    endpoint = "127.0.0.1:" + LocalNode.start();
   }
 
-  @AfterAll
-  static void stop() {
-    cluster.close();
+  /** A busy machine must not make the client decide offline. */
+  private static ClientBuilder patient() {
+    Duration patience = Duration.ofSeconds(60);
+    return BramaClient.builder()
+        .variables(Map.of())
+        .endpoints(endpoint)
+        .timeout(patience)
+        .acquireTimeout(patience)
+        .unreachableAfter(patience);
   }
 
   private static Circuit halfOpen(Circuit circuit) throws InterruptedException {
@@ -87,8 +92,7 @@ final class ClusterTest {
   }
 
   private static BramaClient waitingFor(ServerSocket silent) {
-    return cluster
-        .client()
+    return patient()
         .endpoints("127.0.0.1:" + silent.getLocalPort())
         .acquireTimeout(HOUR)
         .unreachableAfter(HOUR)
@@ -102,7 +106,7 @@ final class ClusterTest {
   }
 
   private static Json get(String path) throws IOException {
-    try (InputStream body = URI.create("http://" + cluster.endpoint + path).toURL().openStream()) {
+    try (InputStream body = URI.create("http://" + endpoint + path).toURL().openStream()) {
       return Json.parse(new String(body.readAllBytes(), UTF_8));
     }
   }
@@ -138,14 +142,12 @@ final class ClusterTest {
             classPath,
             Files.writeString(folder.resolve("Example.java"), source).toString());
     command.environment().keySet().removeIf(name -> name.startsWith("BRAMA_"));
-    command
-        .environment()
-        .putAll(Map.of("BRAMA_ENDPOINTS", cluster.endpoint, "BRAMA_TIMEOUT", "60s"));
+    command.environment().putAll(Map.of("BRAMA_ENDPOINTS", endpoint, "BRAMA_TIMEOUT", "60s"));
     Process program = command.redirectErrorStream(true).start();
     String output = new String(program.getInputStream().readAllBytes(), UTF_8);
     assertEquals(0, program.waitFor(), output);
     assertTrue(output.contains("charged"), output);
-    try (BramaClient client = cluster.client().build()) {
+    try (BramaClient client = patient().build()) {
       assertEquals(2, client.circuit("payments").status().join().successes());
     }
   }
@@ -155,10 +157,7 @@ final class ClusterTest {
     var seen = new ConcurrentHashMap<Outcome, Long>();
     ExecutorService threads = Executors.newFixedThreadPool(8);
     try (BramaClient client =
-        cluster
-            .client()
-            .onCall((name, outcome, time) -> seen.merge(outcome, 1L, Long::sum))
-            .build()) {
+        patient().onCall((name, outcome, time) -> seen.merge(outcome, 1L, Long::sum)).build()) {
       Policy policy =
           Policy.empty().maxAttempts(1000).expiry(Duration.ofMillis(20)).slowCallDuration(HOUR);
       Circuit circuit = client.circuitBuilder("threads").policy(policy).build();
@@ -194,7 +193,7 @@ final class ClusterTest {
 
   @Test
   void callsThatCannotWaitGetTheirProbe() throws Exception {
-    try (BramaClient client = cluster.client().build()) {
+    try (BramaClient client = patient().build()) {
       Circuit circuit = halfOpen(client.circuit("loop"));
       assertInstanceOf(Rejection.class, circuit.admitNow());
       Waiting.until(
@@ -217,7 +216,7 @@ final class ClusterTest {
 
   @Test
   void aPastCallCountsForTheStateInWhichItBegan() throws Exception {
-    try (BramaClient client = cluster.client().build()) {
+    try (BramaClient client = patient().build()) {
       Policy policy =
           Policy.empty().maxAttempts(1).slowCallDuration(HOUR).window(HOUR).minimumCalls(100);
       Circuit circuit = client.circuitBuilder("past").policy(policy).build();
@@ -240,7 +239,7 @@ final class ClusterTest {
     for (int i = 0; i < ForkJoinPool.getCommonPoolParallelism(); i++) {
       ForkJoinPool.commonPool().execute(release::acquireUninterruptibly);
     }
-    try (BramaClient client = cluster.client().build()) {
+    try (BramaClient client = patient().build()) {
       Circuit circuit =
           client.circuitBuilder("listener").policy(Policy.empty().maxAttempts(1)).build();
       var states = new CopyOnWriteArrayList<State>();
@@ -269,7 +268,7 @@ final class ClusterTest {
     Set<Thread> before = Thread.getAllStackTraces().keySet();
     context.set("a request");
     BramaClient client =
-        cluster.client().onConnectivity(online -> inherited.complete(context.get())).build();
+        patient().onConnectivity(online -> inherited.complete(context.get())).build();
     assertNull(inherited.get());
     Circuit circuit = client.circuit("closing");
     circuit.run(() -> {});
@@ -283,7 +282,7 @@ final class ClusterTest {
                     thread -> thread.getName().startsWith("brama-") && !before.contains(thread)));
     circuit.run(() -> {});
     assertEquals(1, client.health().dropped());
-    try (BramaClient other = cluster.client().build()) {
+    try (BramaClient other = patient().build()) {
       assertEquals(1, other.circuit("closing").status().join().successes());
     }
   }
@@ -330,7 +329,7 @@ final class ClusterTest {
     ExecutorService threads = virtualThreads();
     try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
         var socket = new Socket(silent.getInetAddress(), silent.getLocalPort());
-        BramaClient client = cluster.client().build()) {
+        BramaClient client = patient().build()) {
       Circuit circuit = client.circuit("virtual");
       threads.invokeAll(Collections.<Callable<Integer>>nCopies(5000, () -> circuit.call(() -> 1)));
       assertEquals(5000, circuit.status().join().successes());
@@ -349,7 +348,7 @@ final class ClusterTest {
     logger.setFilter(
         line ->
             !(line.getMessage().contains("declared first") && warning.complete(line.getMessage())));
-    try (BramaClient client = cluster.client().followDeployment(true).build()) {
+    try (BramaClient client = patient().followDeployment(true).build()) {
       for (int attempts : List.of(3, 7)) {
         client
             .circuitBuilder("twice")
@@ -369,15 +368,14 @@ final class ClusterTest {
     var init = new ProcessBuilder(System.getenv("BRAMA_BIN"), "init", folder.toString());
     assertEquals(0, init.start().waitFor());
     ClientBuilder node =
-        cluster.client().certificate(folder.resolve("node1.crt"), folder.resolve("node1.key"));
+        patient().certificate(folder.resolve("node1.crt"), folder.resolve("node1.key"));
     var server = HttpsServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     server.setHttpsConfigurator(
         new HttpsConfigurator(new Credentials(node.ca(folder.resolve("ca.crt"))).tls()));
     server.start();
     SSLContext slow = SSLContext.getInstance("TLS");
     slow.init(null, new TrustManager[] {new SlowTrust()}, null);
-    ClientBuilder options =
-        cluster.client().endpoints("127.0.0.1:" + server.getAddress().getPort());
+    ClientBuilder options = patient().endpoints("127.0.0.1:" + server.getAddress().getPort());
     var context = new Context(new Settings(options.sslContext(slow)));
     var connection = new Connection(context, context.nodes.home);
     Executable request = () -> connection.request("/", () -> null, SlowTrust.TIME / 2);
@@ -400,8 +398,8 @@ final class ClusterTest {
           exchange.close();
         });
     node.start();
-    String endpoint = "127.0.0.1:" + node.getAddress().getPort();
-    try (BramaClient client = cluster.client().endpoints(endpoint).timeout(HOUR).build()) {
+    String refusing = "127.0.0.1:" + node.getAddress().getPort();
+    try (BramaClient client = patient().endpoints(refusing).timeout(HOUR).build()) {
       var error = assertThrows(ExecutionException.class, client.circuit("a").register()::get);
       assertEquals(401, assertInstanceOf(ClusterException.class, error.getCause()).status());
     } finally {
@@ -428,7 +426,7 @@ final class ClusterTest {
 
   @Test
   void aSubscriptionTakesAThousandCircuits() throws Exception {
-    try (BramaClient client = cluster.client().build()) {
+    try (BramaClient client = patient().build()) {
       var names =
           IntStream.range(0, 1000)
               .mapToObj(i -> new CircuitName("many", "c" + i))
@@ -482,7 +480,7 @@ final class ClusterTest {
     assertEquals(
         new TreeSet<>(schema.object("properties").map().keySet()), policy.json().map().keySet());
     assertEquals(get("/openapi.json").object("info").text("version"), Cluster.VERSION);
-    try (BramaClient client = cluster.client().build()) {
+    try (BramaClient client = patient().build()) {
       assertTrue(
           client
               .circuitBuilder("options")

@@ -1,6 +1,5 @@
 package brama.client;
 
-import java.io.IOException;
 import java.util.Map;
 
 /** Makes the JVM load the classes that a {@link Driver} needs, for an archive of them. */
@@ -22,12 +21,10 @@ public final class DriverTraining {
 
   private DriverTraining() {}
 
-  public static void main(String[] arguments) throws IOException {
-    try (var cluster = new DevCluster()) {
-      var driver = new Driver(Map.of("BRAMA_ENDPOINTS", cluster.endpoint));
-      COMMANDS
-          .lines()
-          .forEach(line -> driver.answer("{\"name\": {\"identifier\": \"a\"}, " + line + "}"));
-    }
+  public static void main(String[] arguments) {
+    var driver = new Driver(Map.of("BRAMA_ENDPOINTS", "127.0.0.1:" + LocalNode.start()));
+    COMMANDS
+        .lines()
+        .forEach(line -> driver.answer("{\"name\": {\"identifier\": \"a\"}, " + line + "}"));
   }
 }

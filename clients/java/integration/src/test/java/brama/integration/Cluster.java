@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.ClientBuilder;
+import brama.client.LocalNode;
 import brama.client.Status;
 import java.time.Duration;
 import java.util.Map;
@@ -17,7 +18,7 @@ final class Cluster {
   /** How long a test waits for a condition. It is shorter than the timeouts of the clients. */
   static final Duration PATIENCE = Duration.ofMinutes(2);
 
-  static final int PORT = Node.start();
+  static final int PORT = LocalNode.start();
   static final String ENDPOINT = "127.0.0.1:" + PORT;
 
   private static final BramaClient OPERATOR = client(ENDPOINT).build();

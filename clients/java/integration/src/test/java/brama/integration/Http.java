@@ -1,6 +1,5 @@
 package brama.integration;
 
-import java.io.IOException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -18,10 +17,6 @@ final class Http {
 
   static String get(int port, String path) throws Exception {
     return CLIENT.send(request(port, path).build(), BodyHandlers.ofString()).body();
-  }
-
-  static int status(int port, String path) throws IOException, InterruptedException {
-    return CLIENT.send(request(port, path).build(), BodyHandlers.discarding()).statusCode();
   }
 
   static CompletableFuture<String> getAsync(int port, String path) {

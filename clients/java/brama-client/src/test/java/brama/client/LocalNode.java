@@ -1,4 +1,4 @@
-package brama.integration;
+package brama.client;
 
 import static java.util.Objects.requireNonNull;
 import static java.util.Objects.requireNonNullElse;
@@ -7,26 +7,26 @@ import java.io.File;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.BindException;
-import java.net.ConnectException;
 import java.net.DatagramSocket;
 import java.net.InetAddress;
 import java.net.ServerSocket;
+import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
-import org.springframework.util.FileSystemUtils;
+import java.util.stream.Stream;
 
-/** A cluster of one node. On a busy machine, an election among three would fail a command. */
-final class Node {
+/** A cluster of one node, which has no elections. The tests in `integration` use it too. */
+public final class LocalNode {
   /** These mark the ports for all tests of the project, as in tests/conformance. */
   private static final List<DatagramSocket> MARKS = new ArrayList<>();
 
-  private Node() {}
+  private LocalNode() {}
 
   /** Starts the program BRAMA_BIN until the JVM ends, and returns its port when it is ready. */
-  static int start() {
+  public static int start() {
     String program = requireNonNull(System.getenv("BRAMA_BIN"), "BRAMA_BIN must name `brama`");
     String parent =
         requireNonNullElse(System.getenv("TMPDIR"), System.getProperty("java.io.tmpdir"));
@@ -44,6 +44,9 @@ final class Node {
                   "--client-listen=127.0.0.1:" + port,
                   "--peer-listen=" + peer,
                   "--members=1=" + peer,
+                  // A write that outlasts this timeout makes the disk count as slow.
+                  "--set=raft.election_timeout_max=60s",
+                  "--set=raft.election_timeout_min=45s",
                   "--log-level=error")
               .redirectErrorStream(true)
               .redirectOutput(log)
@@ -51,7 +54,7 @@ final class Node {
       Runnable stop =
           () -> {
             process.destroyForcibly().onExit().join();
-            FileSystemUtils.deleteRecursively(folder);
+            delete(folder);
           };
       Runtime.getRuntime().addShutdownHook(new Thread(stop));
       while (!isReady(port)) {
@@ -68,12 +71,18 @@ final class Node {
     }
   }
 
-  private static boolean isReady(int port) throws IOException, InterruptedException {
+  private static boolean isReady(int port) {
     try {
-      return Http.status(port, "/readyz") == 200;
-    } catch (ConnectException notYet) {
+      URI.create("http://127.0.0.1:" + port + "/readyz").toURL().openStream().close();
+      return true;
+    } catch (IOException notYet) {
       return false;
     }
+  }
+
+  private static void delete(File file) {
+    Stream.of(requireNonNullElse(file.listFiles(), new File[0])).forEach(LocalNode::delete);
+    file.delete();
   }
 
   /** The range is below the ports that the system gives to connections. */
