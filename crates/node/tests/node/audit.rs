@@ -18,8 +18,7 @@ async fn each_caller_gets_only_the_changes_within_its_rights() {
         ..Default::default()
     })
     .await;
-    let endpoint =
-        Endpoint::from_shared(format!("http://{}", cluster.address(cluster.leader().await))).unwrap();
+    let endpoint = Endpoint::from_shared(format!("http://{}", cluster.address(0))).unwrap();
     let tls = cluster.certificates().client(None);
     let channel = endpoint.connect_with_connector(tls.connector()).await.unwrap();
     let with = |token: &str| Authorized::new(channel.clone(), Some(BearerToken::new(token).unwrap()));

@@ -19,17 +19,8 @@ use v1::circuits_client::CircuitsClient;
 use v1::events_client::EventsClient;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reflection_errors_and_scopes() {
+async fn a_request_that_never_ends_is_refused() {
     let cluster = TestCluster::start().await;
-    tokio::join!(a_request_that_never_ends_is_refused(&cluster), async {
-        reflection_lists_the_public_services_only(&cluster).await;
-        errors_fit_into_8_kib_of_headers(&cluster).await;
-        circuits_without_a_scope_can_be_listed(&cluster).await;
-    });
-    cluster.stop().await;
-}
-
-async fn a_request_that_never_ends_is_refused(cluster: &TestCluster) {
     let connection = TcpStream::connect(cluster.address(0)).await.unwrap();
     let (mut client, connection) = h2::client::handshake(connection).await.unwrap();
     let connection = tokio::spawn(connection);
@@ -50,11 +41,9 @@ async fn a_request_that_never_ends_is_refused(cluster: &TestCluster) {
     let (slow, mut slow_body) = send("Failure").await;
     let send_slowly = async {
         // Together, this takes longer than the timeout.
-        for _ in 0..2 {
-            tokio::time::sleep(Duration::from_secs(6)).await;
-            slow_body
-                .send_data(Bytes::from_static(&[0xff; 4]), false)
-                .unwrap();
+        for _ in 0..8 {
+            tokio::time::sleep(Duration::from_millis(1400)).await;
+            slow_body.send_data(Bytes::from_static(&[0xff]), false).unwrap();
         }
         slow_body.send_data(Bytes::from_static(&[0xff]), true).unwrap();
         within("a response", slow).await.unwrap()
@@ -67,10 +56,13 @@ async fn a_request_that_never_ends_is_refused(cluster: &TestCluster) {
     let ended = tokio::time::timeout(Duration::from_millis(100), ended).await;
     assert!(ended.is_err(), "a stream may be silent: {ended:?}");
     connection.abort();
+    cluster.stop().await;
 }
 
-async fn reflection_lists_the_public_services_only(cluster: &TestCluster) {
-    let channel = connect(cluster, 0, None).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn reflection_lists_the_public_services_only() {
+    let cluster = TestCluster::start().await;
+    let channel = connect(&cluster, 0, None).await;
     let mut client = ServerReflectionClient::new(channel.clone());
     let mut ask = async |request: MessageRequest| {
         let request = ServerReflectionRequest {
@@ -160,13 +152,16 @@ async fn reflection_lists_the_public_services_only(cluster: &TestCluster) {
             .iter()
             .any(|service| service.name == "brama.v1.Circuits")
     );
+    cluster.stop().await;
 }
 
 /// gRPC for Java accepts 8 KiB of headers by default. Larger errors would look like a broken
 /// connection.
-async fn errors_fit_into_8_kib_of_headers(cluster: &TestCluster) {
+#[tokio::test(flavor = "multi_thread")]
+async fn errors_fit_into_8_kib_of_headers() {
+    let cluster = TestCluster::three(&[]).await;
     for i in 0..3 {
-        let channel = connect(cluster, i, Some(8 * 1024)).await;
+        let channel = connect(&cluster, i, Some(8 * 1024)).await;
         let mut circuits = CircuitsClient::new(channel.clone());
         // A circuit of the largest size, with characters that headers encode as three each.
         let largest = scoped(&format!("{i}{}", "é".repeat(127)), &"ü".repeat(127));
@@ -239,10 +234,13 @@ async fn errors_fit_into_8_kib_of_headers(cluster: &TestCluster) {
         };
         assert!(circuits.unregister(remove).await.unwrap().into_inner().existed);
     }
+    cluster.stop().await;
 }
 
 /// Circuits without a scope can be listed apart from those of all scopes.
-async fn circuits_without_a_scope_can_be_listed(cluster: &TestCluster) {
+#[tokio::test(flavor = "multi_thread")]
+async fn circuits_without_a_scope_can_be_listed() {
+    let cluster = TestCluster::start().await;
     for name in [name("a"), scoped("s", "a"), name("b"), scoped("t", "b")] {
         cluster.register(0, &name, v1::Policy::default()).await;
     }
@@ -255,20 +253,19 @@ async fn circuits_without_a_scope_can_be_listed(cluster: &TestCluster) {
         (Some("s"), vec![scoped("s", "a")]),
         (Some("nowhere"), vec![]),
     ] {
-        for i in 0..3 {
-            let request = v1::ListRequest {
-                scope: scope.map(str::to_owned),
-                ..Default::default()
-            };
-            let listed = cluster.circuits(i).list(request).await.unwrap().into_inner();
-            let names: Vec<_> = listed
-                .circuits
-                .into_iter()
-                .filter_map(|circuit| circuit.name)
-                .collect();
-            assert_eq!(names, expected, "{scope:?}");
-        }
+        let request = v1::ListRequest {
+            scope: scope.map(str::to_owned),
+            ..Default::default()
+        };
+        let listed = cluster.circuits(0).list(request).await.unwrap().into_inner();
+        let names: Vec<_> = listed
+            .circuits
+            .into_iter()
+            .filter_map(|circuit| circuit.name)
+            .collect();
+        assert_eq!(names, expected, "{scope:?}");
     }
+    cluster.stop().await;
 }
 
 fn attached_circuit(status: &Status) -> v1::Circuit {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use tonic::Code;
 
+use brama_harness::size::size;
+use brama_harness::speed::assert_within;
 use brama_proto::{VOCABULARY, v1};
 use v1::bulk_request::Action;
 use v1::watch_response::Message as Watched;
@@ -39,6 +41,8 @@ async fn set_mode(cluster: &TestCluster, i: usize, request: v1::SetModeRequest) 
 }
 
 async fn subscribe(cluster: &TestCluster, i: usize, vocabulary: u32) -> Subscriber {
+    // The node has applied all earlier changes.
+    cluster.revision(i).await;
     let request = v1::SubscribeRequest {
         vocabulary,
         ..Default::default()
@@ -49,7 +53,7 @@ async fn subscribe(cluster: &TestCluster, i: usize, vocabulary: u32) -> Subscrib
 #[tokio::test(flavor = "multi_thread")]
 async fn all_clients_obey_a_mode_and_the_circuit_goes_on_underneath() {
     use v1::EventType as E;
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let circuit = name("payments");
     cluster.register(0, &circuit, fragile(never())).await;
     let mut of_first_release = subscribe(&cluster, 1, 0).await;
@@ -117,7 +121,7 @@ async fn all_clients_obey_a_mode_and_the_circuit_goes_on_underneath() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mode_ends_on_time_also_after_the_leader_stopped() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::three(&[]).await;
     let circuit = name("payments");
     cluster.register(0, &circuit, v1::Policy::default()).await;
     let leader = cluster.leader().await;
@@ -126,8 +130,11 @@ async fn a_mode_ends_on_time_also_after_the_leader_stopped() {
     let shown = set_mode(&cluster, follower, forced_open(&circuit, Some(4000))).await;
     let ends_at = shown.expires_at.unwrap();
     assert_eq!(shown.mode.unwrap().ends_at, Some(ends_at));
-    cluster.stop_node(leader).await;
-    assert_eq!(cluster.status(follower, &circuit).await.state(), v1::State::Open);
+    cluster.hand_over_and_stop(leader).await;
+    // On a busy machine, the time can be over already. The event shows that it was not cut short.
+    let state = cluster.status(follower, &circuit).await.state();
+    let now = cluster.node(follower).replica().now().as_micros().cast_signed();
+    assert!(state == v1::State::Open || now >= micros(&ends_at), "{state:?}");
     let [set, ended] = subscriber.take(2).await.try_into().unwrap();
     assert_eq!(set.cause(), v1::Cause::Manual);
     assert_eq!(
@@ -135,7 +142,8 @@ async fn a_mode_ends_on_time_also_after_the_leader_stopped() {
         (v1::EventType::ModeChanged, v1::Cause::Expiry, v1::State::Closed)
     );
     let late = micros(&ended.time.unwrap()) - micros(&ends_at);
-    assert!((0..1_000_000).contains(&late), "{late} µs late");
+    let late = Duration::from_micros(late.try_into().expect("it does not end early"));
+    assert_within("the end of the mode", late, Duration::from_secs(1));
     cluster.stop().await;
 }
 
@@ -167,14 +175,14 @@ fn in_shop() -> v1::Selector {
 async fn preview(cluster: &TestCluster, i: usize, command: &v1::BulkRequest) -> (BTreeSet<String>, u64) {
     let mut request = v1::PreviewBulkRequest {
         command: Some(command.clone()),
-        page_size: 700,
+        page_size: size(70, 700),
         ..Default::default()
     };
     let (mut names, mut matched) = (BTreeSet::new(), 0);
     loop {
         let page = cluster.control(i).preview_bulk(request.clone()).await.unwrap();
         let page = page.into_inner();
-        assert!(page.circuits.len() <= 700);
+        assert!(page.circuits.len() <= request.page_size as usize);
         matched += page.matched;
         names.extend(page.circuits.into_iter().map(identifier));
         if page.next_page_token.is_empty() {
@@ -192,7 +200,7 @@ fn identifier(circuit: v1::Circuit) -> String {
 async fn listed(cluster: &TestCluster, i: usize, selector: v1::Selector) -> BTreeSet<String> {
     let mut request = v1::ListRequest {
         selector: Some(selector),
-        page_size: 1000,
+        page_size: size(100, 1000),
         consistency: Some(local()),
         ..Default::default()
     };
@@ -213,9 +221,11 @@ async fn listed(cluster: &TestCluster, i: usize, selector: v1::Selector) -> BTre
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_command_changes_3000_circuits_as_its_dry_run_says() {
-    let cluster = TestCluster::start().await;
-    register_many(&cluster, 3000).await;
+async fn one_command_changes_many_circuits_as_its_dry_run_says() {
+    let cluster = TestCluster::three(&[]).await;
+    // A command changes 100 circuits in one step.
+    let all: u64 = size(250, 3000);
+    register_many(&cluster, all as usize).await;
     let already = scoped("shop", "c00007");
     set_mode(&cluster, 0, forced_open(&already, None)).await;
 
@@ -229,15 +239,15 @@ async fn one_command_changes_3000_circuits_as_its_dry_run_says() {
         ..command(in_shop(), Action::SetMode(set))
     };
     let (expected, matched) = preview(&cluster, 1, &maintenance).await;
-    assert_eq!((expected.len(), matched), (2999, 3000));
+    assert_eq!((expected.len() as u64, matched), (all - 1, all));
     let before = cluster.revision(0).await;
     let done = cluster.control(1).bulk(maintenance.clone()).await.unwrap();
     let done = done.into_inner();
-    assert_eq!((done.matched, done.changed, done.refused), (3000, 2999, 0));
+    assert_eq!((done.matched, done.changed, done.refused), (all, all - 1, 0));
     assert_eq!(done.command_id, [7; 16]);
     assert_eq!(
         cluster.revision(0).await,
-        before + 2999,
+        before + all - 1,
         "an event for each change"
     );
 
@@ -252,7 +262,7 @@ async fn one_command_changes_3000_circuits_as_its_dry_run_says() {
     assert_eq!(changed, expected);
     for i in [0, 2] {
         within("all circuits are open", async {
-            while listed(&cluster, i, with_mode()).await.len() < 3000 {
+            while listed(&cluster, i, with_mode()).await.len() < all as usize {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         })
@@ -262,7 +272,7 @@ async fn one_command_changes_3000_circuits_as_its_dry_run_says() {
     // A repeated command returns the first result, and changes nothing.
     set_mode(&cluster, 0, normal(&already)).await;
     let repeated = cluster.control(2).bulk(maintenance.clone()).await.unwrap();
-    assert_eq!(repeated.into_inner().changed, 2999);
+    assert_eq!(repeated.into_inner().changed, all - 1);
     assert_eq!(cluster.status(0, &already).await.state(), v1::State::Closed);
     let (remaining, _) = preview(&cluster, 2, &maintenance).await;
     assert_eq!(remaining, BTreeSet::from([already.identifier]));
@@ -293,8 +303,8 @@ async fn bulk_commands_configure_open_close_and_reset() {
     cluster.circuits(0).configure(configure).await.unwrap();
     let bulk = async |action| {
         let command = command(in_shop(), action);
-        let (previewed, matched) = preview(&cluster, 1, &command).await;
-        let done = cluster.control(2).bulk(command).await.unwrap().into_inner();
+        let (previewed, matched) = preview(&cluster, 0, &command).await;
+        let done = cluster.control(0).bulk(command).await.unwrap().into_inner();
         assert_eq!((previewed.len() as u64, matched), (done.changed, done.matched));
         [done.matched, done.changed, done.refused]
     };
@@ -340,6 +350,8 @@ async fn watch(
     name: &v1::CircuitName,
     vocabulary: u32,
 ) -> tonic::Streaming<v1::WatchResponse> {
+    // The node has applied all earlier changes.
+    cluster.revision(i).await;
     let request = v1::WatchRequest {
         names: vec![name.clone()],
         changes_only: true,
@@ -364,7 +376,7 @@ async fn watched_event(stream: &mut tonic::Streaming<v1::WatchResponse>) -> v1::
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_profile_is_one_change_that_all_watchers_learn_of() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let (stock, other) = (scoped("shop", "stock"), scoped("web", "stock"));
     for name in [&stock, &other] {
         cluster.register(0, name, v1::Policy::default()).await;
@@ -454,7 +466,7 @@ async fn a_profile_is_one_change_that_all_watchers_learn_of() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_can_name_the_revision_that_it_expects() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let circuit = name("payments");
     cluster.register(0, &circuit, v1::Policy::default()).await;
     let configure = |name: Option<&v1::CircuitName>, max_attempts, if_revision| v1::ConfigureRequest {
@@ -548,7 +560,7 @@ async fn selectors_select_listed_circuits_events_and_watched_circuits() {
         from: Some(v1::subscribe_request::From::Oldest(true)),
         ..Default::default()
     };
-    let mut subscriber = Subscriber::new(cluster.events(1), request).await.unwrap();
+    let mut subscriber = Subscriber::new(cluster.events(0), request).await.unwrap();
     cluster.open(0, &scoped("web", "cart")).await;
     cluster.open(0, &scoped("shop", "prices")).await;
     cluster.open(0, &scoped("shop2", "stock")).await;
@@ -594,13 +606,13 @@ async fn invalid_control_requests_name_the_field() {
         (command(in_shop(), endless), "set_mode.duration_ms"),
         (command(in_shop(), and_back), "configure.clear"),
     ] {
-        let refused = cluster.control(1).bulk(command.clone()).await.unwrap_err();
+        let refused = cluster.control(0).bulk(command.clone()).await.unwrap_err();
         assert_eq!(ApiError::from_status(&refused), ApiError::invalid(field));
         let request = v1::PreviewBulkRequest {
             command: Some(command),
             ..Default::default()
         };
-        let refused = cluster.control(1).preview_bulk(request).await.unwrap_err();
+        let refused = cluster.control(0).preview_bulk(request).await.unwrap_err();
         assert_eq!(
             ApiError::from_status(&refused),
             ApiError::invalid(&format!("command.{field}"))
@@ -624,11 +636,11 @@ async fn invalid_control_requests_name_the_field() {
             "duration_ms",
         ),
     ] {
-        let refused = cluster.control(2).set_mode(request).await.unwrap_err();
+        let refused = cluster.control(0).set_mode(request).await.unwrap_err();
         assert_eq!(ApiError::from_status(&refused), ApiError::invalid(field));
     }
     let missing = cluster
-        .control(2)
+        .control(0)
         .set_mode(normal(&name("nobody")))
         .await
         .unwrap_err();

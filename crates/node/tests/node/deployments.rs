@@ -1,5 +1,6 @@
 //! Policies that follow deployments, and the layers that hide them.
 
+use brama_harness::size::size;
 use serde_json::{Value, json};
 
 use crate::common::http::{get, send_json};
@@ -45,7 +46,7 @@ async fn configure(cluster: &TestCluster, path: &str, request: Value) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_newest_process_of_one_service_decides_and_the_others_learn_why() {
     const POLICY: &str = "/v1/circuits/pay/policy";
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     assert_eq!(start(&cluster, 0, "shop", None, 3).await, json!([]));
     let kept = start(&cluster, 0, "shop", None, 7).await;
     assert_eq!(
@@ -110,12 +111,12 @@ async fn the_newest_process_of_one_service_decides_and_the_others_learn_why() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollout_with_an_unchanged_policy_has_no_events_and_few_writes() {
-    const REPLICAS: u64 = 150;
-    let cluster = TestCluster::start().await;
+    let replicas: u64 = size(60, 150);
+    let cluster = TestCluster::three(&[]).await;
     start(&cluster, 0, "shop", Some(1000 * HOUR_MS), 3).await;
     let (revision, began) = (cluster.revision(0).await, tokio::time::Instant::now());
-    for replica in 0..REPLICAS {
-        let age_ms = (REPLICAS - replica) * HOUR_MS;
+    for replica in 0..replicas {
+        let age_ms = (replicas - replica) * HOUR_MS;
         assert_eq!(
             start(&cluster, replica as usize % 3, "shop", Some(age_ms), 3).await,
             json!([])

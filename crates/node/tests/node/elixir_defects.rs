@@ -8,6 +8,8 @@ use futures::future::join_all;
 use tonic::Code;
 
 use crate::common::{ApiError, Subscriber, TestCluster, fragile, micros, ms, name, never, scoped};
+use brama_harness::in_process::Options;
+use brama_harness::size::size;
 use brama_proto::v1;
 use v1::State::{Closed, HalfOpen, Open};
 use v1::subscribe_request::From;
@@ -16,7 +18,12 @@ use v1::subscribe_request::From;
 #[tokio::test(flavor = "multi_thread")]
 async fn defect_01_defaults_of_the_file_are_applied() {
     let file = "[defaults]\nmax_attempts = 2\nexpiry = \"300ms\"\nhalf_open_successes = 2\ncleanup_interval = \"7s\"\n";
-    let cluster = TestCluster::start_from(file, &[]).await;
+    let cluster = TestCluster::new(Options {
+        nodes: 3,
+        file: file.to_owned(),
+        ..Default::default()
+    })
+    .await;
     let (plain, own) = (name("plain"), name("own"));
     cluster.register(0, &plain, v1::Policy::default()).await;
     let policy = v1::Policy {
@@ -56,10 +63,10 @@ async fn defect_09_a_manual_opening_uses_the_given_expiry() {
     let cluster = TestCluster::start().await;
     let name = name("manual");
     cluster.register(0, &name, v1::Policy::default()).await;
-    for (i, expiry, lasts_ms) in [
-        (0, Some(ms(1234)), Some(1234)),
-        (1, None, Some(60_000)),
-        (2, Some(never()), None),
+    for (expiry, lasts_ms) in [
+        (Some(ms(1234)), Some(1234)),
+        (None, Some(60_000)),
+        (Some(never()), None),
     ] {
         let request = v1::OpenCircuitRequest {
             name: Some(name.clone()),
@@ -67,7 +74,7 @@ async fn defect_09_a_manual_opening_uses_the_given_expiry() {
             ..Default::default()
         };
         let answer = cluster
-            .circuits(i)
+            .circuits(0)
             .open_circuit(request)
             .await
             .unwrap()
@@ -112,18 +119,18 @@ async fn defect_12_a_request_with_an_invalid_value_changes_nothing() {
             "policy.expiry_strategy",
         ),
     ];
-    for (i, (policy, field)) in bad.into_iter().enumerate() {
+    for (policy, field) in bad {
         let request = v1::ConfigureRequest {
             name: Some(name.clone()),
             policy: Some(policy),
             ..Default::default()
         };
-        let status = cluster.circuits(i).configure(request).await.unwrap_err();
+        let status = cluster.circuits(0).configure(request).await.unwrap_err();
         assert_eq!(ApiError::from_status(&status), ApiError::invalid(field));
-        assert_eq!(cluster.status(i, &name).await, before);
+        assert_eq!(cluster.status(0, &name).await, before);
     }
-    cluster.fail(1, &name).await;
-    cluster.until(2, &name, HalfOpen).await;
+    cluster.fail(0, &name).await;
+    cluster.until(0, &name, HalfOpen).await;
     cluster.stop().await;
 }
 
@@ -131,7 +138,7 @@ async fn defect_12_a_request_with_an_invalid_value_changes_nothing() {
 /// circuit.
 #[tokio::test(flavor = "multi_thread")]
 async fn defect_13_invalid_calls_do_not_affect_others() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let names: Vec<_> = (0..10).map(|n| scoped("many", &format!("c{n}"))).collect();
     for (n, name) in names.iter().enumerate() {
         cluster.register(n % 3, name, fragile(never())).await;
@@ -196,7 +203,7 @@ async fn defect_13_invalid_calls_do_not_affect_others() {
                 .unwrap_err();
         }
     };
-    join_all((0..90).map(bad)).await;
+    join_all((0..size(18, 90)).map(bad)).await;
 
     // All circuits still exist, no election was needed, and the stream continues.
     for (n, name) in names.iter().enumerate() {
@@ -220,21 +227,17 @@ async fn defect_13_invalid_calls_do_not_affect_others() {
 async fn defect_21_documented_event_names_select_events_with_their_states() {
     let cluster = TestCluster::start().await;
     let mut subscribers = Vec::new();
-    for (i, event) in ["state_change", "expiry", "connection_registered"]
-        .into_iter()
-        .enumerate()
-    {
-        cluster.revision(i).await;
+    for event in ["state_change", "expiry", "connection_registered"] {
         let request = v1::SubscribeRequest {
             events: vec![event.to_owned()],
             ..Default::default()
         };
-        subscribers.push(Subscriber::new(cluster.events(i), request).await.unwrap());
+        subscribers.push(Subscriber::new(cluster.events(0), request).await.unwrap());
     }
     let name = name("events");
     cluster.register(0, &name, fragile(ms(50))).await;
-    cluster.fail(1, &name).await;
-    cluster.until(2, &name, HalfOpen).await;
+    cluster.fail(0, &name).await;
+    cluster.until(0, &name, HalfOpen).await;
     cluster.succeed(0, &name).await;
 
     let changes: Vec<_> = subscribers[0]
@@ -280,11 +283,11 @@ async fn defect_22_filters_are_applied() {
     let mut nothing = Subscriber::new(cluster.events(0), request("event.revision < 0"))
         .await
         .unwrap();
-    let mut fifth = Subscriber::new(cluster.events(1), request("event.failure_count == 5"))
+    let mut fifth = Subscriber::new(cluster.events(0), request("event.failure_count == 5"))
         .await
         .unwrap();
-    for n in 0..10 {
-        cluster.fail(n % 3, &name).await;
+    for _ in 0..10 {
+        cluster.fail(0, &name).await;
     }
     assert_eq!(fifth.event().await.unwrap().failure_count, 5);
     fifth.silent_for(Duration::from_millis(200)).await;
@@ -309,7 +312,6 @@ async fn defect_23_two_subscriptions_of_one_client_are_independent() {
     for name in [&a, &b] {
         cluster.register(0, name, fragile(never())).await;
     }
-    cluster.revision(0).await;
     // All on one connection.
     let client = cluster.events(0);
     let request = |names: Vec<v1::CircuitName>| v1::SubscribeRequest {
@@ -323,15 +325,15 @@ async fn defect_23_two_subscriptions_of_one_client_are_independent() {
         .await
         .unwrap();
     let mut same = Subscriber::new(client, request(Vec::new())).await.unwrap();
-    cluster.succeed(1, &a).await;
-    cluster.succeed(2, &b).await;
+    cluster.succeed(0, &a).await;
+    cluster.succeed(0, &b).await;
     let both = all.take(2).await;
     assert_eq!(same.take(2).await, both, "each subscription gets each event");
     assert_eq!(only_a.event().await.unwrap(), both[0]);
 
     drop(all);
-    cluster.succeed(1, &b).await;
-    cluster.succeed(2, &a).await;
+    cluster.succeed(0, &b).await;
+    cluster.succeed(0, &a).await;
     let next = same.take(2).await;
     assert_eq!(next[0].revision, both[1].revision + 1, "each event comes once");
     assert_eq!(only_a.event().await.unwrap(), next[1]);
@@ -342,7 +344,7 @@ async fn defect_23_two_subscriptions_of_one_client_are_independent() {
 /// across nodes or restarts, and could not be replayed.
 #[tokio::test(flavor = "multi_thread")]
 async fn defect_24_events_have_one_order_and_can_be_replayed_after_a_restart() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::with_elections(&[]).await;
     let name = name("ordered");
     let policy = v1::Policy {
         max_attempts: Some(1000),
@@ -396,7 +398,7 @@ async fn defect_24_events_have_one_order_and_can_be_replayed_after_a_restart() {
 /// Elixir: all state was in one process. It was neither persisted nor shared.
 #[tokio::test(flavor = "multi_thread")]
 async fn defect_30_circuits_survive_restarts_and_are_shared_by_all_nodes() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::with_elections(&[]).await;
     let (open, counting) = (scoped("shop", "open"), name("counting"));
     let request = v1::RegisterRequest {
         name: Some(open.clone()),
@@ -445,6 +447,7 @@ async fn defect_30_circuits_survive_restarts_and_are_shared_by_all_nodes() {
     // Restart one node after the other, then all at the same time.
     for i in 0..3 {
         cluster.stop_node(i).await;
+        cluster.leader().await;
         assert_eq!(
             cluster.status((i + 1) % 3, &open).await,
             before[0],

@@ -1,11 +1,12 @@
 //! Invalid requests: every node returns the exact code, reason and field, and nothing changes.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use prost::Message as _;
 use tonic::Code;
 
-use crate::common::{ApiError, TestCluster, at_least, local, ms, name, scoped};
+use crate::common::{ApiError, TestCluster, at_least, error_before, local, ms, name, scoped};
 use brama_core::command::ClusterId;
 use brama_core::cursor;
 use brama_proto::v1;
@@ -44,7 +45,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new(settings: &[(&str, &str)]) -> Self {
-        let cluster = TestCluster::start_with(settings).await;
+        let cluster = TestCluster::three(settings).await;
         let name = scoped("payments", "stripe");
         let policy = v1::Policy {
             max_attempts: Some(3),
@@ -585,17 +586,21 @@ async fn unknown_names_existing_names_and_consistency_levels() {
         rejected!(cluster.circuits.list(v1::ListRequest { page_token: token.to_owned(), ..Default::default() }) => ApiError::invalid("page_token"));
     }
     // No node has reached this revision. The error comes before the client's deadline.
-    let mut request = tonic::Request::new(v1::StatusRequest {
+    let request = v1::StatusRequest {
         name: Some(fixture.name.clone()),
         consistency: Some(at_least(fixture.revision + 1000)),
-    });
-    request.set_timeout(std::time::Duration::from_millis(500));
-    let status = cluster.circuits(1).status(request).await.unwrap_err();
+    };
+    let mut client = cluster.patient_circuits(1).await;
+    let status = error_before(Duration::from_millis(500), request, async |request| {
+        client.status(request).await
+    })
+    .await;
     assert_eq!(
         ApiError::from_status(&status),
         ApiError::new(Code::Unavailable, "NOT_CAUGHT_UP", None)
     );
     // A valid request still succeeds.
+    cluster.revision(1).await;
     let request = v1::StatusRequest {
         name: Some(fixture.name.clone()),
         consistency: Some(local()),
@@ -752,7 +757,7 @@ async fn a_page_fits_into_the_default_message_size_of_clients() {
             metadata: metadata.clone(),
             ..Default::default()
         };
-        cluster.circuits(i % 3).register(request).await.unwrap();
+        cluster.circuits(0).register(request).await.unwrap();
     }
     let mut listed = Vec::new();
     let mut request = v1::ListRequest {
@@ -761,7 +766,7 @@ async fn a_page_fits_into_the_default_message_size_of_clients() {
     };
     let usual = 4 << 20;
     loop {
-        let mut client = cluster.circuits(1).max_decoding_message_size(usual);
+        let mut client = cluster.circuits(0).max_decoding_message_size(usual);
         let page = client.list(request.clone()).await.unwrap().into_inner();
         assert!(page.circuits.len() > 50, "{} circuits", page.circuits.len());
         listed.extend(page.circuits.into_iter().map(|circuit| circuit.name.unwrap()));

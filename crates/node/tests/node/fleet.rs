@@ -66,17 +66,16 @@ async fn sync(cluster: &TestCluster, node: usize, request: &Value) -> Value {
 async fn only_a_small_fleet_is_told_of_a_stray_failure() {
     let cluster = TestCluster::start().await;
     cluster.register(0, &name("a"), v1::Policy::default()).await;
-    cluster.status(0, &name("a")).await;
     let mut first = watch(&cluster, 0).await;
     assert_eq!(view(&mut first).await.hold_after, 5);
-    cluster.fail(1, &name("a")).await;
+    cluster.fail(0, &name("a")).await;
     assert!(view(&mut first).await.report.unwrap().next_success);
 
     let _others = join_all((0..8).map(|_| watch(&cluster, 0))).await;
     assert_eq!(view(&mut first).await.report.unwrap().share, Some(1.0));
-    cluster.succeed(1, &name("a")).await;
+    cluster.succeed(0, &name("a")).await;
     for _ in 0..5 {
-        cluster.fail(1, &name("a")).await;
+        cluster.fail(0, &name("a")).await;
     }
     let opened = view(&mut first).await;
     assert_eq!((opened.admit(), opened.generation), (v1::Admit::None, 2));
@@ -85,7 +84,7 @@ async fn only_a_small_fleet_is_told_of_a_stray_failure() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_entries_and_unknown_fields_lose_no_batch() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let body = r#"{"future": 1, "client": null,
         "session": {"id": "5f0c1d2e3a4b5c6d7e8f90a1b2c3d4e5", "sequence": 1},
         "circuits": [{"name": {"identifier": "a"}, "register": {"policy": {"max_attempts": 1}}}],
@@ -124,10 +123,9 @@ async fn a_client_does_not_bring_back_an_unregistered_circuit() {
         ..Default::default()
     };
     cluster.circuits(0).unregister(unregister).await.unwrap();
-    cluster.revision(1).await;
     let mut request = json!({"circuits": [{"name": {"identifier": "a"}, "seen": seen, "register": {}}]});
     assert_eq!(
-        sync(&cluster, 1, &request).await["views"][0]["unregistered"],
+        sync(&cluster, 0, &request).await["views"][0]["unregistered"],
         true
     );
 
@@ -135,7 +133,7 @@ async fn a_client_does_not_bring_back_an_unregistered_circuit() {
     request["cluster_id"] = "another".into();
     request["items"] = json!([{"name": {"identifier": "a"}, "outcomes": ["failure"]}]);
     assert_eq!(
-        sync(&cluster, 1, &request).await["results"][0]["applied"]["result"],
+        sync(&cluster, 0, &request).await["results"][0]["applied"]["result"],
         "late"
     );
     cluster.stop().await;
@@ -147,7 +145,6 @@ async fn a_learner_serves_clients_and_forwards_their_reports() {
     cluster.register(0, &name("a"), v1::Policy::default()).await;
     let learner = cluster.join().await;
     within("the learner is ready", cluster.node(learner).ready()).await;
-    cluster.revision(0).await;
     let mut stream = watch(&cluster, learner).await;
     while view(&mut stream).await.admit() != v1::Admit::All {}
     let report = json!({"can_wait": true, "items": [{"name": {"identifier": "a"}, "outcomes": ["success"]}]});
@@ -159,7 +156,7 @@ async fn a_learner_serves_clients_and_forwards_their_reports() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_of_transitions_resumes_although_reports_are_gone() {
-    let cluster = TestCluster::start_with(&[("limits.max_events", "10")]).await;
+    let cluster = TestCluster::three(&[("limits.max_events", "10")]).await;
     let cursor = Subscriber::new(cluster.events(0), Default::default())
         .await
         .unwrap()

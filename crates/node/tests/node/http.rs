@@ -8,7 +8,8 @@ use tokio::time::Instant;
 use crate::common::http::{EventStream, Page, get, send, send_json};
 use crate::common::scrape::Scrape;
 use crate::common::{TestCluster, name, scoped, within};
-use brama_harness::in_process::STOP_TIMEOUT;
+use brama_harness::in_process::{Options, STOP_TIMEOUT};
+use brama_harness::speed::assert_within;
 use brama_proto::v1;
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
@@ -16,7 +17,7 @@ const JSON: (&str, &str) = ("Content-Type", "application/json");
 #[tokio::test(flavor = "multi_thread")]
 async fn any_name_works_in_a_path() {
     let cluster = TestCluster::start().await;
-    let address = cluster.node(1).client_address();
+    let address = cluster.node(0).client_address();
     for identifier in [
         "payments",
         "a/b",
@@ -262,7 +263,11 @@ async fn errors_have_a_status_a_reason_and_a_field() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_of_other_sites_cannot_use_a_local_node() {
     let file = "[http]\nallowed_hosts = [\"brama.internal\"]";
-    let cluster = TestCluster::start_from(file, &[]).await;
+    let cluster = TestCluster::new(Options {
+        file: file.to_owned(),
+        ..Default::default()
+    })
+    .await;
     let address = cluster.node(0).client_address();
     cluster.register(0, &name("known"), v1::Policy::default()).await;
     let own = format!("http://{address}");
@@ -343,7 +348,7 @@ async fn pages_of_other_sites_cannot_use_a_local_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_with_an_idempotency_key_counts_once() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::three(&[]).await;
     cluster
         .register(0, &name("payments"), v1::Policy::default())
         .await;
@@ -370,7 +375,7 @@ async fn a_report_with_an_idempotency_key_counts_once() {
 
     // Another leader knows the keys, too.
     let leader = cluster.leader().await;
-    cluster.stop_node(leader).await;
+    cluster.hand_over_and_stop(leader).await;
     let next = cluster.leader().await;
     let again = within("the next leader responds", async {
         loop {
@@ -447,7 +452,7 @@ async fn a_listing_has_pages() {
             .await;
     }
     cluster.open(0, &name("c07")).await;
-    let address = cluster.node(2).client_address();
+    let address = cluster.node(0).client_address();
     let mut found = Vec::new();
     let mut token = String::new();
     loop {
@@ -478,7 +483,7 @@ async fn a_listing_has_pages() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_selector_in_a_url_chooses_circuits() {
     let cluster = TestCluster::start().await;
-    let address = cluster.node(1).client_address();
+    let address = cluster.node(0).client_address();
     for (scope, identifier, team) in [
         ("shop", "stock", "pay"),
         ("shop", "mail", "growth"),
@@ -542,7 +547,7 @@ async fn a_selector_in_a_url_chooses_circuits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn operators_control_many_circuits() {
     let cluster = TestCluster::start().await;
-    let address = cluster.node(2).client_address();
+    let address = cluster.node(0).client_address();
     for i in 0..30 {
         let name = scoped("shop", &format!("c{i:02}"));
         cluster.register(0, &name, v1::Policy::default()).await;
@@ -611,7 +616,7 @@ async fn operators_control_many_circuits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_resumes_on_another_node_after_the_last_event() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::three(&[]).await;
     let (first, second) = (name("first"), scoped("shop", "second"));
     cluster.register(0, &first, v1::Policy::default()).await;
     cluster.register(0, &second, v1::Policy::default()).await;
@@ -666,8 +671,8 @@ async fn a_browser_resumes_on_another_node_after_the_last_event() {
 
     // A stopping node ends its streams, and says why.
     let began = Instant::now();
-    cluster.stop_node(2).await;
-    assert!(began.elapsed() < STOP_TIMEOUT, "{:?}", began.elapsed());
+    cluster.hand_over_and_stop(2).await;
+    assert_within("the stop", began.elapsed(), STOP_TIMEOUT);
     let mut last = None;
     while let Some(event) = filtered.next().await {
         last = Some(event);
@@ -715,7 +720,7 @@ async fn a_quiet_stream_stays_open() {
     let mut stream = EventStream::open(address, "/v1/events?events=registration", None).await;
     stream.next().await.unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    cluster.register(1, &name("late"), v1::Policy::default()).await;
+    cluster.register(0, &name("late"), v1::Policy::default()).await;
     assert_eq!(
         stream.next_event().await.data["event"]["name"]["identifier"],
         "late"
@@ -725,7 +730,7 @@ async fn a_quiet_stream_stays_open() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_serves_the_same_openapi_document() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let pages: Vec<Page> = [
         get(cluster.node(0).client_address(), "/openapi.json").await,
         get(cluster.node(1).client_address(), "/openapi.json").await,

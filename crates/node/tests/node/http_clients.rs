@@ -12,7 +12,7 @@ use crate::common::{TestCluster, name, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_idle_timer_runs_during_a_request() {
-    let cluster = TestCluster::start_with(&[("http.idle_timeout", "2s")]).await;
+    let cluster = TestCluster::start_with(&[("http.idle_timeout", "4s")]).await;
     let address = cluster.node(0).client_address();
     cluster.register(0, &name("a"), v1::Policy::default()).await;
     // Sends a second request with a pause. The response is read until the connection is idle.
@@ -27,7 +27,7 @@ async fn no_idle_timer_runs_during_a_request() {
             assert!(stream.read_buf(&mut first).await.unwrap() > 0);
         }
         stream.write_all(begin.as_bytes()).await.unwrap();
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
         stream.write_all(rest.as_bytes()).await.unwrap();
         let mut response = String::new();
         within("the connection ends", stream.read_to_string(&mut response))
@@ -42,8 +42,8 @@ async fn no_idle_timer_runs_during_a_request() {
         second(post, "{}"),
         second(post, "{"),
         second(
-            "GET /v1/policy?consistency=at_least:99999 HTTP/1.1\r\n",
-            "Host: localhost\r\n\r\n"
+            "GET /v1/policy?consistency=at_least:99999 HTTP/1.1\r\nHost: localhost\r\n\r\n",
+            ""
         ),
     );
     assert_eq!(<[String; 4]>::from(statuses), ["200", "200", "408", "503"]);

@@ -14,7 +14,7 @@ async fn the_examples_work_and_call_every_method() {
         brama_harness::skip("there is no curl (Debian: apt-get install curl)");
         return;
     }
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::three(&[]).await;
     let address = cluster.address(0);
     let fourth = cluster.join().await;
     within("node 4 has joined", cluster.node(fourth).ready()).await;

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -11,18 +11,21 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
+use brama_harness::TIMEOUT;
 use brama_harness::in_process::{Cluster, Options, STOP_TIMEOUT};
+use brama_harness::spec::ElectionTimeout;
+use brama_harness::speed::assert_within;
 use brama_node::Node;
 use brama_node::lifecycle::StartError;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::v1::events_client::EventsClient;
 
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::common::{stop_gracefully, three_nodes, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_serves_only_with_a_majority() {
-    let mut cluster = Cluster::prepare(Options::default());
+    let mut cluster = Cluster::prepare(three_nodes(ElectionTimeout::Short));
 
     // A single node of three runs, but does not serve.
     cluster.start_node(0).await;
@@ -52,7 +55,7 @@ async fn a_node_serves_only_with_a_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_leader_transfers_leadership_and_loses_no_acknowledged_write() {
-    let cluster = start().await;
+    let cluster = Cluster::start(three_nodes(ElectionTimeout::Long)).await;
     let leader = cluster.leader().await;
 
     // A client writes through the leader until the leader is gone. Then writes must fail with an
@@ -78,15 +81,17 @@ async fn a_stopping_leader_transfers_leadership_and_loses_no_acknowledged_write(
             }
         }
     });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    let replica = cluster.node(leader).replica();
+    within("some writes", async {
+        while replica.read(|machine| machine.circuit_count()) < 20 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
 
     let begin = Instant::now();
-    cluster.node(leader).stop(STOP_TIMEOUT).await;
-    assert!(
-        begin.elapsed() < STOP_TIMEOUT,
-        "stopped after {:?}",
-        begin.elapsed()
-    );
+    stop_gracefully(cluster.node(leader)).await;
+    assert_within("the stop", begin.elapsed(), STOP_TIMEOUT);
     let (registered, refused) = timeout(TIMEOUT, writer)
         .await
         .expect("it ends")
@@ -94,7 +99,7 @@ async fn a_stopping_leader_transfers_leadership_and_loses_no_acknowledged_write(
     assert!(!registered.is_empty());
     assert_ne!(refused.code(), tonic::Code::DeadlineExceeded, "{refused}");
 
-    // The next leader takes over at once. An election would take at least half a second.
+    // The next leader takes over at once. An election would come after the deadline of a read.
     let begin = Instant::now();
     let mut client = CircuitsClient::new(channel(cluster.node((leader + 1) % 3)).await);
     let mut first_took = None;
@@ -112,16 +117,13 @@ async fn a_stopping_leader_transfers_leadership_and_loses_no_acknowledged_write(
         status.unwrap_or_else(|status| panic!("{identifier} was acknowledged and is lost: {status}"));
         first_took.get_or_insert(begin.elapsed());
     }
-    assert!(
-        first_took.is_some_and(|took| took < Duration::from_millis(400)),
-        "a linearizable read took {first_took:?}"
-    );
+    assert_within("the first read", first_took.unwrap(), Duration::from_millis(400));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_of_a_stopping_node_end_with_resume_elsewhere() {
-    let cluster = start().await;
+    let cluster = Cluster::start(Options::default()).await;
     let mut client = EventsClient::new(channel(cluster.node(0)).await);
     let mut events = client
         .subscribe(v1::SubscribeRequest::default())
@@ -135,7 +137,8 @@ async fn streams_of_a_stopping_node_end_with_resume_elsewhere() {
         .expect("progress comes first");
 
     let begin = Instant::now();
-    cluster.node(0).stop(STOP_TIMEOUT).await;
+    // The connection closes when its streams have ended, so it does not have to be cut.
+    stop_gracefully(cluster.node(0)).await;
     let end = loop {
         match timeout(TIMEOUT, events.message()).await.expect("it ends") {
             Ok(Some(_)) => {}
@@ -150,12 +153,7 @@ async fn streams_of_a_stopping_node_end_with_resume_elsewhere() {
             .is_some_and(|info| info.reason == "RESUME_ELSEWHERE"),
         "{end:?}"
     );
-    // The connection closes when its streams have ended, so it does not have to be cut.
-    assert!(
-        begin.elapsed() < Duration::from_millis(1500),
-        "stopped after {:?}",
-        begin.elapsed()
-    );
+    assert_within("the stop", begin.elapsed(), Duration::from_millis(1500));
     cluster.stop().await;
 }
 
@@ -177,12 +175,8 @@ async fn a_client_that_keeps_its_stream_is_disconnected_and_the_node_can_restart
     );
 
     let begin = Instant::now();
-    cluster.stop_node(0).await;
-    assert!(
-        begin.elapsed() < STOP_TIMEOUT,
-        "stopped after {:?}",
-        begin.elapsed()
-    );
+    within("the node stops", cluster.stop_node(0)).await;
+    assert_within("the stop", begin.elapsed(), STOP_TIMEOUT);
     // The client receives NOT_SERVING first. Then its connection is cut.
     assert_eq!(
         serving(watch.message().await.expect("open")),
@@ -208,29 +202,25 @@ async fn connections_beyond_the_limit_are_closed_until_others_end() {
             .await
             .expect("accepted by the system")
     };
-    let first = connect().await;
+    let is_served = async |stream: &mut TcpStream| {
+        let request = b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n";
+        stream.write_all(request).await.is_ok() && within("a response", stream.read_u8()).await.is_ok()
+    };
+    let mut first = connect().await;
     let mut second = connect().await;
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    assert!(is_served(&mut first).await);
 
     let mut third = connect().await;
-    let read = timeout(TIMEOUT, third.read(&mut [0; 64]))
-        .await
-        .expect("closed at once");
-    assert!(matches!(read, Ok(0) | Err(_)), "{read:?}");
-    let nothing = timeout(Duration::from_millis(200), second.read(&mut [0; 64])).await;
-    assert!(
-        !matches!(nothing, Ok(Ok(0) | Err(_))),
-        "those within the limit stay open: {nothing:?}"
-    );
+    assert!(!is_served(&mut third).await, "it is closed at once");
+    assert!(is_served(&mut second).await, "those within the limit stay open");
 
     drop(first);
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    let mut fourth = connect().await;
-    let nothing = timeout(Duration::from_millis(200), fourth.read(&mut [0; 64])).await;
-    assert!(
-        !matches!(nothing, Ok(Ok(0) | Err(_))),
-        "the slot of the closed connection is free: {nothing:?}"
-    );
+    within("the slot of the closed connection is free", async {
+        while !is_served(&mut connect().await).await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
     cluster.stop().await;
 }
 
@@ -253,18 +243,9 @@ async fn a_node_that_cannot_listen_leaves_nothing_running() {
     cluster.stop().await;
 }
 
-/// Starts three nodes, and waits until they are ready and have a leader.
-async fn start() -> Cluster {
-    Cluster::start(Options::default()).await
-}
-
 /// A cluster of one node, which does not run yet.
 fn single_node(settings: &[(&str, &str)]) -> Cluster {
-    let options = Options {
-        nodes: 1,
-        ..Default::default()
-    };
-    Cluster::prepare(options.with(settings))
+    Cluster::prepare(Options::default().with(settings))
 }
 
 async fn channel(node: &Node) -> Channel {

@@ -9,7 +9,7 @@ use brama_proto::v1;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_joins_becomes_leader_and_is_removed() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::three(&[]).await;
     cluster.register(0, &name("known"), v1::Policy::default()).await;
 
     // Every node lists the members.
@@ -60,11 +60,16 @@ async fn a_node_joins_becomes_leader_and_is_removed() {
         assert_eq!(voters(&answer.into_inner().members), [1, 2, 3, 4]);
     }
     let to = |node_id| v1::TransferLeaderRequest { node_id };
-    let answer = cluster
-        .cluster(follower)
-        .transfer_leader(to(Some(4)))
-        .await
-        .unwrap();
+    let answer = within("node 4 takes over", async {
+        loop {
+            match cluster.cluster(follower).transfer_leader(to(Some(4))).await {
+                // The leader refuses a successor that needs more than 300 ms to respond.
+                Err(status) if status.message().contains("does not respond") => {}
+                answer => return answer.unwrap(),
+            }
+        }
+    })
+    .await;
     assert_eq!(answer.into_inner().leader_id, 4);
     cluster
         .register(follower, &name("under node 4"), v1::Policy::default())
@@ -138,6 +143,7 @@ async fn a_node_joins_becomes_leader_and_is_removed() {
             ApiError::from_status(&client.add_learner(learner(5, "")).await.unwrap_err()),
             ApiError::invalid("peer_address")
         );
+        cluster.revision(i).await;
         assert_eq!(ids(&status(&cluster, i).await.members), [1, 2, 3]);
     }
     cluster.stop().await;

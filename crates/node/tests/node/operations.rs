@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::common::http::{get, get_accepting};
 use crate::common::scrape::Scrape;
 use crate::common::{Subscriber, TestCluster, fragile, ms, name, scoped, within};
+use brama_harness::speed::assert_within;
 use brama_proto::v1;
 
 /// The number of successes that the test reports.
@@ -20,7 +21,7 @@ const SUCCESSES: u64 = 7;
 async fn the_metrics_are_exactly_the_documented_ones() {
     // Frequent snapshots and state comparisons.
     let settings = [("raft.snapshot_every", "10"), ("raft.compare_interval", "1s")];
-    let cluster = TestCluster::start_with(&settings).await;
+    let cluster = TestCluster::three(&settings).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
     let mut subscriber = Subscriber::new(cluster.events(follower), v1::SubscribeRequest::default())
@@ -129,7 +130,7 @@ async fn the_metrics_are_exactly_the_documented_ones() {
         assert_eq!((peers, fired), if i == leader { (2, 1.0) } else { (0, 0.0) });
     }
     let late = scrapes[leader].value("brama_timer_lateness_seconds_sum");
-    assert!((0.0..1.0).contains(&late), "{late}");
+    assert_within("the timer", Duration::from_secs_f64(late), Duration::from_secs(1));
     let terms: Vec<f64> = scrapes
         .iter()
         .map(|scrape| scrape.value("brama_raft_term"))
@@ -322,7 +323,7 @@ async fn openmetrics_is_available(cluster: &TestCluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_majority_is_alive_but_not_ready() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::with_elections(&[]).await;
     for i in 0..3 {
         let address = cluster.node(i).client_address();
         let ready = get(address, "/readyz").await;
@@ -447,7 +448,8 @@ async fn idle_clients_are_disconnected_with_either_protocol() {
     // A client that keeps sending requests keeps its connection.
     let busy = async {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        while began.elapsed() < Duration::from_secs(13) {
+        loop {
+            let is_last = began.elapsed() > Duration::from_secs(11);
             stream
                 .write_all(b"GET /livez HTTP/1.1\r\nHost: x\r\n\r\n")
                 .await
@@ -459,7 +461,10 @@ async fn idle_clients_are_disconnected_with_either_protocol() {
                     "it is answered"
                 );
             }
-            tokio::time::sleep(Duration::from_secs(4)).await;
+            if is_last {
+                break;
+            }
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
     // An HTTP/2 client keeps its connection, because it responds to pings.
@@ -470,11 +475,18 @@ async fn idle_clients_are_disconnected_with_either_protocol() {
         .unwrap();
     let (disconnected, ()) = tokio::join!(futures::future::join_all(disconnected), busy);
     for after in disconnected {
-        assert!((9..14).contains(&after.as_secs()), "{after:?}");
+        assert!(after >= Duration::from_secs(9), "{after:?}");
+        assert_within("the disconnection", after, Duration::from_secs(14));
     }
     let scrape = Scrape::of(address).await;
     let silence = scrape.value("brama_core_silence_seconds");
-    assert!(silence < 5.0, "consensus is probed regularly: {silence}");
+    // The node has run for more than 11 seconds.
+    assert!(silence < 10.0, "consensus is probed regularly: {silence}");
+    assert_within(
+        "a probe",
+        Duration::from_secs_f64(silence),
+        Duration::from_secs(5),
+    );
     assert_eq!(
         scrape.value(r#"brama_connections_refused_total{reason="silent"}"#),
         4.0

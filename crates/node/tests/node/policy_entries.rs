@@ -1,5 +1,6 @@
 //! Export, diff and apply in JSON.
 
+use brama_harness::size::size;
 use brama_proto::v1;
 use serde_json::{Map, Value, json};
 
@@ -23,9 +24,15 @@ async fn applied_commands(cluster: &TestCluster) -> f64 {
         .sum()
 }
 
-/// Every option, with the most classes and the longest names.
+/// Every option, with the most classes and the longest names. In the small size, only the last
+/// entry is like that. The others still make a request larger than any other may be.
 fn largest_entry(number: usize) -> Value {
+    let name = json!({"scope": "s".repeat(255), "identifier": format!("{number:0255}")});
     let classes = (0..16).map(|class| (format!("{class:064}"), json!({"max_attempts": 4_000_000_000_u32})));
+    if number < size(999, 0) {
+        let rules: Map<_, _> = classes.take(8).collect();
+        return json!({"name": name, "policy": {"max_attempts": number + 1, "classes": {"rules": rules}}});
+    }
     let policy = json!({
         "max_attempts": number + 1, "expiry": {"ms": 30_000}, "expiry_strategy": "progressive",
         "initial_expiry_ms": 1500, "max_expiry_ms": 600_000, "backoff_factor": 1.5, "half_open_max_probes": 2,
@@ -40,19 +47,25 @@ fn largest_entry(number: usize) -> Value {
         policy.as_object().unwrap().len(),
         brama_core::policy::spec::OPTIONS.len()
     );
-    json!({"name": {"scope": "s".repeat(255), "identifier": format!("{number:0255}")}, "policy": policy})
+    json!({"name": name, "policy": policy})
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_request_is_one_command_and_a_larger_one_is_refused() {
-    let cluster = TestCluster::start().await;
-    let mut request = json!({"owner": "shop", "circuits": (0..1001).map(largest_entry).collect::<Vec<_>>()});
-    let refused = post(&cluster, 0, "apply", &request).await.to_string();
+    let cluster = TestCluster::three(&[]).await;
+    let apply = |circuits: Vec<Value>| json!({"owner": "shop", "circuits": circuits});
+    let small_entry = |number: usize| json!({"name": {"identifier": number.to_string()}});
+    let too_many = apply(
+        (0..1001)
+            .map(size(small_entry as fn(_) -> _, largest_entry))
+            .collect(),
+    );
+    let refused = post(&cluster, 0, "apply", &too_many).await.to_string();
     assert!(
         refused.contains("more than 1000") && refused.contains("split the entries"),
         "{refused}"
     );
-    request["circuits"].as_array_mut().unwrap().pop();
+    let request = apply((0..1000).map(largest_entry).collect());
     // A busy machine can miss the deadline. A repetition writes nothing if the first has arrived.
     for attempt in 0.. {
         let answer = post(&cluster, attempt % 3, "apply", &request).await;
@@ -88,7 +101,7 @@ async fn the_largest_request_is_one_command_and_a_larger_one_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn owners_apply_at_the_same_time_and_an_export_has_no_differences() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let entry = |identifier: &str, max: u32| json!({"name": {"identifier": identifier}, "policy": {"max_attempts": max}});
     let owner = async |node: usize, owner: &str| {
         for round in 1..=5 {

@@ -2,20 +2,19 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::common::{ApiError, Subscriber, TestCluster, local, name, within};
+use crate::common::{ApiError, Subscriber, TestCluster, error_before, local, name, within};
 use brama_proto::v1;
 use v1::subscribe_response::Message;
 
-const TIMEOUT: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_majority_serves_local_reads_only() {
     // The interval is so long that no regular progress message comes.
-    let mut cluster = TestCluster::start_with(&[("events.progress_interval", "5m")]).await;
+    let mut cluster = TestCluster::with_elections(&[("events.progress_interval", "5m")]).await;
     cluster.register(0, &name("known"), v1::Policy::default()).await;
     let lone = cluster.leader().await;
     let mut subscriber = Subscriber::new(cluster.events(lone), v1::SubscribeRequest::default())
@@ -31,23 +30,29 @@ async fn a_node_without_a_majority_serves_local_reads_only() {
     // Requests that need a majority are rejected in time with a retry delay, and change nothing.
     let no_leader = ApiError::new(Code::Unavailable, "NO_LEADER", None);
     let known = || Some(name("known"));
-    let mut client = cluster.circuits(lone);
-    let read = client.status(with_timeout(v1::StatusRequest {
+    let mut client = cluster.patient_circuits(lone).await;
+    let read = v1::StatusRequest {
         name: known(),
         consistency: None,
-    }));
-    let refused = retryable_error(read.await.unwrap_err());
-    assert_eq!(refused, no_leader);
-    let acquire = client.acquire(with_timeout(v1::AcquireRequest {
+    };
+    let refused = error_before(TIMEOUT, read, async |read| client.status(read).await).await;
+    assert_eq!(retryable_error(refused), no_leader);
+    let mut leadership = cluster.node(lone).replica().leadership();
+    within("it steps down", leadership.wait_for(|now| now.term.is_none()))
+        .await
+        .unwrap();
+    let acquire = v1::AcquireRequest {
         name: known(),
         permit_id: Vec::new(),
-    }));
-    assert_eq!(retryable_error(acquire.await.unwrap_err()), no_leader);
-    let write = client.register(with_timeout(v1::RegisterRequest {
+    };
+    let refused = error_before(TIMEOUT, acquire, async |acquire| client.acquire(acquire).await).await;
+    assert_eq!(retryable_error(refused), no_leader);
+    let write = v1::RegisterRequest {
         name: Some(name("other")),
         ..Default::default()
-    }));
-    assert_eq!(retryable_error(write.await.unwrap_err()), no_leader);
+    };
+    let refused = error_before(TIMEOUT, write, async |write| client.register(write).await).await;
+    assert_eq!(retryable_error(refused), no_leader);
 
     // A report stream continues after such an error.
     let reports = |n: u64| {
@@ -71,19 +76,12 @@ async fn a_node_without_a_majority_serves_local_reads_only() {
         name: known(),
         consistency: None,
     };
-    assert!(
-        client
-            .available(with_timeout(asked))
-            .await
-            .unwrap()
-            .into_inner()
-            .available
-    );
+    assert!(client.available(asked).await.unwrap().into_inner().available);
     let asked = v1::ListRequest {
         consistency: Some(local()),
         ..Default::default()
     };
-    let listed = client.list(with_timeout(asked)).await.unwrap().into_inner();
+    let listed = client.list(asked).await.unwrap().into_inner();
     assert_eq!(listed.circuits.len(), 1, "the rejected write has changed nothing");
     assert_eq!(listed.header.unwrap().stale, Some(true));
     let status = cluster.cluster(lone).status(v1::ClusterStatusRequest {}).await;
@@ -113,12 +111,6 @@ async fn quorum(subscriber: &mut Subscriber, wanted: bool) -> bool {
     }
 }
 
-fn with_timeout<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(TIMEOUT);
-    request
-}
-
 fn retryable_error(status: Status) -> ApiError {
     assert!(status.get_details_retry_info().is_some(), "{status:?}");
     ApiError::from_status(&status)
@@ -127,21 +119,19 @@ fn retryable_error(status: Status) -> ApiError {
 /// An error before the deadline tells the client more than the deadline itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_come_before_the_deadline() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::three(&[]).await;
     for i in 1..3 {
         cluster.stop_node(i).await;
     }
-    for millis in [200, 1000] {
-        let mut request = Request::new(v1::RegisterRequest {
+    let mut client = cluster.patient_circuits(0).await;
+    for timeout in [200, 1000].map(Duration::from_millis) {
+        let write = v1::RegisterRequest {
             name: Some(name("other")),
             ..Default::default()
-        });
-        request.set_timeout(Duration::from_millis(millis));
-        let began = Instant::now();
-        let status = cluster.circuits(0).register(request).await.unwrap_err();
+        };
+        let status = error_before(timeout, write, async |write| client.register(write).await).await;
         let reason = ApiError::from_status(&status).reason;
         assert!(["NO_LEADER", "OUTCOME_UNKNOWN"].contains(&&*reason), "{status:?}");
-        assert!(began.elapsed() < Duration::from_millis(millis + 500));
     }
     cluster.stop().await;
 }

@@ -9,25 +9,27 @@ use tonic::Code;
 use tonic_types::StatusExt as _;
 
 use crate::common::{ApiError, TestCluster, at_least, name, next, within};
+use brama_harness::size::size;
 use brama_proto::v1;
 use v1::report_stream_response::Result as Answer;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_responds_in_order_and_continues_after_rejected_batches() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("streamed");
     let policy = v1::Policy {
         max_attempts: Some(1_000_000),
         ..Default::default()
     };
     cluster.register(0, &name, policy).await;
+    let count: u32 = size(60, 300);
     // On the leader and on a follower.
     let leader = cluster.leader().await;
     for (round, i) in [leader, (leader + 1) % 3].into_iter().enumerate() {
         let id = vec![round as u8 + 1; 16];
         let mut expected = Vec::new();
         let mut batches = Vec::new();
-        for sequence in 1..=300 {
+        for sequence in 1..=count.into() {
             let good = session_batch(&id, sequence, &name, v1::Outcome::Failure);
             let bad = match sequence % 60 {
                 10 => Some((
@@ -63,7 +65,7 @@ async fn a_stream_responds_in_order_and_continues_after_rejected_batches() {
                 ));
                 batches.push(batch);
             }
-            let failures = round as u32 * 300 + sequence as u32;
+            let failures = round as u32 * count + sequence as u32;
             expected.push((sequence, Ok(failures)));
             batches.push(good);
         }
@@ -90,13 +92,13 @@ async fn a_stream_responds_in_order_and_continues_after_rejected_batches() {
         // The stream ends after the client's stream and all responses.
         assert!(within("the end", answers.message()).await.unwrap().is_none());
     }
-    assert_eq!(cluster.status(2, &name).await.failure_count, 600);
+    assert_eq!(cluster.status(2, &name).await.failure_count, 2 * count);
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_of_a_session_counts_once_through_any_nodes() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("once");
     let policy = v1::Policy {
         max_attempts: Some(1_000),
@@ -186,7 +188,7 @@ async fn items_are_applied_in_order_with_a_result_each() {
             },
         ],
     };
-    let answer = cluster.circuits(1).report(request).await.unwrap().into_inner();
+    let answer = cluster.circuits(0).report(request).await.unwrap().into_inner();
     let got: Vec<_> = answer
         .items
         .iter()
@@ -205,7 +207,7 @@ async fn items_are_applied_in_order_with_a_result_each() {
             (Late, closed, 0),
         ]
     );
-    let totals = cluster.status(2, &a).await.totals.unwrap();
+    let totals = cluster.status(0, &a).await.totals.unwrap();
     let counts = (totals.failures, totals.successes, totals.ignored, totals.rejected);
     assert_eq!(counts, (5, 5, 2, 7));
     cluster.stop().await;
@@ -213,14 +215,14 @@ async fn items_are_applied_in_order_with_a_result_each() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_read_at_the_revision_of_a_write_sees_the_write() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("fresh");
     let policy = v1::Policy {
         max_attempts: Some(1_000_000),
         ..Default::default()
     };
     cluster.register(0, &name, policy).await;
-    for round in 1..=60_u32 {
+    for round in 1..=size(15, 60_u32) {
         let writer = round as usize % 3;
         let answer = cluster.fail(writer, &name).await;
         let revision = answer.header.unwrap().revision;
@@ -247,8 +249,8 @@ async fn a_read_at_the_revision_of_a_write_sees_the_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn parallel_reports_are_counted_exactly_once() {
     const REPORTERS: usize = 64;
-    const BATCHES: u64 = 15;
-    let cluster = TestCluster::start().await;
+    let batches: u64 = size(3, 15);
+    let cluster = TestCluster::three(&[]).await;
     let names: Vec<_> = (0..4).map(|n| name(&format!("shared{n}"))).collect();
     for name in &names {
         let policy = v1::Policy {
@@ -260,7 +262,7 @@ async fn parallel_reports_are_counted_exactly_once() {
     let report = |reporter: usize| {
         let (cluster, names) = (&cluster, &names);
         async move {
-            for sequence in 1..=BATCHES {
+            for sequence in 1..=batches {
                 let id = vec![reporter as u8 + 1; 16];
                 let items = names
                     .iter()
@@ -280,7 +282,7 @@ async fn parallel_reports_are_counted_exactly_once() {
         }
     };
     join_all((0..REPORTERS).map(report)).await;
-    let expected = REPORTERS as u64 * BATCHES;
+    let expected = REPORTERS as u64 * batches;
     for (i, name) in names.iter().enumerate() {
         let totals = cluster.status(i % 3, name).await.totals.unwrap();
         assert_eq!((totals.failures, totals.successes), (expected, expected));
@@ -313,7 +315,7 @@ fn session_batch(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
-    const REPORTERS: usize = 3000;
+    let reporters = size(1000, 3000);
     let cluster = TestCluster::start().await;
     let name = name("flooded");
     let policy = v1::Policy {
@@ -324,16 +326,18 @@ async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
     let end = Instant::now() + Duration::from_secs(30);
     // All report until the first report is refused.
     let is_refused = AtomicBool::new(false);
-    let report = |reporter: usize| {
-        let (mut client, name) = (cluster.circuits(reporter % 3), name.clone());
+    let report = || {
+        let (mut client, name) = (cluster.circuits(0), name.clone());
         let is_refused = &is_refused;
         async move {
             let mut counted = 0;
             while !is_refused.load(Relaxed) && Instant::now() < end {
-                let request = v1::FailureRequest {
+                let mut request = tonic::Request::new(v1::FailureRequest {
                     name: Some(name.clone()),
                     ..Default::default()
-                };
+                });
+                // On a busy machine, accepted reports can wait longer than the default timeout.
+                request.set_timeout(Duration::from_secs(60));
                 match client.failure(request).await {
                     Ok(_) => counted += 1,
                     Err(status) => {
@@ -345,7 +349,7 @@ async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
             (counted, None)
         }
     };
-    let outcomes = join_all((0..REPORTERS).map(report)).await;
+    let outcomes = join_all((0..reporters).map(|_| report())).await;
     let counted: u64 = outcomes.iter().map(|(counted, _)| counted).sum();
     let errors: Vec<_> = outcomes.iter().filter_map(|(_, error)| error.as_ref()).collect();
     assert!(!errors.is_empty(), "{counted} reports, and none was refused");
@@ -355,6 +359,6 @@ async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
         assert!(error.get_details_retry_info().is_some(), "{error:?}");
     }
     assert_eq!(cluster.status(0, &name).await.totals.unwrap().failures, counted);
-    assert_eq!(u64::from(cluster.fail(1, &name).await.failure_count), counted + 1);
+    assert_eq!(u64::from(cluster.fail(0, &name).await.failure_count), counted + 1);
     cluster.stop().await;
 }

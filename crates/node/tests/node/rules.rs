@@ -61,7 +61,7 @@ fn item(name: &v1::CircuitName, outcomes: &[v1::Outcome]) -> v1::ReportItem {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_circuit_opens_at_a_failure_rate_and_its_event_has_the_figures() {
     use v1::Outcome::{Failure, Success};
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("rate");
     let policy = v1::Policy {
         max_attempts: Some(u32::MAX),
@@ -115,7 +115,7 @@ async fn a_circuit_opens_at_a_failure_rate_and_its_event_has_the_figures() {
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_calls_and_error_classes_have_rules_of_their_own() {
     use v1::Outcome::{Failure, Slow, Success};
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let slow = name("slow");
     let policy = v1::Policy {
         slow_call_duration_ms: Some(2_000),
@@ -180,7 +180,7 @@ async fn slow_calls_and_error_classes_have_rules_of_their_own() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_client_does_not_open_a_circuit_that_needs_two_reporters() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("reporters");
     let policy = v1::Policy {
         max_attempts: Some(3),
@@ -220,22 +220,22 @@ async fn acquire_admits_a_share_of_the_calls_during_the_ramp() {
         ..Default::default()
     };
     cluster.register(0, &name, policy).await;
-    assert!(cluster.acquire(1, &name).await.admitted, "there is no ramp yet");
+    assert!(cluster.acquire(0, &name).await.admitted, "there is no ramp yet");
     cluster.fail(0, &name).await;
-    cluster.until(1, &name, v1::State::HalfOpen).await;
-    let probe = cluster.acquire(1, &name).await;
+    cluster.until(0, &name, v1::State::HalfOpen).await;
+    let probe = cluster.acquire(0, &name).await;
     let success = v1::SuccessRequest {
         name: Some(name.clone()),
         permit_id: probe.permit_id,
         ..Default::default()
     };
-    cluster.circuits(1).success(success).await.unwrap();
-    let closed = cluster.status(1, &name).await;
+    cluster.circuits(0).success(success).await.unwrap();
+    let closed = cluster.status(0, &name).await;
     let ramp = micros(&closed.ramp_ends_at.unwrap()) - micros(&closed.changed_at.unwrap());
     assert_eq!((closed.state(), ramp), (Closed, 3_600_000_000));
     let mut admitted = 0;
     for _ in 0..50 {
-        let answer = cluster.acquire(1, &name).await;
+        let answer = cluster.acquire(0, &name).await;
         assert_eq!(answer.state(), Closed);
         if answer.admitted {
             admitted += 1;
@@ -260,9 +260,9 @@ async fn jitter_lengthens_each_open_period_by_another_time() {
     };
     cluster.register(0, &name, policy).await;
     let mut periods = Vec::new();
-    for i in 0..5 {
-        cluster.fail(i % 3, &name).await;
-        let circuit = cluster.status(i % 3, &name).await;
+    for _ in 0..5 {
+        cluster.fail(0, &name).await;
+        let circuit = cluster.status(0, &name).await;
         periods.push(micros(&circuit.expires_at.unwrap()) - micros(&circuit.opened_at.unwrap()));
         let request = v1::ResetCircuitRequest {
             name: Some(name.clone()),
@@ -283,7 +283,7 @@ async fn jitter_lengthens_each_open_period_by_another_time() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_say_who_changed_a_circuit() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("actors");
     let (actor, origin) = (Some("alice".to_owned()), Some("deploy".to_owned()));
     let (name_of, reason) = (Some(name.clone()), None);
@@ -367,7 +367,7 @@ async fn a_registration_of_an_older_client_keeps_the_options_that_it_does_not_kn
             vocabulary,
             ..Default::default()
         };
-        let answer = cluster.circuits(1).register(request).await.unwrap().into_inner();
+        let answer = cluster.circuits(0).register(request).await.unwrap().into_inner();
         let policy = answer.circuit.unwrap().policy.unwrap();
         assert_eq!(
             (policy.max_attempts, policy.min_reporters),

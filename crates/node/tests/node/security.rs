@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use brama_harness::in_process::{Cluster, Options};
+use brama_harness::speed::assert_within;
 use brama_proto::authorization::{Authorized, BearerToken};
 use brama_proto::json::{HTTP_RULES, POOL};
 use brama_proto::v1;
@@ -42,13 +43,26 @@ struct SecureCluster {
     tls: ClientTls,
 }
 
+fn three_secure_nodes(mode: &'static str) -> Options {
+    Options {
+        nodes: 3,
+        security: Some(mode),
+        ..Default::default()
+    }
+}
+
 impl SecureCluster {
-    async fn start(mode: &'static str) -> Self {
+    async fn one_node(mode: &'static str, file: &str) -> Self {
         let options = Options {
             security: Some(mode),
+            file: file.to_owned(),
             ..Default::default()
         };
         Self::start_with(options).await
+    }
+
+    async fn three(mode: &'static str) -> Self {
+        Self::start_with(three_secure_nodes(mode)).await
     }
 
     async fn start_with(options: Options) -> Self {
@@ -91,7 +105,8 @@ impl SecureCluster {
         circuits.register(request).await.unwrap();
     }
 
-    /// The response to a request over HTTPS: its status, and everything that comes within a second.
+    /// The response to a request over HTTPS: its status, and its text. Of a stream, the first
+    /// message and what follows within a second.
     async fn https(&self, method: &str, path: &str, headers: &str) -> (u16, String) {
         let address = self.cluster.address(0);
         let uri = format!("http://{address}").parse().unwrap();
@@ -99,10 +114,14 @@ impl SecureCluster {
         let request =
             format!("{method} {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{headers}\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = vec![within("a response", stream.read_u8()).await.unwrap()];
-        let until = Instant::now() + Duration::from_secs(1);
-        // Streams do not end.
-        let _ = tokio::time::timeout_at(until, stream.read_to_end(&mut answer)).await;
+        let mut answer = requests::read_until(&mut stream, "\r\n\r\n").await;
+        let mut patience = brama_harness::TIMEOUT;
+        if answer.contains("text/event-stream") {
+            answer += &requests::read_until(&mut stream, "data:").await;
+            patience = Duration::from_secs(1);
+        }
+        let mut answer = answer.into_bytes();
+        let _ = tokio::time::timeout(patience, stream.read_to_end(&mut answer)).await;
         let answer = String::from_utf8_lossy(&answer).into_owned();
         let status = answer.split(' ').nth(1).and_then(|status| status.parse().ok());
         (status.unwrap_or_else(|| panic!("{path}: {answer:?}")), answer)
@@ -132,12 +151,15 @@ async fn call(channel: Channel, path: &str) -> Status {
 
 /// The error that ends a stream.
 async fn end_of(mut stream: Streaming<v1::SubscribeResponse>) -> Status {
-    loop {
-        match within("the stream ends", stream.message()).await {
-            Ok(message) => assert!(message.is_some(), "the stream ended without an error"),
-            Err(status) => return status,
+    within("the stream ends", async {
+        loop {
+            match stream.message().await {
+                Ok(message) => assert!(message.is_some(), "the stream ended without an error"),
+                Err(status) => return status,
+            }
         }
-    }
+    })
+    .await
 }
 
 /// Paths and methods of HTTP, from the rules of the protocol.
@@ -165,7 +187,7 @@ fn json_routes() -> Vec<(String, String)> {
 /// All methods come from the descriptors, so a new one cannot be forgotten.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_without_credentials_gets_only_what_is_public() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::three("required").await;
     let nobody = || cluster.connect(0, &cluster.tls, None);
     let mut methods = 0;
     for service in POOL.services() {
@@ -222,7 +244,7 @@ async fn a_caller_without_credentials_gets_only_what_is_public() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_sees_and_changes_only_circuits_in_his_scopes() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::one_node("required", "").await;
     let hidden = scoped(HIDDEN[0], HIDDEN[1]);
     for circuit in [
         scoped("shop-eu", "payments"),
@@ -236,7 +258,7 @@ async fn a_caller_sees_and_changes_only_circuits_in_his_scopes() {
     let token = cluster
         .create_token("shop", v1::AccessRole::Operate, &["shop-*"])
         .await;
-    let channel = cluster.channel(1, &token).await;
+    let channel = cluster.channel(0, &token).await;
     let mut circuits = CircuitsClient::new(channel.clone());
     let listed = circuits
         .list(v1::ListRequest::default())
@@ -250,7 +272,7 @@ async fn a_caller_sees_and_changes_only_circuits_in_his_scopes() {
         vocabulary: brama_proto::VOCABULARY,
         ..Default::default()
     };
-    let mut events = EventsClient::new(cluster.channel(2, &token).await);
+    let mut events = EventsClient::new(cluster.channel(0, &token).await);
     let mut stream = events.subscribe(subscribe).await.unwrap().into_inner();
     let mut seen = 0;
     let patience = |seen| {
@@ -358,7 +380,9 @@ async fn a_caller_sees_and_changes_only_circuits_in_his_scopes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_streams_of_a_revoked_token_end_on_all_nodes_within_a_second() {
-    let cluster = SecureCluster::start("required").await;
+    // The streams must not wait for their next regular message.
+    let options = three_secure_nodes("required").with(&[("events.progress_interval", "5m")]);
+    let cluster = SecureCluster::start_with(options).await;
     cluster.register(name("payments")).await;
     let token = cluster.create_token("watcher", v1::AccessRole::Report, &[]).await;
     let mut subscribers = Vec::new();
@@ -379,7 +403,7 @@ async fn the_streams_of_a_revoked_token_end_on_all_nodes_within_a_second() {
     for stream in subscribers {
         let status = end_of(stream).await;
         assert_eq!(status.code(), Code::Unauthenticated, "{status:?}");
-        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+        assert_within("the end of a stream", began.elapsed(), Duration::from_secs(1));
     }
     let status = call(cluster.channel(2, &token).await, "/brama.v1.Circuits/List").await;
     assert_eq!(status.code(), Code::Unauthenticated, "{status:?}");
@@ -388,7 +412,7 @@ async fn the_streams_of_a_revoked_token_end_on_all_nodes_within_a_second() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_say_who_changed_something_and_whether_that_is_certain() {
-    let cluster = SecureCluster::start("migrate").await;
+    let cluster = SecureCluster::three("migrate").await;
     let circuit = name("payments");
     cluster.register(circuit.clone()).await;
     let token = cluster.create_token("alice", v1::AccessRole::Operate, &[]).await;
@@ -452,7 +476,7 @@ async fn events_say_who_changed_something_and_whether_that_is_certain() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_certificate_takes_the_place_of_a_token() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::one_node("required", "").await;
     let tls = cluster.cluster.certificates().issue_client("scraper");
     let status = call(cluster.connect(0, &tls, None).await, "/brama.v1.Circuits/List").await;
     assert_eq!(status.code(), Code::Unauthenticated, "{status:?}");
@@ -467,28 +491,41 @@ async fn a_client_certificate_takes_the_place_of_a_token() {
     let created = admin.create_token(create.clone()).await.unwrap().into_inner();
     assert_eq!(created.secret, "");
     let channel = cluster.connect(0, &tls, None).await;
-    let statuses =
-        futures::future::join_all((0..20).map(|_| call(channel.clone(), "/brama.v1.Circuits/List"))).await;
+    let (mut statuses, began) = (Vec::new(), Instant::now());
+    within("a call is refused", async {
+        while statuses.iter().all(|status: &Status| status.code() == Code::Ok) {
+            let calls = (0..20).map(|_| call(channel.clone(), "/brama.v1.Circuits/List"));
+            statuses.extend(futures::future::join_all(calls).await);
+        }
+    })
+    .await;
     let allowed = statuses.iter().filter(|status| status.code() == Code::Ok).count();
-    assert!((5..=10).contains(&allowed), "{statuses:?}");
+    let earned = (5.0 * began.elapsed().as_secs_f64()).ceil() as usize;
+    assert!((5..=5 + earned).contains(&allowed), "{statuses:?}");
     let refused = statuses.iter().find(|status| status.code() != Code::Ok).unwrap();
     assert_eq!(refused.code(), Code::ResourceExhausted, "{refused:?}");
 
-    create.expires_in_ms = Some(3000);
+    create.expires_in_ms = Some(2000);
     create.certificate = false;
     create.name = "short".to_owned();
     create.max_calls_per_second = 0;
+    let began = Instant::now();
     let short = admin.create_token(create).await.unwrap().into_inner().secret;
     let mut events = EventsClient::new(cluster.channel(0, &short).await);
-    let stream = events.subscribe(v1::SubscribeRequest::default()).await.unwrap();
-    assert_eq!(end_of(stream.into_inner()).await.code(), Code::Unauthenticated);
+    let end = match events.subscribe(v1::SubscribeRequest::default()).await {
+        Ok(stream) => end_of(stream.into_inner()).await,
+        // On a busy machine, the token can expire first.
+        Err(status) => status,
+    };
+    assert_eq!(end.code(), Code::Unauthenticated);
+    assert!(began.elapsed() > Duration::from_millis(1900), "it ended early");
     cluster.cluster.stop().await;
 }
 
 /// Old and new certificates work together until the last node has a new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_and_their_ca_are_replaced_without_a_failed_call() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::three("required").await;
     cluster.register(name("payments")).await;
     let certificates = cluster.cluster.certificates();
     let token = certificates.first_token();

@@ -95,7 +95,7 @@ async fn view_with(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_and_sync_name_a_suspect() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let policy = v1::Policy {
         max_attempts: Some(3),
         min_reporters: Some(2),
@@ -103,7 +103,8 @@ async fn every_node_and_sync_name_a_suspect() {
     };
     cluster.register(0, &name("a"), policy).await;
     let mut sick = Replica::new(7);
-    let told = sick.report(&cluster, 0, calls("failure", 25)).await["suspension"].clone();
+    let leader = cluster.leader().await;
+    let told = sick.report(&cluster, leader, calls("failure", 25)).await["suspension"].clone();
     assert_eq!(told["sessions"], json!([sick.session()]), "{told}");
     for node in 0..3 {
         cluster.revision(node).await;
@@ -122,13 +123,15 @@ async fn every_node_and_sync_name_a_suspect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_client_gets_its_pauses_and_operators_see_why() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     cluster.register(0, &name("a"), v1::Policy::default()).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
     let (mut sick, mut healthy) = (Replica::new(1), Replica::new(2));
-    sick.report(&cluster, 0, calls("failure", 4)).await;
-    healthy.report(&cluster, 0, calls("success", 1)).await;
-    let mut stream = watch(&cluster, 0, &sick.session()).await;
-    let view = sick.report(&cluster, 0, calls("failure", 1)).await;
+    sick.report(&cluster, leader, calls("failure", 4)).await;
+    healthy.report(&cluster, leader, calls("success", 1)).await;
+    let mut stream = watch(&cluster, leader, &sick.session()).await;
+    let view = sick.report(&cluster, leader, calls("failure", 1)).await;
     assert_eq!(
         (&view["admit"], &view["suspension"]["reason"]),
         (&json!("all"), &json!("no route"))
@@ -139,17 +142,23 @@ async fn a_stopped_client_gets_its_pauses_and_operators_see_why() {
     );
     let first = view_with(&mut stream, |view| view.suspension.is_some()).await;
     assert_eq!(first.report.unwrap().every_ms, 500);
-    assert!(healthy.sync(&cluster, 0, json!({})).await["views"][0]["suspension"].is_null());
+    assert!(healthy.sync(&cluster, leader, json!({})).await["views"][0]["suspension"].is_null());
 
-    let callers = send(cluster.address(1), "GET", "/v1/circuits/a/callers", &[], "");
-    cluster.revision(1).await;
+    let callers = send(
+        cluster.address(follower),
+        "GET",
+        "/v1/circuits/a/callers",
+        &[],
+        "",
+    );
+    cluster.revision(follower).await;
     let stopped = &callers.await.json()["failing"][0];
     let shown = ["/host", "/suspect", "/stop/rule/kind"].map(|field| stopped.pointer(field).cloned());
     assert_eq!(json!(shown), json!(["web-1", true, "max_attempts"]), "{stopped}");
 
     // Its probes can arrive at any node.
     within("the next pause", async {
-        while sick.report(&cluster, 2, own_probe("failure")).await["suspension"]["revision"]
+        while sick.report(&cluster, follower, own_probe("failure")).await["suspension"]["revision"]
             == view["suspension"]["revision"]
         {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
@@ -158,7 +167,10 @@ async fn a_stopped_client_gets_its_pauses_and_operators_see_why() {
     .await;
     let revision = |view: &v1::CircuitView| view.suspension.as_ref().map(|suspension| suspension.revision);
     view_with(&mut stream, |next| revision(next) > revision(&first)).await;
-    let recovered = sick.report(&cluster, 2, own_probe("success")).await;
+    sick.report(&cluster, follower, own_probe("success")).await;
+    cluster.revision(follower).await;
+    let recovered = &sick.sync(&cluster, follower, json!({})).await["views"][0];
+    assert_eq!(recovered["admit"], "all", "{recovered}");
     assert!(recovered["suspension"].is_null(), "{recovered}");
     let last = view_with(&mut stream, |view| view.suspension.is_none()).await;
     assert_eq!((last.admit(), last.report.unwrap().every_ms), (v1::Admit::All, 0));
@@ -177,7 +189,7 @@ async fn another_client_probes_after_the_one_that_opened_the_circuit() {
     let expiry = json!({"expiry": {"ms": 1}});
     send_json(cluster.address(0), "POST", "/v1/circuits/a/open", &expiry).await;
     healthy
-        .report(&cluster, 1, json!({"summary": {"rejected": 1}}))
+        .report(&cluster, 0, json!({"summary": {"rejected": 1}}))
         .await;
     let permit = within("a permit", async {
         loop {
@@ -194,9 +206,9 @@ async fn another_client_probes_after_the_one_that_opened_the_circuit() {
     );
     // The node knows the session from the reports of this instance.
     assert_eq!(sick.acquire(&cluster, 0).await, None);
-    let permit = healthy.acquire(&cluster, 1).await.unwrap();
+    let permit = healthy.acquire(&cluster, 0).await.unwrap();
     assert_eq!(
-        healthy.report(&cluster, 1, probe("success", permit)).await["admit"],
+        healthy.report(&cluster, 0, probe("success", permit)).await["admit"],
         "all"
     );
     cluster.stop().await;

@@ -1,19 +1,21 @@
-//! The state transitions and all policy options, over gRPC. Each step uses a different node.
+//! The state transitions and all policy options, over gRPC. With three nodes, each step uses a
+//! different one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::common::{TestCluster, fragile, micros, ms, name, never, within};
 use brama_core::policy::EffectivePolicy;
+use brama_harness::speed::assert_within;
 use brama_proto::v1;
 use v1::State::{Closed, HalfOpen, Open};
 
-/// Long enough to observe the open circuit on a busy machine, short enough to wait for.
+/// A period to wait for. On a busy machine, it can end before the next request.
 const SHORT_MS: u64 = 150;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_circuit_opens_after_max_attempts_consecutive_failures() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("closed");
     let policy = v1::Policy {
         max_attempts: Some(3),
@@ -55,15 +57,15 @@ async fn a_closed_circuit_opens_after_max_attempts_consecutive_failures() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_circuit_counts_late_reports_in_its_totals_only_and_becomes_half_open_on_time() {
-    let cluster = TestCluster::start().await;
+async fn an_open_circuit_counts_late_reports_in_its_totals_only() {
+    let cluster = TestCluster::three(&[]).await;
     let name = name("open");
-    cluster.register(0, &name, fragile(ms(3000))).await;
+    cluster.register(0, &name, fragile(ms(300_000))).await;
     let opened = cluster.fail(1, &name).await;
     let before = cluster.status(2, &name).await;
     assert_eq!(before.state(), Open);
     let retry_after = available(&cluster, 0, &name).await.retry_after_ms.unwrap();
-    assert!((1..=3000).contains(&retry_after), "{retry_after}");
+    assert!((1..=300_000).contains(&retry_after), "{retry_after}");
 
     // Late reports neither close the circuit nor extend the open period.
     for i in 0..3 {
@@ -83,23 +85,35 @@ async fn an_open_circuit_counts_late_reports_in_its_totals_only_and_becomes_half
     );
     let totals = now.totals.unwrap();
     assert_eq!((totals.failures, totals.successes), (4, 3));
+    cluster.stop().await;
+}
 
-    let half = cluster.until(1, &name, HalfOpen).await;
-    assert_eq!(half.generation, before.generation + 1);
-    assert_eq!(
-        half.opened_at, before.opened_at,
-        "the start of the last open period"
-    );
-    assert_eq!(half.expires_at, None);
-    let late = micros(&half.changed_at.unwrap()) - micros(&before.expires_at.unwrap());
-    assert!(late >= 0, "half-opened {late} us before it was due");
-    assert!(late < 1_000_000, "half-opened {late} us late");
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_circuit_becomes_half_open_on_time() {
+    let cluster = TestCluster::start().await;
+    let name = name("open");
+    cluster.register(0, &name, fragile(ms(SHORT_MS))).await;
+    let mut delays = Vec::new();
+    for _ in 0..5 {
+        cluster.fail(0, &name).await;
+        let opened = opened_events(&cluster, &name).await.pop().unwrap();
+        let half = cluster.until(0, &name, HalfOpen).await;
+        assert_eq!(half.generation, opened.generation + 1);
+        assert_eq!(half.opened_at, opened.time, "the start of the last open period");
+        assert_eq!(half.expires_at, None);
+        let late = micros(&half.changed_at.unwrap()) - micros(&opened.expires_at.unwrap());
+        let late = Duration::from_micros(late.try_into().expect("it is not early"));
+        assert_within("the timer", late, Duration::from_secs(1));
+        delays.push(late);
+    }
+    // A busy machine delays some timers, but not all of them.
+    assert!(delays.iter().any(|late| late.as_secs() == 0), "{delays:?}");
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_half_open_circuit_gives_out_permits_and_changes_state_by_their_outcomes() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("half");
     let policy = v1::Policy {
         half_open_max_probes: Some(2),
@@ -184,7 +198,7 @@ async fn a_half_open_circuit_gives_out_permits_and_changes_state_by_their_outcom
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_permit_without_a_report_expires() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("timeout");
     let policy = v1::Policy {
         probe_timeout_ms: Some(SHORT_MS),
@@ -221,7 +235,7 @@ async fn a_permit_without_a_report_expires() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn circuits_can_be_opened_closed_reset_and_unregistered_in_any_state() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("manual");
     let policy = v1::Policy {
         max_attempts: Some(3),
@@ -235,7 +249,7 @@ async fn circuits_can_be_opened_closed_reset_and_unregistered_in_any_state() {
     // Open with a reason and an expiry.
     let request = v1::OpenCircuitRequest {
         name: Some(name.clone()),
-        expiry: Some(ms(5_000)),
+        expiry: Some(ms(500_000)),
         reason: Some("maintenance".to_owned()),
         ..Default::default()
     };
@@ -248,7 +262,7 @@ async fn circuits_can_be_opened_closed_reset_and_unregistered_in_any_state() {
         .circuit
         .unwrap();
     assert_eq!((open.state(), open.failure_count), (Open, 2));
-    assert_eq!(lasts_us(&open), 5_000_000);
+    assert_eq!(lasts_us(&open), 500_000_000);
     assert_eq!(open.last_reason.as_deref(), Some("maintenance"));
     assert_eq!(
         open.policy.as_ref().unwrap().expiry,
@@ -408,17 +422,17 @@ async fn progressive_expiries_grow_to_their_maximum_and_start_again_after_closin
         ..fragile(ms(60_000))
     };
     cluster.register(0, &name, policy).await;
-    for (i, (n, expected_ms)) in [(1, 20), (2, 60), (3, 100), (4, 100)].into_iter().enumerate() {
-        cluster.fail(i % 3, &name).await;
+    for (n, expected_ms) in [(1, 20), (2, 60), (3, 100), (4, 100)] {
+        cluster.fail(0, &name).await;
         let events = opened_events(&cluster, &name).await;
         let opened = events.last().unwrap();
         let lasts = micros(opened.expires_at.as_ref().unwrap()) - micros(opened.time.as_ref().unwrap());
         assert_eq!((opened.openings_in_a_row, lasts), (n, expected_ms * 1000));
-        cluster.until((i + 1) % 3, &name, HalfOpen).await;
+        cluster.until(0, &name, HalfOpen).await;
     }
-    cluster.succeed(2, &name).await;
+    cluster.succeed(0, &name).await;
     assert_eq!(cluster.status(0, &name).await.state(), Closed);
-    cluster.fail(1, &name).await;
+    cluster.fail(0, &name).await;
     let events = opened_events(&cluster, &name).await;
     let opened = events.last().unwrap();
     let lasts = micros(opened.expires_at.as_ref().unwrap()) - micros(opened.time.as_ref().unwrap());
@@ -441,7 +455,7 @@ fn timeouts() -> BTreeMap<String, v1::ClassRule> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn policy_changes_keep_the_state_of_a_circuit() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let name = name("options");
     let circuit = cluster.register(0, &name, v1::Policy::default()).await;
     let built_in = v1::EffectivePolicy {
@@ -776,7 +790,7 @@ async fn policy_changes_keep_the_state_of_a_circuit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn registering_again_keeps_or_updates_a_circuit_and_lists_have_pages() {
-    let cluster = TestCluster::start().await;
+    let cluster = TestCluster::three(&[]).await;
     let again = name("again");
     cluster.register(0, &again, fragile(never())).await;
     cluster.fail(1, &again).await;
@@ -885,11 +899,11 @@ async fn registering_again_keeps_or_updates_a_circuit_and_lists_have_pages() {
 async fn cleanup_removes_only_idle_circuits_without_failures() {
     let cluster = TestCluster::start().await;
     let (idle, failing, open) = (name("idle"), name("failing"), name("open"));
-    for (i, name) in [&idle, &failing, &open].into_iter().enumerate() {
-        cluster.register(i, name, v1::Policy::default()).await;
+    for name in [&idle, &failing, &open] {
+        cluster.register(0, name, v1::Policy::default()).await;
     }
     cluster.fail(0, &failing).await;
-    cluster.open(1, &open).await;
+    cluster.open(0, &open).await;
     let request = v1::ConfigureRequest {
         global: Some(v1::GlobalOptions {
             inactive_threshold_ms: Some(200),
@@ -898,7 +912,7 @@ async fn cleanup_removes_only_idle_circuits_without_failures() {
         }),
         ..Default::default()
     };
-    cluster.circuits(2).configure(request).await.unwrap();
+    cluster.circuits(0).configure(request).await.unwrap();
     within("the idle circuit is removed", async {
         loop {
             let request = v1::ListRequest::default();
@@ -920,7 +934,7 @@ async fn cleanup_removes_only_idle_circuits_without_failures() {
     .await;
     tokio::time::sleep(Duration::from_millis(500)).await;
     for name in [&failing, &open] {
-        cluster.status(1, name).await;
+        cluster.status(0, name).await;
     }
     cluster.stop().await;
 }

@@ -1,21 +1,14 @@
 //! A node fails when any task that it needs ends unexpectedly.
 
 use brama_harness::in_process::{Cluster, Options, STOP_TIMEOUT};
+use brama_harness::spec::ElectionTimeout;
 use brama_harness::within;
 use futures::future::join_all;
-
-async fn start_single_node() -> Cluster {
-    Cluster::start(Options {
-        nodes: 1,
-        ..Default::default()
-    })
-    .await
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_fails_with_any_task_that_it_needs() {
     // The node lists its tasks.
-    let cluster = start_single_node().await;
+    let cluster = Cluster::start(Options::default()).await;
     let whole = cluster.node(0);
     let names = whole.replica().supervised_tasks();
     assert!(names.len() > 12, "{names:?}");
@@ -30,7 +23,7 @@ async fn a_node_fails_with_any_task_that_it_needs() {
 }
 
 async fn fails_without(name: &'static str) {
-    let cluster = start_single_node().await;
+    let cluster = Cluster::start(Options::default()).await;
     let node = cluster.node(0);
     node.replica().abort_task(name);
     let why = within(name, node.failed()).await;
@@ -46,15 +39,27 @@ async fn fails_without(name: &'static str) {
 /// A single node is its own majority, so it stays ready.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_one_stays_ready() {
-    let cluster = start_single_node().await;
+    // The test lasts longer than the election timeout.
+    let cluster = Cluster::start(Options {
+        election_timeout: ElectionTimeout::Short,
+        ..Default::default()
+    })
+    .await;
     let node = cluster.node(0);
     let mut leadership = node.replica().leadership();
     let changes = tokio::time::timeout(std::time::Duration::from_secs(3), async {
-        while node.replica().has_quorum() {
+        while node.replica().reaches_majority() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     });
     assert!(changes.await.is_err(), "it lost its majority");
+    // A stall of the machine makes its state look old until it has asked itself again.
+    within("it is not behind", async {
+        while !node.replica().has_quorum() {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    })
+    .await;
     assert!(leadership.borrow_and_update().term.is_some());
     node.stop(STOP_TIMEOUT).await;
 }

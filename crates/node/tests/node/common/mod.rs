@@ -10,16 +10,28 @@
 pub mod http;
 pub mod scrape;
 
+use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use hyper::body::Incoming;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::TcpStream;
 use tokio::time::Instant;
+use tonic::body::Body;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 use tonic_types::StatusExt as _;
 
+use brama_harness::TIMEOUT;
 use brama_harness::in_process::{Cluster, Options};
+use brama_harness::spec::ElectionTimeout;
+use brama_harness::speed::assert_within;
+use brama_node::Node;
 use brama_proto::v1;
 use v1::circuits_client::CircuitsClient;
 use v1::cluster_client::ClusterClient;
@@ -28,7 +40,7 @@ use v1::events_client::EventsClient;
 
 pub use brama_harness::within;
 
-/// A cluster of three nodes, with a connection to each.
+/// A cluster with a connection to each node that has created it.
 pub struct TestCluster {
     cluster: Cluster,
     channels: Vec<Channel>,
@@ -49,25 +61,43 @@ impl DerefMut for TestCluster {
 }
 
 impl TestCluster {
-    /// Starts three nodes with default settings, and waits until they are ready and have a leader.
+    /// Starts one node with default settings, and waits until it is ready.
     pub async fn start() -> Self {
         Self::start_with(&[]).await
     }
 
     /// The same with these settings.
     pub async fn start_with(settings: &[(&str, &str)]) -> Self {
-        Self::start_from("", settings).await
+        Self::new(Options::default().with(settings)).await
     }
 
-    /// The same with this configuration file, and settings that override it.
-    pub async fn start_from(file: &str, settings: &[(&str, &str)]) -> Self {
-        let options = Options {
-            file: file.to_owned(),
-            ..Default::default()
-        };
-        let cluster = Cluster::start(options.with(settings)).await;
-        let channels = (0..3).map(|i| channel(cluster.address(i))).collect();
+    /// Starts three nodes. Their leader changes only if it hands over.
+    pub async fn three(settings: &[(&str, &str)]) -> Self {
+        Self::new(three_nodes(ElectionTimeout::Long).with(settings)).await
+    }
+
+    /// Starts three nodes that notice the loss of a majority, and can hold an election at any time.
+    pub async fn with_elections(settings: &[(&str, &str)]) -> Self {
+        Self::new(three_nodes(ElectionTimeout::Short).with(settings)).await
+    }
+
+    pub async fn new(options: Options) -> Self {
+        let nodes = options.nodes as usize;
+        let cluster = Cluster::start(options).await;
+        let channels = (0..nodes).map(|i| channel(cluster.address(i))).collect();
         Self { cluster, channels }
+    }
+
+    /// Stops a node, and gives it the time to release its files on a busy machine.
+    pub async fn stop_node(&mut self, i: usize) {
+        self.node(i).stop(TIMEOUT / 2).await;
+        self.cluster.stop_node(i).await;
+    }
+
+    /// Stops a node with [`stop_gracefully`]. The others must be a majority.
+    pub async fn hand_over_and_stop(&mut self, i: usize) {
+        stop_gracefully(self.node(i)).await;
+        self.cluster.stop_node(i).await;
     }
 
     /// Restarts a node with its existing data.
@@ -82,6 +112,15 @@ impl TestCluster {
 
     pub fn circuits(&self, i: usize) -> CircuitsClient<Channel> {
         CircuitsClient::new(self.channels[i].clone()).max_decoding_message_size(64 << 20)
+    }
+
+    /// A client that sends the timeout of a request, but waits for the response beyond it.
+    pub async fn patient_circuits(&self, i: usize) -> CircuitsClient<PatientChannel> {
+        let stream = TokioIo::new(TcpStream::connect(self.address(i)).await.unwrap());
+        let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+        tokio::spawn(connection);
+        let origin = format!("http://{}", self.address(i)).parse().unwrap();
+        CircuitsClient::with_origin(PatientChannel(sender), origin)
     }
 
     /// A client with its own connection, as recommended for subscriptions.
@@ -176,6 +215,54 @@ impl TestCluster {
         })
         .await
     }
+}
+
+pub fn three_nodes(election_timeout: ElectionTimeout) -> Options {
+    Options {
+        nodes: 3,
+        election_timeout,
+        ..Default::default()
+    }
+}
+
+/// Stops a node, and gives it the time to hand over leadership on a busy machine. Panics if it has
+/// to cut a connection, which it does after a third of its time.
+pub async fn stop_gracefully(node: &Node) {
+    within("the node stops", node.stop(4 * TIMEOUT)).await;
+}
+
+/// Unlike a [`Channel`], this connection does not end a call at its deadline.
+pub struct PatientChannel(http2::SendRequest<Body>);
+
+impl tower_service::Service<hyper::Request<Body>> for PatientChannel {
+    type Response = hyper::Response<Incoming>;
+    type Error = hyper::Error;
+    type Future = BoxFuture<'static, hyper::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<hyper::Result<()>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: hyper::Request<Body>) -> Self::Future {
+        Box::pin(self.0.send_request(request))
+    }
+}
+
+/// The error of a call of a [`PatientChannel`] with this timeout. It must come before the deadline.
+pub async fn error_before<T, R: Debug>(
+    timeout: Duration,
+    message: T,
+    call: impl AsyncFnOnce(Request<T>) -> Result<R, Status>,
+) -> Status {
+    let mut request = Request::new(message);
+    request.set_timeout(timeout);
+    let began = Instant::now();
+    let status = within("an error", call(request)).await.unwrap_err();
+    let took = began.elapsed();
+    // A node that ignores the timeout of the request responds after almost 10 seconds.
+    assert!(took < Duration::from_secs(9), "{status:?} after {took:?}");
+    assert_within("the error", took, timeout);
+    status
 }
 
 /// A name without a scope.

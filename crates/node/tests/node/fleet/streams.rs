@@ -18,7 +18,7 @@ fn names(prefix: &str, count: usize) -> impl Iterator<Item = v1::CircuitName> {
 
 async fn until_metric(cluster: &TestCluster, series: &str, value: f64) {
     while Scrape::of(cluster.address(0)).await.value(series) != value {
-        sleep(Duration::from_millis(100)).await;
+        sleep(Duration::from_millis(250)).await;
     }
 }
 
@@ -134,13 +134,23 @@ async fn a_new_global_policy_reaches_all_streams_before_their_heartbeats() {
     };
     cluster.circuits(0).configure(configure).await.unwrap();
     let changed = join_all(streams.iter_mut().map(|stream| all_views(stream, 7)));
-    timeout(Duration::from_secs(7), changed).await.unwrap();
+    // The next heartbeats come after 8 to 10 seconds. A stall of the machine is only one step.
+    let seven_seconds = async {
+        for _ in 0..350 {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = changed => {}
+        () = seven_seconds => panic!("a stream waits for its heartbeat"),
+    }
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crowded_node_says_after_a_grace_period_that_it_has_no_quorum() {
-    let mut cluster = TestCluster::start().await;
+    let mut cluster = TestCluster::with_elections(&[]).await;
     let mut client = connect(&cluster, 0).await;
     let mut streams = Vec::new();
     for _ in 0..500 {

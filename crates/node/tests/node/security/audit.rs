@@ -15,7 +15,7 @@ fn fields<'a>(events: &'a [Value], kind: &str, field: &str) -> Vec<&'a str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_changes_of_members_that_were_made_are_recorded() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::three("required").await;
     let admin = cluster.admin_header();
     let remove = |i: usize| format!("DELETE /v1/cluster/members/{}", i + 1);
     let leader = cluster.cluster.leader().await;
@@ -27,7 +27,7 @@ async fn only_changes_of_members_that_were_made_are_recorded() {
     cluster.send(last, &admin, &remove(last)).await.expect(409);
     let events = cluster.events(last, &admin, "").await;
     let mut recorded = fields(&events, "cluster_changed", "reason");
-    // A record is repeated if an election hides its outcome.
+    // A record is repeated if a change of the leader hides its outcome.
     recorded.dedup();
     assert_eq!(
         recorded,

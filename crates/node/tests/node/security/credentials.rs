@@ -21,7 +21,7 @@ async fn sign_in(cluster: &SecureCluster, token: &str) -> (String, u64, String) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_is_no_token_and_works_on_all_nodes_until_its_token_ends() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::three("required").await;
     let token = cluster.new_token(0, r#""name":"alice","role":"admin""#).await;
     let (cookie, seconds, _) = sign_in(&cluster, &token).await;
     assert_eq!(seconds, 8 * 3600);

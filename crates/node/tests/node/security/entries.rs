@@ -19,7 +19,7 @@ fn request(circuits: &[(&str, &str)]) -> v1::ApplyPoliciesRequest {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_for_one_scope_keeps_the_entries_of_that_scope() {
-    let secure = SecureCluster::start("required").await;
+    let secure = SecureCluster::one_node("required", "").await;
     let token = secure
         .create_token("shop", v1::AccessRole::Operate, &["shop"])
         .await;

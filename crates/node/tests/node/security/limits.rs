@@ -17,7 +17,7 @@ fn register(scope: &str, identifier: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_registers_no_more_than_its_limit_through_any_node() {
     const JOBS: &str = r#""name":"jobs","role":"report","scopes":["batch*"],"max_circuits":3"#;
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::three("required").await;
     let jobs = bearer(&cluster.new_token(0, JOBS).await);
     let requests: Vec<_> = (0..12).map(|n| register(&format!("batch-{n}"), "a")).collect();
     let sent = requests.iter().enumerate();

@@ -14,7 +14,7 @@ use crate::common::within;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_and_metrics_show_callers_without_encryption_or_token() {
-    let cluster = SecureCluster::start("migrate").await;
+    let cluster = SecureCluster::three("migrate").await;
     let shop = cluster
         .new_token(0, r#""name":"shop","role":"report","scopes":["shop"]"#)
         .await;
@@ -58,13 +58,18 @@ async fn status_and_metrics_show_callers_without_encryption_or_token() {
         ]
     );
     for i in 0..2 {
-        assert!(
-            cluster
+        // The list lacks the callers of a node that needs more than a second to respond.
+        within("the list has the callers", async {
+            while !cluster
                 .must(i, "GET /v1/nodes")
                 .await
                 .body
                 .contains("open_connections")
-        );
+            {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
         let limited = cluster.send(i, &bearer(&shop), "GET /v1/nodes").await.expect(200);
         assert!(!limited.body.contains("open_connections"), "{limited:?}");
     }

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_operator_replaces_configured_options_or_shortens_a_manual_opening() {
-    let secure = SecureCluster::start("required").await;
+    let secure = SecureCluster::three("required").await;
     let service = secure.create_token("service", v1::AccessRole::Report, &[]).await;
     let operator = secure
         .create_token("operator", v1::AccessRole::Operate, &[])

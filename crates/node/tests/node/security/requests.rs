@@ -1,6 +1,5 @@
 //! Requests over HTTPS to any node of a secured cluster.
 
-use brama_harness::in_process::Options;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tower_service::Service as _;
@@ -51,16 +50,6 @@ pub(super) async fn read_until(stream: &mut (impl AsyncRead + Unpin), text: &str
 }
 
 impl SecureCluster {
-    pub(super) async fn one_node(mode: &'static str, file: &str) -> Self {
-        let options = Options {
-            nodes: 1,
-            security: Some(mode),
-            file: file.to_owned(),
-            ..Default::default()
-        };
-        Self::start_with(options).await
-    }
-
     /// Sends a request such as `POST /v1/circuits {..}`. The response has no chunks.
     pub(super) async fn begin(
         &self,

@@ -12,21 +12,20 @@ use tonic::Code;
 use v1::circuits_client::CircuitsClient;
 
 use super::requests::{bearer, read_until};
-use super::{SecureCluster, call};
+use super::{SecureCluster, call, three_secure_nodes};
 use crate::common::{name, within};
 
 const OLD: &str = r#""name":"old","role":"admin""#;
 
 fn deadline() -> Instant {
-    Instant::now() + Duration::from_secs(20)
+    Instant::now() + brama_harness::TIMEOUT
 }
 
 /// The links must also be in the configurations: peer discovery finds a node at its address there.
 async fn start_with_peer_links() -> SecureCluster {
     let options = Options {
-        security: Some("required"),
         peer_links: true,
-        ..Default::default()
+        ..three_secure_nodes("required")
     };
     SecureCluster::start_with(options).await
 }
@@ -39,6 +38,9 @@ async fn cut_off_a_follower(cluster: &SecureCluster) -> (usize, usize) {
     let replica = nodes.node(node).replica();
     replica.linearize(deadline()).await.unwrap();
     nodes.peer_link(node).down();
+    // The follower notices that it lacks this entry, long before an election timeout.
+    let register = r#"POST /v1/circuits {"name":{"identifier":"missed"}}"#;
+    cluster.must(leader, register).await;
     within("the follower notices the cut", async {
         while replica.has_quorum() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -118,7 +120,7 @@ async fn a_revoked_token_writes_nothing_through_a_node_that_gets_no_log() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_holds_within_its_log_entry_and_for_the_next_leader() {
-    let cluster = SecureCluster::start("required").await;
+    let cluster = SecureCluster::three("required").await;
     let write = || {
         Command::RecordAction(Box::new(RecordAction {
             action: "write".into(),
