@@ -4,7 +4,7 @@
 //! `run` plays it and returns the findings. To add a scenario, write its file, declare the module,
 //! and add one line to the list of `scenarios!` below. The command line, `scripts/faults` and
 //! `scripts/faults --all` then know it.
-//! Give it a size for CI in `tests/scenarios.rs` or in `shares`.
+//! Give it a size for CI in `tests/faults/scenarios.rs`.
 //!
 //! A scenario of the form "start, load, fault, check" is a `Plan`: see `kill_leader`. Others are
 //! programs that use the same toolkit.

@@ -1,4 +1,4 @@
-//! Scenarios in small sizes, each in its own process. The others are in the file `shares`.
+//! Scenarios in small sizes, each in its own process.
 //!
 //! The tests run the `brama` binary beside this test (`cargo build -p brama-cli`), or the one that
 //! `BRAMA_BIN` names. `scripts/faults --all` runs the scenarios in full.
@@ -78,16 +78,24 @@ tests! {
         "run --seconds 8 --nodes 3 --clients 6 --seed 1 --secure",
     a_wrong_wall_clock_changes_no_timer: "faketime",
     a_leader_returns_no_stale_data_after_a_pause: "pause-leader --short --seed 1",
+    generations_sessions_permits_and_watches_keep_their_promises: "promises",
+    a_lagging_follower_loses_nothing: "lagging --times 1 --seed 1",
+    a_new_leader_takes_over_due_timers: "takeover --times 2",
+    no_node_returns_stale_data: "stale-reads --times 2",
+    a_restarted_node_answers_only_after_its_recovery: "recovery --times 2",
+    wrong_clocks_end_no_open_period_early: "clocks --short --seed 1",
+    open_periods_continue_after_a_cold_start: "cold-start --times 1",
+    a_crash_at_the_first_third_of_the_failpoints_loses_nothing: "failpoints --third 1 --seed 1",
+    a_crash_at_the_second_third_of_the_failpoints_loses_nothing: "failpoints --third 2 --seed 1",
+    a_crash_at_the_last_third_of_the_failpoints_loses_nothing: "failpoints --third 3 --seed 1",
 }
 
 #[test]
-fn each_scenario_has_a_test_or_a_share() {
-    let shares = include_str!("../../shares")
-        .lines()
-        .filter(|line| !line.starts_with('#'));
-    let lines = shares.chain(TESTED.iter().copied());
-    let words: Vec<_> = lines.flat_map(|line| line.split(' ')).collect();
+fn each_scenario_has_a_test() {
+    // `upgrade` needs the last release, which `scripts/test` builds for a step of its own.
+    let tested = TESTED.iter().filter_map(|line| line.split(' ').next());
+    let tested: Vec<_> = tested.chain(["upgrade"]).collect();
     for (name, _) in Scenario::all() {
-        assert!(words.contains(&name.as_str()), "CI never runs {name}");
+        assert!(tested.contains(&name.as_str()), "CI never runs {name}");
     }
 }
