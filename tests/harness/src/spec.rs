@@ -39,8 +39,8 @@ pub enum ElectionTimeout {
     /// leader at once all the same, and a leader that stops hands over.
     #[default]
     Long,
-    /// At most two seconds, for a test that kills or cuts off a leader, or restarts a majority.
-    /// Such a test must not assume that a leader stays.
+    /// At most two seconds, for a test that kills or cuts off a leader, or restarts or restores a
+    /// majority. Such a test must not assume that a leader stays.
     Short,
     /// The default of the product, for benchmarks.
     Production,

@@ -13,6 +13,8 @@ use super::Node;
 
 /// A node answers a status request from local data, so a node that takes longer has a problem.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(300);
+/// The timeout while nodes start, which keeps their machine busy.
+const STARTING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The answer may take this much longer than the node.
 const GRACE: Duration = Duration::from_millis(100);
 /// How often the nodes of a starting cluster are asked.
@@ -20,10 +22,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The status of a node; `None` if it does not answer.
 pub async fn status(node: &Channel) -> Option<v1::ClusterStatusResponse> {
+    status_within(node, STATUS_TIMEOUT).await
+}
+
+async fn status_within(node: &Channel, timeout: Duration) -> Option<v1::ClusterStatusResponse> {
     let mut request = Request::new(v1::ClusterStatusRequest {});
-    request.set_timeout(STATUS_TIMEOUT);
+    request.set_timeout(timeout);
     let mut client = ClusterClient::new(node.clone());
-    let answer = tokio::time::timeout(STATUS_TIMEOUT + GRACE, client.status(request));
+    let answer = tokio::time::timeout(timeout + GRACE, client.status(request));
     Some(answer.await.ok()?.ok()?.into_inner())
 }
 
@@ -45,7 +51,8 @@ pub async fn wait_until_ready(nodes: &[Node], channels: &[Channel], within: Dura
     let deadline = Instant::now() + within;
     loop {
         let running = nodes.iter().zip(channels).filter(|(node, _)| node.is_up());
-        let statuses = futures::future::join_all(running.map(|(_, channel)| status(channel))).await;
+        let statuses = running.map(|(_, channel)| status_within(channel, STARTING_TIMEOUT));
+        let statuses = futures::future::join_all(statuses).await;
         let statuses: Option<Vec<_>> = statuses.into_iter().collect();
         if statuses.is_some_and(|statuses| follow_one_leader(&statuses)) {
             return Ok(());
