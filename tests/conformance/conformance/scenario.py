@@ -21,6 +21,8 @@ from .proxy import Mode, Proxy
 # A busy machine must not make a client decide offline. Scenarios about that set their own times.
 _SETTINGS = {"acquire_timeout_ms": 20_000, "unreachable_after_ms": 60_000}
 _REASONS = Path(__file__).parent.parent / "reasons.json"
+# Of 1,010 circuits, these take a connected client past the 1,000 that one stream can have.
+_USED_ONLINE = 20
 _OUTCOMES = ("success", "failure", "ignored", "rejected")
 _TOTALS = {"success": "successes", "failure": "failures", "ignored": "ignored", "cancelled": "ignored"}
 
@@ -178,10 +180,22 @@ class Run:
         for first in range(0, count, 500):
             circuits = [{"name": name, "register": {}} for name in names[first : first + 500]]
             self.do_node("/v1/client/sync", body={"circuits": circuits})
-        for name in names:
-            self._ask("register", name=name, policy={})
-        for name in names:
+
+        def call(name: Json) -> None:
             assert self._ask("calls", name=name, outcomes="s").get("admitted"), f"{name} is not admitted"
+
+        # Without a node, a first call does not wait for its view. The rounds keep each batch small:
+        # a busy node needs longer for a large one than the client waits.
+        offline, online = names[:-_USED_ONLINE], names[-_USED_ONLINE:]
+        for first in range(0, len(offline), 100):
+            self.do_proxy("down")
+            for name in offline[first : first + 100]:
+                call(name)
+            self.do_proxy("pass")
+            until(partial(self._ask, "flush"), {"error": None}, 0)
+        for name in online:
+            self._ask("register", name=name, policy={})
+            call(name)
 
     def do_log(self, about: str = "") -> Json:
         lines = [line for line in self.drivers[self._client].log().splitlines() if re.search(about, line)]
