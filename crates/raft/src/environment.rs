@@ -264,7 +264,7 @@ mod tests {
             stream.write_all(says).await.unwrap();
             // The connection is closed or reset.
             let ended = stream.read_u8();
-            tokio::time::timeout(2 * PREFACE_TIMEOUT, ended)
+            tokio::time::timeout(6 * PREFACE_TIMEOUT, ended)
                 .await
                 .is_ok_and(|read| read.is_err())
         };

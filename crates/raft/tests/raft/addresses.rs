@@ -1,5 +1,4 @@
 //! Members with new addresses, and member lists that differ.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::time::Duration;
 
@@ -45,12 +44,9 @@ async fn a_member_gets_a_new_address() {
     cluster.down(2).await;
     let address = cluster.relocate(2);
     cluster.up(2).await.unwrap();
-    let clients = "127.0.0.1:7999".to_owned();
+    let clients = "127.0.0.1:7999";
     for _ in 0..2 {
-        let told = cluster
-            .replica(0)
-            .add_learner(3, address.clone(), clients.clone(), soon());
-        told.await.unwrap();
+        cluster.add_learner(0, 3, &address, clients).await.unwrap();
     }
     cluster.knows(3, &address).await;
     let members = cluster.replica(1).status().members;
@@ -58,17 +54,14 @@ async fn a_member_gets_a_new_address() {
     assert_eq!(members[2].client_address, clients);
     // The member replicates, votes and leads as before.
     cluster.replica(2).linearize(soon()).await.unwrap();
-    cluster.replica(0).transfer_leader(Some(3), soon()).await.unwrap();
+    cluster.transfer_leader(0, 3).await;
     // A command that still goes to the old leader has an unknown outcome. A read is retried.
     cluster.replica(1).linearize(soon()).await.unwrap();
     let command = register("a", Policy::default());
     cluster.replica(1).propose(command, soon()).await.unwrap();
     // The address of another node is rejected.
     let other = cluster.options(0, cluster.origin()).peer_address;
-    let wrong = cluster
-        .replica(0)
-        .add_learner(3, other, String::new(), soon())
-        .await;
+    let wrong = cluster.add_learner(0, 3, &other, "").await;
     assert!(wrong.unwrap_err().to_string().contains("is node 1"));
     cluster.stop().await;
 }
@@ -78,28 +71,18 @@ async fn a_cluster_whose_nodes_have_all_moved_works_with_the_addresses_in_its_co
     let mut cluster = Cluster::start().await;
     let command = register("a", Policy::default());
     cluster.replica(0).propose(command, soon()).await.unwrap();
-    for i in 0..3 {
-        cluster.down(i).await;
-    }
+    cluster.down_all().await;
     let addresses: Vec<_> = (0..3).map(|i| cluster.relocate(i)).collect();
     cluster.up_all().await;
     for i in 0..3 {
-        // On a busy machine, the first leader can lose its office while it has a command.
-        for attempt in 1.. {
-            let command = register(&format!("b{i}"), Policy::default());
-            let proposed = cluster.replica(i).propose(command, soon()).await;
-            cluster.replica(i).linearize(soon()).await.unwrap();
-            if cluster.replica(i).read(|machine| machine.circuit_count()) == i as u64 + 2 {
-                break;
-            }
-            assert!(attempt < 3, "{proposed:?}");
-        }
+        let command = register(&format!("b{i}"), Policy::default());
+        cluster.commit(i, command).await;
+        cluster.replica(i).linearize(soon()).await.unwrap();
+        let circuits = cluster.replica(i).read(|machine| machine.circuit_count());
+        assert_eq!(circuits, i as u64 + 2);
     }
     for (id, address) in (1..).zip(&addresses) {
-        let told = cluster
-            .replica(0)
-            .add_learner(id, address.clone(), String::new(), soon());
-        told.await.unwrap();
+        cluster.add_learner(0, id, address, "").await.unwrap();
         cluster.knows(id, address).await;
     }
     cluster.replica(2).linearize(soon()).await.unwrap();
@@ -124,6 +107,7 @@ async fn nodes_with_different_lists_create_no_cluster() {
     cluster.leader().await;
     let command = register("a", Policy::default());
     cluster.replica(1).propose(command, soon()).await.unwrap();
+    cluster.settle().await;
     let ids: Vec<_> = (0..3).map(|i| cluster.replica(i).cluster_id()).collect();
     assert!(ids.iter().all(|id| id.is_some() && *id == ids[0]), "{ids:?}");
     cluster.stop().await;

@@ -10,7 +10,7 @@ use brama_core::reply::Reply;
 use brama_core::{Command, Summary};
 use brama_raft::{AdminError, ProposeError, ReadError, Replica, Role, TimeSource};
 
-use crate::common::{Cluster, name, register, soon};
+use crate::common::{Cluster, assert_within, fails, name, register, size, soon, until};
 
 fn failure(identifier: &str, session: u128, sequence: u64) -> Command {
     Command::Report(ReportBatch {
@@ -140,13 +140,8 @@ async fn a_restarted_cluster_continues_with_its_state() {
             .unwrap();
     }
     let id = cluster.replica(0).cluster_id();
-    for i in 0..3 {
-        cluster.down(i).await;
-    }
-    for i in 0..3 {
-        cluster.up(i).await.unwrap();
-    }
-    cluster.leader().await;
+    cluster.down_all().await;
+    cluster.up_all().await;
     for i in 0..3 {
         cluster.replica(i).recovered(soon()).await.unwrap();
         cluster.replica(i).linearize(soon()).await.unwrap();
@@ -174,11 +169,10 @@ async fn a_member_that_is_far_behind_gets_a_snapshot() {
             .await
             .unwrap();
     }
-    let deadline = soon();
-    while cluster.replica(there).status().purged_index == 0 {
-        assert!(tokio::time::Instant::now() < deadline, "the log is never purged");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the log is purged", || {
+        cluster.replica(there).status().purged_index > 0
+    })
+    .await;
     cluster.up(away).await.unwrap();
     cluster.replica(away).linearize(soon()).await.unwrap();
     assert_eq!(failures(cluster.replica(away), "a"), 200);
@@ -204,6 +198,7 @@ async fn a_member_that_is_far_behind_gets_a_snapshot() {
     cluster.stop().await;
 }
 
+/// An election would take longer than the deadlines of the commands.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transfer_is_immediate_and_a_stopping_leader_hands_over() {
     let mut cluster = Cluster::start().await;
@@ -211,37 +206,20 @@ async fn a_transfer_is_immediate_and_a_stopping_leader_hands_over() {
     let to = (first + 1) % 3;
     let began = tokio::time::Instant::now();
     // Asks a node that does not lead.
-    let leader = cluster
-        .replica((first + 2) % 3)
-        .transfer_leader(Some(to as u64 + 1), soon())
-        .await
-        .unwrap();
+    let leader = cluster.transfer_leader((first + 2) % 3, to as u64 + 1).await;
     assert_eq!(leader, to as u64 + 1);
-    cluster
-        .replica(first)
-        .propose(register("a", Policy::default()), soon())
-        .await
-        .unwrap();
-    assert!(
-        began.elapsed() < Duration::from_millis(450),
-        "{:?}: it waited for an election timeout",
-        began.elapsed()
-    );
+    cluster.commit(first, register("a", Policy::default())).await;
+    assert_within("the transfer", began.elapsed(), Duration::from_millis(450));
     let began = tokio::time::Instant::now();
     cluster.down(to).await;
-    assert!(began.elapsed() < Duration::from_secs(5));
-    cluster
-        .replica(first)
-        .propose(register("b", Policy::default()), soon())
-        .await
-        .unwrap();
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    cluster.commit(first, register("b", Policy::default())).await;
+    assert_within("the hand-over", began.elapsed(), Duration::from_secs(2));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_joins_is_promoted_and_replaces_another() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_comparing(3, 10_000, 1000, Duration::from_millis(300)).await;
     cluster
         .replica(0)
         .propose(register("a", Policy::default()), soon())
@@ -250,19 +228,14 @@ async fn a_node_joins_is_promoted_and_replaces_another() {
     let new = cluster.join().await;
     cluster.replica(new).linearize(soon()).await.unwrap();
     assert_eq!(cluster.replica(new).read(|machine| machine.circuit_count()), 1);
-    cluster.replica(1).promote(4, soon()).await.unwrap();
-    cluster.replica(2).remove(1, soon()).await.unwrap();
-    let message = tokio::time::timeout(Duration::from_secs(10), cluster.replica(0).failed()).await;
-    // The removed node may receive the entry that removes it, or not.
-    if let Ok(message) = message {
-        assert!(message.contains("removed"), "{message}");
-    }
+    cluster.promote(1, 4).await;
+    cluster.remove(2, 1).await;
+    // The removed node receives the entry that removes it, or learns of it in a comparison.
+    let message = fails(cluster.replica(0)).await;
+    assert!(message.contains("removed"), "{message}");
     cluster.down(0).await;
-    cluster
-        .replica(new)
-        .propose(register("b", Policy::default()), soon())
-        .await
-        .unwrap();
+    cluster.commit(new, register("b", Policy::default())).await;
+    cluster.replica(new).linearize(soon()).await.unwrap();
     let members = cluster.replica(new).status().members;
     let voters: Vec<_> = members
         .iter()
@@ -287,21 +260,29 @@ async fn a_removed_leader_rejects_requests_at_once() {
     let other = (leader + 1) % 3;
     let removed = cluster.replica(leader).clone();
     let asking = async {
-        let mut asked = 0_u32;
-        loop {
-            asked += 1;
-            let command = register(&format!("circuit-{asked}"), Policy::default());
-            let began = tokio::time::Instant::now();
+        for n in 0.. {
+            let command = register(&format!("circuit-{n}"), Policy::default());
             if let Err(error) = removed.propose(command, soon()).await {
-                return (error, began.elapsed());
+                assert!(matches!(error, ProposeError::Stopping), "{error}");
+                break;
             }
         }
     };
-    let removing = cluster.replica(other).remove(leader as u64 + 1, soon());
-    let ((error, took), done) = tokio::join!(asking, removing);
-    done.unwrap();
-    assert!(matches!(error, ProposeError::Stopping), "{error}");
-    assert!(took < Duration::from_secs(2), "the error took {took:?}");
+    let removing = async {
+        cluster.remove(other, leader as u64 + 1).await;
+        fails(&removed).await;
+    };
+    // A command that is in the log when the leader steps down gets no response until the node
+    // stops. So the test does not wait for the last one.
+    tokio::select! {
+        () = async { asking.await; std::future::pending().await } => {}
+        () = removing => {}
+    }
+    let began = tokio::time::Instant::now();
+    let late = removed.propose(register("late", Policy::default()), soon()).await;
+    assert!(matches!(late, Err(ProposeError::Stopping)), "{late:?}");
+    // Also on a busy machine, this limit is shorter than the deadline.
+    assert_within("the error", began.elapsed(), Duration::from_secs(2));
     let read = removed.linearize(soon()).await;
     assert!(matches!(read, Err(ReadError::Stopping)), "{read:?}");
     cluster.stop().await;
@@ -332,26 +313,30 @@ async fn an_unreachable_node_is_tried_a_few_times_a_second() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
+    let began = tokio::time::Instant::now();
     tokio::select! {
         () = counting => {}
         () = writing => {}
     }
-    let attempts = attempts.into_inner();
-    assert!((1..300).contains(&attempts), "{attempts} attempts in 2 s");
+    let (attempts, seconds) = (attempts.into_inner(), began.elapsed().as_secs() as u32);
+    assert!(
+        (1..150 * seconds).contains(&attempts),
+        "{attempts} attempts in {seconds} s"
+    );
 }
 
 /// A node that had been leader must not retry without a pause.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_caller_without_a_leader_retries_a_few_times_a_second() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with_elections().await;
     let led = cluster.leader().await;
     cluster.replica(led).transfer_leader(None, soon()).await.unwrap();
     for other in (0..3).filter(|other| *other != led) {
         cluster.down(other).await;
     }
     // Without a majority, it can no longer lead.
-    tokio::time::sleep(Duration::from_millis(1500)).await;
     let replica = cluster.replica(led);
+    until("it steps down", || replica.status().role != Role::Leader).await;
     let asked = || {
         let forwarded = replica.stats().forwarded;
         forwarded.iter().map(|(_, _, count)| count).sum::<u64>()
@@ -377,19 +362,13 @@ async fn a_member_without_its_data_fails_with_advice() {
         cluster.down(wiped).await;
         std::fs::remove_dir_all(cluster.data_dir(wiped)).unwrap();
         cluster.up(wiped).await.unwrap();
-        let message = tokio::time::timeout(Duration::from_secs(10), cluster.replica(wiped).failed())
-            .await
-            .unwrap();
+        let message = fails(cluster.replica(wiped)).await;
         assert!(
             message.contains("new id") && message.contains("cluster remove"),
             "{message}"
         );
         // The others continue.
-        cluster
-            .replica(2)
-            .propose(register("b", Policy::default()), soon())
-            .await
-            .unwrap();
+        cluster.commit(2, register("b", Policy::default())).await;
         cluster.stop().await;
     }
 }
@@ -421,17 +400,11 @@ async fn timers_ignore_jumps_of_the_wall_clocks() {
     let due = leader
         .read(|machine| machine.next_due())
         .expect("a timer should be set");
-    loop {
-        let wait = leader.until(due);
-        if wait.is_zero() {
-            break;
-        }
-        tokio::time::sleep(wait.min(Duration::from_millis(5))).await;
-    }
-    // Cluster time has a resolution of one millisecond, and the machine may be busy.
+    until("the timer is due", || leader.until(due).is_zero()).await;
+    // Cluster time has a resolution of one millisecond.
     let (at_most, at_least) = (reported.elapsed(), opened.elapsed());
     assert!(at_most >= Duration::from_millis(1990), "{at_most:?}");
-    assert!(at_least < Duration::from_secs(3), "{at_least:?}");
+    assert_within("the timer", at_least, Duration::from_secs(3));
     cluster.stop().await;
 }
 
@@ -440,9 +413,7 @@ async fn timers_ignore_jumps_of_the_wall_clocks() {
 /// Cluster time may continue some milliseconds late, which is longer than a real restart takes.
 async fn time_continues_after_a_restart(cluster: &mut Cluster, jumps_ms: [i64; 3]) {
     let before = cluster.replica(0).now();
-    for i in 0..3 {
-        cluster.down(i).await;
-    }
+    cluster.down_all().await;
     for (clock, jump_ms) in cluster.clocks.iter().zip(jumps_ms) {
         clock.jump(10_000 + jump_ms);
     }
@@ -493,14 +464,7 @@ async fn a_restarted_cluster_continues_its_time_if_all_wall_clocks_are_ahead() {
             stored.abs_diff(ahead) <= 12_000 && stored.abs_diff(-3_600_000_000) < 1_000_000
         })
     };
-    let deadline = soon();
-    while !(0..3).all(is_stored) {
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "the difference is not stored"
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("the difference is stored", || (0..3).all(is_stored)).await;
     time_continues_after_a_restart(&mut cluster, [0; 3]).await;
     cluster.stop().await;
 }
@@ -508,22 +472,20 @@ async fn a_restarted_cluster_continues_its_time_if_all_wall_clocks_are_ahead() {
 /// Its heartbeats would prevent other nodes from electing a leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_without_responses_steps_down() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = Cluster::start_with_elections().await;
     let led = cluster.leader().await;
     let term = cluster.replica(led).status().term;
     for i in (0..3).filter(|i| *i != led) {
         cluster.down(i).await;
     }
-    let deadline = soon();
-    while cluster.replica(led).status().role == Role::Leader {
-        assert!(tokio::time::Instant::now() < deadline, "it still leads");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until("it steps down", || {
+        cluster.replica(led).status().role != Role::Leader
+    })
+    .await;
     for i in (0..3).filter(|i| *i != led) {
         cluster.up(i).await.unwrap();
     }
-    let registered = register("a", Policy::default());
-    cluster.replica(led).propose(registered, soon()).await.unwrap();
+    cluster.commit(led, register("a", Policy::default())).await;
     assert!(cluster.replica(led).status().term > term);
     cluster.stop().await;
 }
@@ -531,7 +493,8 @@ async fn a_leader_without_responses_steps_down() {
 /// Entries may be large, and a restart has to apply all of them after the snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_log_triggers_a_snapshot_even_with_few_entries() {
-    let cluster = Cluster::start_with(3, 1_000_000, 10).await;
+    let members = size(1, 3);
+    let cluster = Cluster::start_with(members, 1_000_000, 10).await;
     let item = ReportItem {
         name: name(&"x".repeat(255)),
         generation: None,
@@ -546,19 +509,14 @@ async fn a_large_log_triggers_a_snapshot_even_with_few_entries() {
         items: vec![item; 1000],
         is_deciding: false,
     });
-    // This takes some seconds, and longer on a busy machine.
-    let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
-    let snapshots = || (0..3).map(|i| cluster.replica(i).status().snapshot_index);
-    while snapshots().min() == Some(0) {
-        assert!(
-            tokio::time::Instant::now() < deadline,
-            "{:?}",
-            snapshots().collect::<Vec<_>>()
-        );
+    // 16 MiB are about 60 of these entries.
+    for _ in 0..70 {
         cluster.replica(0).propose(large.clone(), soon()).await.unwrap();
     }
-    // 16 MiB are about 60 of these entries.
-    let entries = cluster.replica(0).status().last_log_index;
-    assert!((50..200).contains(&entries), "{entries} entries");
+    for i in 0..members {
+        let snapshot = || cluster.replica(i).status().snapshot_index;
+        until("a snapshot is taken", || snapshot() > 0).await;
+        assert!((50..200).contains(&snapshot()), "{} entries", snapshot());
+    }
     cluster.stop().await;
 }

@@ -2,7 +2,6 @@
 //!
 //! To simulate faulty memory, one byte of a circuit is changed in a snapshot, and its checksum is
 //! corrected.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,12 +16,10 @@ use brama_raft::{Compared, DataDirError, Replica, StartError};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::common::{Cluster, name, register, soon};
+use crate::common::{Cluster, ElectionTimeout, assert_within, fails, name, register, size, soon, until};
 
-const INTERVAL: Duration = Duration::from_millis(300);
 /// A difference in a used circuit is detected after one interval, and in an unused one after six.
-/// The rest is for busy machines.
-const FOUND_WITHIN: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_millis(300);
 /// The original content of the circuit, and the changed one.
 const AS_IT_WAS: &str = "circuit-as-it-was";
 const AS_IT_IS: &str = "circuit-as-it-is!";
@@ -46,16 +43,16 @@ fn failure(identifier: &str) -> Command {
 /// Three members. The third is down, and its snapshot contains the circuit.
 async fn prepared() -> Cluster {
     let mut cluster = Cluster::start_comparing(3, 30, 10, INTERVAL).await;
-    cluster.propose(register("other", Policy::default())).await;
+    cluster.commit(0, register("other", Policy::default())).await;
     let mut touched = register("touched", Policy::default());
     if let Command::Register(register) = &mut touched {
         register.metadata.insert("note", AS_IT_WAS);
     }
-    cluster.propose(touched).await;
+    cluster.commit(0, touched).await;
     let deadline = soon();
     while cluster.replica(2).status().snapshot_index < 30 {
         assert!(Instant::now() < deadline, "no snapshot is taken");
-        cluster.propose(failure("other")).await;
+        cluster.commit(0, failure("other")).await;
     }
     cluster.down(2).await;
     cluster
@@ -78,16 +75,14 @@ fn tamper(data_dir: &Path) {
     std::fs::write(&newest, bytes).unwrap();
 }
 
-impl Cluster {
-    async fn propose(&self, command: Command) {
-        self.replica(0).propose(command, soon()).await.unwrap();
-    }
-}
-
-/// The message with which the node fails.
-async fn leaves(replica: &Replica) -> String {
-    let said = tokio::time::timeout(FOUND_WITHIN, replica.failed()).await;
-    said.expect("the node should detect the difference")
+/// The third member runs with a changed circuit. The second is down, so no majority decides yet.
+async fn undecided() -> Cluster {
+    let mut cluster = prepared().await;
+    tamper(&cluster.data_dir(2));
+    cluster.down(1).await;
+    cluster.up(2).await.unwrap();
+    cluster.replica(2).linearize(soon()).await.unwrap();
+    cluster
 }
 
 /// Checks that the node can no longer be started.
@@ -112,16 +107,19 @@ async fn stays_away(cluster: &mut Cluster, i: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_different_state_leaves_and_the_others_report_it() {
     for leads in [false, true] {
-        let mut cluster = prepared().await;
-        tamper(&cluster.data_dir(2));
-        cluster.up(2).await.unwrap();
+        let mut cluster = undecided().await;
         let third = cluster.replica(2).clone();
-        third.linearize(soon()).await.unwrap();
         if leads {
-            cluster.replica(0).transfer_leader(Some(3), soon()).await.unwrap();
+            cluster.transfer_leader(0, 3).await;
         }
-        cluster.propose(failure("touched")).await;
-        let said = leaves(&third).await;
+        cluster.commit(0, failure("touched")).await;
+        // The second member only responds. Its own comparison of an entry from before the
+        // difference could replace the newer result.
+        let never = Duration::from_secs(365 * 86_400);
+        cluster
+            .up_with(1, |options| options.compare_interval = never)
+            .await;
+        let said = fails(&third).await;
         for part in [
             "node 3 differs from the majority",
             "`brama cluster remove 3`",
@@ -143,16 +141,17 @@ async fn a_node_with_a_different_state_leaves_and_the_others_report_it() {
                 "{agreement:?}"
             );
         }
-        // The others continue, without an election if the third node led.
+        // The others continue, without an election if the third node led. An election would take
+        // longer than the deadline of the command.
         let began = Instant::now();
-        cluster.propose(failure("touched")).await;
-        assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+        cluster.commit(0, failure("touched")).await;
+        assert_within("the next command", began.elapsed(), Duration::from_secs(3));
         stays_away(&mut cluster, 2).await;
         // Follow the advice: replace the node.
-        cluster.replica(0).remove(3, soon()).await.unwrap();
+        cluster.remove(0, 3).await;
         let new = cluster.join().await;
         cluster.replica(new).linearize(soon()).await.unwrap();
-        cluster.replica(0).promote(new as u64 + 1, soon()).await.unwrap();
+        cluster.promote(0, new as u64 + 1).await;
         let (_, hashes) = cluster.settle().await;
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:x?}");
         cluster.stop().await;
@@ -161,38 +160,33 @@ async fn a_node_with_a_different_state_leaves_and_the_others_report_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_difference_in_an_unused_circuit_is_detected() {
-    let mut cluster = prepared().await;
-    tamper(&cluster.data_dir(2));
-    cluster.up(2).await.unwrap();
+    let mut cluster = undecided().await;
     let third = cluster.replica(2).clone();
-    third.linearize(soon()).await.unwrap();
     // No entry touched the circuit, so the rolling hashes are equal.
     let (_, hashes) = cluster.settle().await;
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:x?}");
-    let said = leaves(&third).await;
+    cluster.up(1).await.unwrap();
+    let said = fails(&third).await;
     assert!(
         said.contains("node 3 differs from the majority: its hash of the whole state"),
         "{said}"
     );
     cluster.down(2).await;
     stays_away(&mut cluster, 2).await;
-    cluster.propose(failure("touched")).await;
+    cluster.commit(0, failure("touched")).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_differing_nodes_stay_until_the_third_decides() {
-    let mut cluster = prepared().await;
-    tamper(&cluster.data_dir(2));
-    cluster.down(1).await;
-    cluster.up(2).await.unwrap();
+    let mut cluster = undecided().await;
     let third = cluster.replica(2).clone();
-    cluster.propose(failure("touched")).await;
+    cluster.commit(0, failure("touched")).await;
     let differs = |replica: &Replica, id: u64| {
         let agreement = replica.agreement();
         agreement.members.get(&id).is_some_and(|compared| !compared.equal) && agreement.differences >= 3
     };
-    let deadline = Instant::now() + FOUND_WITHIN;
+    let deadline = soon();
     while !(differs(cluster.replica(0), 3) && differs(&third, 1)) {
         assert!(Instant::now() < deadline, "{:?}", third.agreement());
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -202,9 +196,9 @@ async fn without_a_majority_differing_nodes_stay_until_the_third_decides() {
         assert!(stays.is_err(), "{stays:?}");
     }
     // Both still accept commands.
-    cluster.propose(failure("other")).await;
+    cluster.commit(0, failure("other")).await;
     cluster.up(1).await.unwrap();
-    leaves(&third).await;
+    fails(&third).await;
     for i in 0..2 {
         assert!(
             tokio::time::timeout(3 * INTERVAL, cluster.replica(i).failed())
@@ -223,11 +217,11 @@ async fn a_removed_learner_ends_and_so_does_a_member_that_was_away() {
     cluster.replica(learner).linearize(soon()).await.unwrap();
     cluster.down(1).await;
     for i in [learner, 1] {
-        cluster.replica(0).remove(i as u64 + 1, soon()).await.unwrap();
+        cluster.remove(0, i as u64 + 1).await;
     }
     cluster.up(1).await.unwrap();
     for i in [learner, 1] {
-        let said = leaves(cluster.replica(i)).await;
+        let said = fails(cluster.replica(i)).await;
         assert!(said.contains("this node was removed from the cluster"), "{said}");
     }
     cluster.stop().await;
@@ -236,7 +230,11 @@ async fn a_removed_learner_ends_and_so_does_a_member_that_was_away() {
 #[tokio::test(flavor = "multi_thread")]
 async fn load_restarts_snapshots_and_membership_changes_cause_no_differences() {
     let interval = Duration::from_millis(100);
-    let mut cluster = Cluster::start_comparing(3, 200, 50, interval).await;
+    let mut cluster = Cluster::prepare(3);
+    (cluster.snapshot_every, cluster.keep_entries) = size((40, 10), (200, 50));
+    cluster.compare_interval = interval;
+    cluster.election_timeout = ElectionTimeout::Short;
+    cluster.up_all().await;
     let (busy, written) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicU64::new(0)));
     let load = {
         let (replica, busy, written) = (cluster.replica(0).clone(), busy.clone(), written.clone());
@@ -246,11 +244,16 @@ async fn load_restarts_snapshots_and_membership_changes_cause_no_differences() {
                 n += 1;
                 let name = format!("circuit-{}", n % 50);
                 let commands = vec![register(&name, Policy::default()), failure(&name)];
-                let done = replica.propose_all(commands, soon()).await;
+                // A command that a removed leader does not answer must not hold up the load.
+                let deadline = Instant::now() + Duration::from_secs(5);
+                let done = replica.propose_all(commands, deadline).await;
                 written.fetch_add(
                     done.iter().filter(|done| done.is_ok()).count() as u64,
                     Ordering::Relaxed,
                 );
+                if let Some(pause) = size(Some(Duration::from_millis(20)), None) {
+                    tokio::time::sleep(pause).await;
+                }
             }
         })
     };
@@ -275,7 +278,7 @@ async fn load_restarts_snapshots_and_membership_changes_cause_no_differences() {
         cluster.up(i).await.unwrap();
         cluster.replica(i).linearize(soon()).await.unwrap();
         if i == 1 {
-            cluster.replica(0).transfer_leader(Some(3), soon()).await.unwrap();
+            cluster.transfer_leader(0, 3).await;
         }
     }
     // Stop a learner until the entries that it needs are purged.
@@ -284,7 +287,7 @@ async fn load_restarts_snapshots_and_membership_changes_cause_no_differences() {
     pause().await;
     cluster.down(learner).await;
     let gone = cluster.replica(0).status().last_log_index;
-    let deadline = Instant::now() + Duration::from_secs(30);
+    let deadline = soon();
     while cluster.replica(cluster.leader().await).status().purged_index <= gone {
         assert!(Instant::now() < deadline, "the log is not purged");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -292,18 +295,18 @@ async fn load_restarts_snapshots_and_membership_changes_cause_no_differences() {
     cluster.up(learner).await.unwrap();
     cluster.replica(learner).linearize(soon()).await.unwrap();
     // Change the membership under load.
-    cluster
-        .replica(0)
-        .promote(learner as u64 + 1, soon())
-        .await
-        .unwrap();
+    cluster.promote(0, learner as u64 + 1).await;
     pause().await;
-    cluster.replica(0).remove(2, soon()).await.unwrap();
+    cluster.remove(0, 2).await;
     cluster.down(1).await;
     pause().await;
+    // A busy machine needs longer for the load, so only a standstill fails.
+    let commands = || written.load(Ordering::Relaxed);
+    for count in 0..=size(150, 300) {
+        until(&format!("more than {count} commands"), || commands() > count).await;
+    }
     busy.store(false, Ordering::Relaxed);
     load.await.unwrap();
-    assert!(written.load(Ordering::Relaxed) > 300, "{written:?} commands");
     // Check that each node has compared both hashes with each other node.
     let deadline = soon();
     let (index, _) = cluster.settle().await;

@@ -2,37 +2,20 @@
 
 use std::time::Duration;
 
-use crate::common::Cluster;
 use brama_raft::DiskState;
+
+use crate::common::{Cluster, until};
 
 /// More than the size of any disk.
 const NEVER_ENOUGH: u64 = u64::MAX / 2;
-
-async fn until_low(cluster: &Cluster, i: usize) {
-    let replica = cluster.replica(i);
-    let low = async {
-        while !matches!(replica.disk_state(), DiskState::Low { .. }) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), low)
-        .await
-        .expect("the disk should be reported as low");
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_moves_to_the_node_with_free_space_and_stays_there() {
     let mut cluster = Cluster::prepare(3);
     cluster.min_free_bytes = vec![NEVER_ENOUGH, NEVER_ENOUGH, 0];
     cluster.up_all().await;
-    let led_by_the_third = async {
-        while cluster.leader().await != 2 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), led_by_the_third)
-        .await
-        .expect("leadership should move");
+    let leads = || cluster.replica(2).leadership().borrow().term.is_some();
+    until("node 3 leads", leads).await;
     let term = cluster.replica(2).status().term;
     tokio::time::sleep(Duration::from_secs(3)).await;
     let status = cluster.replica(2).status();
@@ -45,7 +28,8 @@ async fn the_leader_continues_if_all_disks_are_low() {
     cluster.min_free_bytes = vec![NEVER_ENOUGH; 3];
     cluster.up_all().await;
     for i in 0..3 {
-        until_low(&cluster, i).await;
+        let is_low = || matches!(cluster.replica(i).disk_state(), DiskState::Low { .. });
+        until("the disk is reported as low", is_low).await;
     }
     let leader = cluster.leader().await;
     let term = cluster.replica(leader).status().term;

@@ -1,5 +1,4 @@
 //! Copies of data directories: an old one that was restored, and one that two nodes use.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,7 +6,7 @@ use std::time::Duration;
 use brama_core::policy::Policy;
 use brama_raft::{DataDirError, Replica, StartError};
 
-use crate::common::{Cluster, free_port, register, soon};
+use crate::common::{Cluster, fails, free_port, register, soon};
 
 /// Several heartbeats.
 const A_WHILE: Duration = Duration::from_secs(1);
@@ -25,21 +24,18 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-async fn write(replica: &Replica, circuits: std::ops::Range<u32>) {
+async fn write(cluster: &Cluster, i: usize, circuits: std::ops::Range<u32>) {
     for n in circuits {
         let command = register(&format!("circuit-{n}"), Policy::default());
-        replica.propose(command, soon()).await.unwrap();
+        cluster.commit(i, command).await;
     }
 }
 
-async fn fails(replica: &Replica) -> String {
-    let failed = tokio::time::timeout(Duration::from_secs(10), replica.failed()).await;
-    failed.expect("the node should fail")
-}
-
-async fn goes_on(replica: &Replica) {
-    let failed = tokio::time::timeout(A_WHILE, replica.failed()).await;
-    assert!(failed.is_err(), "{failed:?}");
+async fn all_go_on(cluster: &Cluster) {
+    tokio::time::sleep(2 * A_WHILE).await;
+    for i in 0..3 {
+        assert_eq!(cluster.replica(i).failure(), None, "node {}", i + 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,7 +46,7 @@ async fn a_voter_with_an_old_copy_of_its_data_leaves() {
         let leader = cluster.leader().await;
         let restored = if led { leader } else { (leader + 1) % 3 };
         let other = (restored + 1) % 3;
-        write(cluster.replica(other), 0..3).await;
+        write(&cluster, other, 0..3).await;
         cluster.down(restored).await;
         let old = cluster.folder.path().join("old");
         copy(&cluster.data_dir(restored), &old);
@@ -59,13 +55,9 @@ async fn a_voter_with_an_old_copy_of_its_data_leaves() {
         if led {
             let id = restored as u64 + 1;
             cluster.replica(restored).linearize(soon()).await.unwrap();
-            cluster
-                .replica(other)
-                .transfer_leader(Some(id), soon())
-                .await
-                .unwrap();
+            cluster.transfer_leader(other, id).await;
         }
-        write(cluster.replica(other), 3..20).await;
+        write(&cluster, other, 3..20).await;
         cluster.replica(restored).linearize(soon()).await.unwrap();
         // The next heartbeats contain the acknowledged entry.
         tokio::time::sleep(A_WHILE).await;
@@ -88,7 +80,7 @@ async fn a_voter_with_an_old_copy_of_its_data_leaves() {
             matches!(refused, StartError::DataDir(DataDirError::OutOfService { .. })),
             "{refused}"
         );
-        write(cluster.replica(other), 20..22).await;
+        write(&cluster, other, 20..22).await;
         cluster.replica(other).linearize(soon()).await.unwrap();
         assert_eq!(cluster.replica(other).read(|machine| machine.circuit_count()), 22);
         cluster.stop().await;
@@ -102,20 +94,18 @@ async fn members_that_are_behind_or_were_restarted_do_not_leave() {
     for round in 0..3_u32 {
         let away = (cluster.leader().await + 1) % 3;
         cluster.down(away).await;
-        write(cluster.replica((away + 1) % 3), round * 40..round * 40 + 40).await;
+        write(&cluster, (away + 1) % 3, round * 40..round * 40 + 40).await;
         cluster.up(away).await.unwrap();
         cluster.replica(away).linearize(soon()).await.unwrap();
     }
-    for i in 0..3 {
-        goes_on(cluster.replica(i)).await;
-    }
+    all_go_on(&cluster).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_second_of_two_nodes_with_one_data_directory_ends() {
     let mut cluster = Cluster::start().await;
-    write(cluster.replica(0), 0..3).await;
+    write(&cluster, 0, 0..3).await;
     cluster.down(2).await;
     let copied = cluster.folder.path().join("copied");
     copy(&cluster.data_dir(2), &copied);
@@ -131,9 +121,7 @@ async fn the_second_of_two_nodes_with_one_data_directory_ends() {
     let said = fails(&second).await;
     assert!(said.contains("already runs") && said.contains("copy"), "{said}");
     second.stop(soon()).await;
-    for i in 0..3 {
-        goes_on(cluster.replica(i)).await;
-    }
-    write(cluster.replica(2), 3..5).await;
+    all_go_on(&cluster).await;
+    write(&cluster, 2, 3..5).await;
     cluster.stop().await;
 }

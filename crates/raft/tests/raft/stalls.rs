@@ -1,7 +1,5 @@
 //! A follower whose disk stands still.
 
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +15,7 @@ use brama_raft::{MemberStatus, Options};
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::common::{Cluster, register, soon};
+use crate::common::{Cluster, register, soon, until};
 
 /// A machine that flushes its log only while `flushes` is true.
 struct Machine {
@@ -57,16 +55,6 @@ impl Environment for Machine {
     }
 }
 
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let waited = tokio::time::timeout(Duration::from_secs(20), wait).await;
-    assert!(waited.is_ok(), "not within 20 s: {what}");
-}
-
 /// A cluster in which node 1 leads, and node 3 has a [`Machine`] whose disk has just stopped.
 struct Stalled {
     cluster: Cluster,
@@ -90,7 +78,7 @@ impl Stalled {
         cluster.up_with(2, change).await;
         cluster.leader().await;
         cluster.settle().await;
-        cluster.replica(0).transfer_leader(Some(1), soon()).await.unwrap();
+        cluster.transfer_leader(0, 1).await;
         let stalled = Self {
             cluster,
             flushes,

@@ -1,6 +1,5 @@
 //! The cluster's feature level: the first one, upgrades, and new nodes. Some members simulate an
 //! older version here. `scripts/faults upgrade` runs the real one.
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use brama_core::{Command, FeatureLevel, Machine};
 use brama_raft::{AdminError, ProposeError};
 use tokio::time::Instant;
 
-use crate::common::{Cluster, name, register, soon};
+use crate::common::{Cluster, name, register, soon, when_ready};
 
 const OLD: FeatureLevel = FeatureLevel::FIRST;
 const NEW: FeatureLevel = FeatureLevel::NEWEST;
@@ -30,7 +29,7 @@ fn levels(cluster: &Cluster) -> Vec<FeatureLevel> {
 async fn refusals(cluster: &Cluster) -> Vec<String> {
     let mut said = Vec::new();
     for replica in cluster.replicas.iter().flatten() {
-        match replica.upgrade(soon()).await {
+        match when_ready(|| replica.upgrade(soon())).await {
             Err(AdminError::Refused(text)) => said.push(text),
             other => panic!("{other:?}"),
         }
@@ -68,11 +67,8 @@ async fn a_new_cluster_has_the_newest_level() {
     let cluster = Cluster::start().await;
     cluster.settle().await;
     assert_eq!(levels(&cluster), [NEW; 3]);
-    assert_eq!(
-        cluster.replica(1).upgrade(soon()).await.unwrap(),
-        NEW,
-        "the level does not change"
-    );
+    let level = when_ready(|| cluster.replica(1).upgrade(soon())).await;
+    assert_eq!(level.unwrap(), NEW, "the level does not change");
     cluster.stop().await;
 }
 
@@ -101,13 +97,9 @@ async fn a_cluster_with_an_older_member_cannot_be_upgraded() {
     assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
 
     // The level is the same after a restart, and on a node that receives the whole log.
-    for i in 0..3 {
-        cluster.down(i).await;
-    }
+    cluster.down_all().await;
     cluster.up_all().await;
-    let leader = cluster.leader().await;
-    let command = register("later", Policy::default());
-    cluster.replica(leader).propose(command, soon()).await.unwrap();
+    cluster.commit(0, register("later", Policy::default())).await;
     cluster.settle().await;
     assert_eq!(levels(&cluster), [NEW; 3]);
     cluster.stop().await;
@@ -232,10 +224,7 @@ async fn a_node_that_does_not_support_the_clusters_level_cannot_join() {
     let leader = cluster.leader().await;
     let joining = cluster.join_as(OLD).await;
     let options = cluster.options(joining, cluster.origin());
-    let added = cluster
-        .replica(leader)
-        .add_learner(4, options.peer_address, String::new(), soon())
-        .await;
+    let added = cluster.add_learner(leader, 4, &options.peer_address, "").await;
     match added {
         Err(AdminError::Refused(text)) => {
             let start = format!("start {}", FeatureLevel::NEWEST.release());

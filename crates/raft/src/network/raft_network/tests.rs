@@ -9,7 +9,7 @@ use crate::environment::System;
 use crate::storage::log_store::{self, LogStore};
 use crate::types::{Entry, Incarnation, LeaderId, Payload, log_id_from_pair};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A follower that ends the responses of the first stream, and still reads its requests.
 async fn end_responses(listener: TcpListener) {

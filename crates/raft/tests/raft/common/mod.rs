@@ -2,14 +2,10 @@
 //!
 //! They are not a cluster of `tests/harness`, because that starts whole nodes: a test of this crate
 //! sets options that a node chooses itself, such as clocks and feature levels. And with that crate
-//! as a dependency, each change here would compile `brama-node` before a test runs. Only the file
-//! that chooses ports is shared.
+//! as a dependency, each change here would compile `brama-node` before a test runs. Only the files
+//! for ports, sizes and limits of time are shared.
 
-#![allow(
-    clippy::unwrap_used,
-    unreachable_pub,
-    reason = "a test may panic, and not every test uses all of this"
-)]
+#![allow(unreachable_pub, reason = "the shared files are public in the harness")]
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,14 +16,48 @@ use brama_core::command::{IfExists, Register};
 use brama_core::policy::Policy;
 use brama_core::{CircuitName, Command, FeatureLevel, Metadata};
 use brama_raft::environment::System;
-use brama_raft::{Options, Origin, Replica, StartError, TimeSource, Timing};
+use brama_raft::{AdminError, Options, Origin, ProposeError, Replica, StartError, TimeSource, Timing};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 #[path = "../../../../../tests/harness/src/ports.rs"]
 mod ports;
+#[path = "../../../../../tests/harness/src/size.rs"]
+mod size;
+#[path = "../../../../../tests/harness/src/speed.rs"]
+mod speed;
 
 pub use ports::Port;
+pub use size::size;
+pub use speed::assert_within;
+
+/// The longest wait of a test. It is shorter than [`ElectionTimeout::Long`].
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long followers wait for their leader. The values are those of the harness.
+#[derive(Clone, Copy)]
+pub enum ElectionTimeout {
+    /// A busy machine causes no election. A new cluster has a leader at once all the same, and a
+    /// leader that stops hands over.
+    Long,
+    /// For a test that loses the quorum, or stops a leader under load. It must not assume that a
+    /// leader stays.
+    Short,
+}
+
+impl ElectionTimeout {
+    fn timing(self) -> Timing {
+        let (min_ms, max_ms) = match self {
+            Self::Long => (45_000, 60_000),
+            Self::Short => (1500, 2000),
+        };
+        Timing {
+            election_min: Duration::from_millis(min_ms),
+            election_max: Duration::from_millis(max_ms),
+            heartbeat: Duration::from_millis(100),
+        }
+    }
+}
 
 /// The clocks of the machine. The wall clock can be set wrong.
 pub struct Clocks {
@@ -43,7 +73,6 @@ impl Clocks {
         })
     }
 
-    #[allow(dead_code, reason = "not every test file jumps")]
     pub fn jump(&self, by_ms: i64) {
         self.wall_is_off_ms.fetch_add(by_ms, Ordering::Relaxed);
     }
@@ -70,17 +99,26 @@ pub struct Cluster {
     pub snapshot_every: u64,
     pub keep_entries: u64,
     pub compare_interval: Duration,
+    /// For the members that start from now on.
+    pub election_timeout: ElectionTimeout,
     /// For each member.
     pub min_free_bytes: Vec<u64>,
     /// The newest feature level that each member claims to support.
     pub feature_levels: Vec<FeatureLevel>,
 }
 
-#[allow(dead_code, reason = "each test file uses some of it")]
 impl Cluster {
     /// Starts three members, and waits for a leader.
     pub async fn start() -> Self {
         Self::start_with(3, 10_000, 1000).await
+    }
+
+    /// Like [`Cluster::start`], with short election timeouts.
+    pub async fn start_with_elections() -> Self {
+        let mut cluster = Self::prepare(3);
+        cluster.election_timeout = ElectionTimeout::Short;
+        cluster.up_all().await;
+        cluster
     }
 
     pub async fn start_with(members: usize, snapshot_every: u64, keep_entries: u64) -> Self {
@@ -114,6 +152,7 @@ impl Cluster {
             snapshot_every: 10_000,
             keep_entries: 1000,
             compare_interval: Duration::from_secs(10),
+            election_timeout: ElectionTimeout::Long,
             min_free_bytes: vec![0; members],
             feature_levels: vec![FeatureLevel::NEWEST; members],
         }
@@ -140,11 +179,7 @@ impl Cluster {
             peer_address: self.ports[i].address().to_string(),
             client_address: format!("127.0.0.1:{}", 7401 + i),
             origin,
-            timing: Timing {
-                election_min: Duration::from_millis(500),
-                election_max: Duration::from_millis(1000),
-                heartbeat: Duration::from_millis(100),
-            },
+            timing: self.election_timeout.timing(),
             time: self.clocks[i].clone(),
             environment: Arc::new(System),
             snapshot_every: self.snapshot_every,
@@ -212,8 +247,54 @@ impl Cluster {
     /// Stops a member.
     pub async fn down(&mut self, i: usize) {
         if let Some(replica) = self.replicas[i].take() {
-            replica.stop(Instant::now() + Duration::from_secs(5)).await;
+            replica.stop(soon()).await;
         }
+    }
+
+    /// Stops all members. They need an election to continue, so they get short timeouts.
+    pub async fn down_all(&mut self) {
+        for i in 0..self.replicas.len() {
+            self.down(i).await;
+        }
+        self.election_timeout = ElectionTimeout::Short;
+    }
+
+    /// Proposes a command through a member. Repeats it if a change of the leader leaves its outcome
+    /// unknown, so the test must not mind that it is applied twice.
+    pub async fn commit(&self, i: usize, command: Command) {
+        let deadline = soon();
+        loop {
+            match self.replica(i).propose(command.clone(), deadline).await {
+                Ok(_) => return,
+                Err(ProposeError::Unknown { .. }) if Instant::now() < deadline => {}
+                Err(error) => panic!("node {}: {error}", i + 1),
+            }
+        }
+    }
+
+    /// Asks a member to make node `id` the leader. Returns the id of the new leader.
+    pub async fn transfer_leader(&self, i: usize, id: u64) -> u64 {
+        let transfer = || self.replica(i).transfer_leader(Some(id), soon());
+        when_ready(transfer).await.unwrap()
+    }
+
+    /// Asks a member to promote node `id`.
+    pub async fn promote(&self, i: usize, id: u64) {
+        when_ready(|| self.replica(i).promote(id, soon())).await.unwrap();
+    }
+
+    /// Asks a member to remove node `id`.
+    pub async fn remove(&self, i: usize, id: u64) {
+        when_ready(|| self.replica(i).remove(id, soon())).await.unwrap();
+    }
+
+    /// Asks a member to add node `id` as a learner, or to change its addresses.
+    pub async fn add_learner(&self, i: usize, id: u64, peer: &str, client: &str) -> Result<(), AdminError> {
+        when_ready(|| {
+            self.replica(i)
+                .add_learner(id, peer.into(), client.into(), soon())
+        })
+        .await
     }
 
     pub fn replica(&self, i: usize) -> &Replica {
@@ -222,7 +303,7 @@ impl Cluster {
 
     /// Waits until a replica leads, and returns its index.
     pub async fn leader(&self) -> usize {
-        let deadline = Instant::now() + Duration::from_secs(15);
+        let deadline = soon();
         loop {
             for (i, replica) in self.replicas.iter().enumerate() {
                 if replica
@@ -232,7 +313,7 @@ impl Cluster {
                     return i;
                 }
             }
-            assert!(Instant::now() < deadline, "no leader within 15 s");
+            assert!(Instant::now() < deadline, "no leader within {TIMEOUT:?}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -240,7 +321,7 @@ impl Cluster {
     /// Waits until all running replicas have applied the same entries. Returns the index, and the
     /// hashes of their states.
     pub async fn settle(&self) -> (u64, Vec<u64>) {
-        let deadline = Instant::now() + Duration::from_secs(15);
+        let deadline = soon();
         loop {
             let states: Vec<_> = self.replicas.iter().flatten().map(Replica::state_hash).collect();
             if states.iter().all(|(index, _)| *index == states[0].0) {
@@ -254,29 +335,66 @@ impl Cluster {
         }
     }
 
-    pub async fn stop(mut self) {
-        for i in 0..self.replicas.len() {
-            self.down(i).await;
-        }
+    /// Ends a test. The deadline is short, because the leader finds no successor.
+    pub async fn stop(self) {
+        let deadline = Instant::now() + Duration::from_millis(600);
+        let replicas = self.replicas.iter().flatten();
+        futures::future::join_all(replicas.map(|replica| replica.stop(deadline))).await;
     }
 }
 
-#[allow(dead_code, reason = "each test file uses some of it")]
+/// Asks for a change until it is no longer refused because a node is slow. The leader gives the
+/// other nodes a fixed time to respond, which is only 300 ms for some changes.
+pub async fn when_ready<T, F>(change: impl Fn() -> F) -> Result<T, AdminError>
+where
+    F: Future<Output = Result<T, AdminError>>,
+{
+    const SLOW: [&str; 6] = [
+        "no response within",
+        "so it cannot lead now",
+        "did not take over in time",
+        "would have no majority",
+        "entries behind",
+        "has not been reached yet",
+    ];
+    let deadline = soon();
+    loop {
+        match change().await {
+            Err(AdminError::Refused(text))
+                if SLOW.iter().any(|slow| text.contains(slow)) && Instant::now() < deadline => {}
+            result => return result,
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Waits until `condition` holds.
+pub async fn until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = soon();
+    while !condition() {
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Waits until a node fails, and returns its message.
+pub async fn fails(replica: &Replica) -> String {
+    let failed = tokio::time::timeout(TIMEOUT, replica.failed()).await;
+    failed.expect("the node should fail")
+}
+
 pub fn free_port() -> Port {
     Port::reserve().unwrap()
 }
 
-#[allow(dead_code, reason = "each test file uses some of it")]
 pub fn soon() -> Instant {
-    Instant::now() + Duration::from_secs(10)
+    Instant::now() + TIMEOUT
 }
 
-#[allow(dead_code, reason = "each test file uses some of it")]
 pub fn name(identifier: &str) -> CircuitName {
     CircuitName::new(None, identifier).unwrap()
 }
 
-#[allow(dead_code, reason = "each test file uses some of it")]
 pub fn register(identifier: &str, policy: Policy) -> Command {
     Command::Register(Box::new(Register {
         name: name(identifier),

@@ -7,7 +7,7 @@
 //! `tests/log_store_power_cut.sh` tests that with the same writer, on a disk image that is copied
 //! while it runs, and with [`checker`].
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -47,11 +47,20 @@ async fn acknowledged_writes_survive_kill_9() {
     println!("seed: {SEED}={seed}");
     let mut random = StdRng::seed_from_u64(seed);
     let mut appends = 0;
-    for round in 0..15 {
+    for round in 0..size(6, 15) {
         let mut writer = start(&folder, random.random(), None);
-        let life = Duration::from_millis(random.random_range(20..400));
-        let mut output = writer.stdout.take().unwrap();
-        let report = std::thread::spawn(move || read_report(&mut output));
+        let life = Duration::from_millis(random.random_range(20..size(150, 400)));
+        let mut output = BufReader::new(writer.stdout.take().unwrap());
+        // On a busy machine, a writer may be killed before it appends. So every second one lives
+        // until it has appended.
+        let mut lines = String::new();
+        while round % 2 == 1 && lines.matches("appended").count() < 8 {
+            assert!(
+                output.read_line(&mut lines).unwrap() > 0,
+                "the writer ended: {lines}"
+            );
+        }
+        let report = std::thread::spawn(move || read_report(&mut lines.as_bytes().chain(output)));
         tokio::time::sleep(life).await;
         writer.kill().unwrap();
         writer.wait().unwrap();

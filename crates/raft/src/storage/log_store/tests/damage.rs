@@ -4,7 +4,6 @@
 use std::fs;
 use std::io;
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
 
 use super::*;
 use crate::environment::System;
@@ -115,7 +114,7 @@ fn open(folder: PathBuf) -> Result<(Vec<Entry>, Option<Vote>), LogError> {
         let _ = done.send(opened);
     });
     outcome
-        .recv_timeout(Duration::from_secs(30))
+        .recv_timeout(PATIENCE)
         .unwrap_or_else(|_| panic!("opening {name} panicked or is stuck"))
 }
 

@@ -71,7 +71,7 @@ impl Control {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(10), began)
+        tokio::time::timeout(PATIENCE, began)
             .await
             .expect("no sync was started");
     }

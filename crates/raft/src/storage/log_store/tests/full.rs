@@ -13,7 +13,6 @@ use crate::storage::log_store::LogHandle;
 use crate::storage::log_store::disk::{Disk, SyncData};
 
 const PIECE: usize = 64 * 1024;
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A disk that can be full, so that no file can be created.
 struct FullDisk {

@@ -6,9 +6,13 @@ mod durability;
 mod full;
 mod pinned;
 mod segments;
+#[allow(unreachable_pub, reason = "it is public in the harness")]
+#[path = "../../../../../../tests/harness/src/size.rs"]
+mod size;
 mod suite;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
@@ -16,9 +20,13 @@ use openraft::storage::{IOFlushed, RaftLogReader as _, RaftLogStorage as _};
 use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 
+use self::size::size;
 use super::codec::log_id;
 use super::{LogStore, Sizes};
 use crate::types::{Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
+
+/// The longest wait of a test.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Many files, and no cache: durable entries are read from disk.
 const SMALL: Sizes = Sizes {
