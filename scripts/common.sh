@@ -27,8 +27,9 @@ build_product_tests() {
   record_tests product build --tests "${@/#/--bin=}"
 }
 
-# The tests of the fault suite, the simulation and the benchmarks, which `--tests` does not select.
-tool_tests=(--lib --bin brama-faults --bin brama-bench --test faults --test outages --test simulation)
+# The tests of the fault suite, the simulation, the benchmarks and the generated code. `--tests`
+# does not select them.
+tool_tests=(--lib --bin={brama-faults,brama-bench} --test={faults,generated,outages,simulation})
 
 build_tool_tests() {
   record_tests tools test --no-run "${tool_tests[@]}"
@@ -95,8 +96,8 @@ have() {
     [ "${BRAMA_INSTALL:-}" != no ] && [ "$(id -u)" = 0 ] && is_installed apt-get || return 1
     echo "installing $package (apt-get install) ..."
     # The two lanes of scripts/test install at the same time, and apt-get does not wait.
-    DEBIAN_FRONTEND=noninteractive flock /var/lib/apt sh -c 'apt-get update -qq && apt-get install -y -qq "$0"' \
-      "$package" > /dev/null || return 1
+    flock /var/lib/apt apt-get update -qq > /dev/null || return 1
+    DEBIAN_FRONTEND=noninteractive flock /var/lib/apt apt-get install -y -qq "$package" > /dev/null || return 1
   done
 }
 

@@ -179,6 +179,12 @@ mod tests {
     use super::*;
 
     proptest! {
+        // Arbitrary strings are slow to generate.
+        #![proptest_config(ProptestConfig::with_cases(match std::env::var("BRAMA_SIZE").as_deref() {
+            Ok("full") => 256,
+            _ => 32,
+        }))]
+
         #[test]
         fn has_the_entries_of_the_map_it_was_created_from(map: BTreeMap<String, String>) {
             let metadata: Metadata = map.iter().collect();
