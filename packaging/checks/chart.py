@@ -98,7 +98,8 @@ def main() -> None:
 
 def check_templates() -> None:
     run("helm", "lint", "--strict", CHART)
-    version = run("brama", "--version").split()[1]
+    # The debug build has a remark after its version.
+    version = run("brama", "--version").split()[1].rstrip(",")
     expect(f'appVersion: "{version}"' in (CHART / "Chart.yaml").read_text(), f"appVersion is not {version}")
     for values, problem in [
         ("voters=2", "voters"),

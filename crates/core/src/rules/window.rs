@@ -387,7 +387,7 @@ mod tests {
     use super::*;
     use crate::limits::MAX_OUTCOMES;
 
-    /// The reference model of `tests/model` checks everything else, with small numbers.
+    /// The reference model of `tests/machine/model` checks everything else, with small numbers.
     #[test]
     fn counts_stop_at_their_largest_values() {
         let policy = EffectivePolicy::default();

@@ -128,7 +128,7 @@ fn every_script_is_run() {
     found.sort();
     assert_eq!(
         found, SCRIPTS,
-        "tests/golden/main.rs must list all files of tests/scripts"
+        "tests/machine/golden.rs must list all files of tests/scripts"
     );
 }
 

@@ -429,7 +429,7 @@ pub(crate) fn event(event: &Event) -> String {
     if !event.metadata.is_empty() {
         let _ = write!(text, " metadata={}", metadata(&event.metadata));
     }
-    // tests/incidents.rs checks incidents.
+    // incidents.rs checks incidents.
     let shown = event.details.as_deref().map(details).unwrap_or_default();
     if !shown.is_empty() {
         let _ = write!(text, "\n  {}", shown.join(" "));
