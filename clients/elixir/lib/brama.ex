@@ -30,8 +30,9 @@ defmodule Brama do
   at most `acquire_timeout`, and succeeds without it.
   `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
 
-  An invalid or misspelt option is an error, and registers nothing. If the cluster refuses the name
-  or the policy, that is an error too, and this VM guards the calls alone until the next `register`.
+  An unknown option causes a warning. An invalid value of the policy is an error, and registers
+  nothing. If the cluster refuses the name or the policy, that is an error too, and this VM guards
+  the calls alone until the next `register`.
   """
   @spec register(id(), keyword()) ::
           {:ok, Status.t()} | {:error, :already_registered | Brama.Error.t()}
@@ -51,11 +52,13 @@ defmodule Brama do
       result is `{:error, status}`.
     * `:timeout` runs `fun` in a task, and kills that at the deadline. The result is then
       `{:error, :timeout}`, a failure of the class `timeout`. The time begins at the admission.
+      The task has a copy of the caller's process dictionary. If it ends in time, the caller gets
+      the changed entries, except those with a pid, a port or a reference.
     * `:drop_limit`: if the calling process is killed or shut down after at least this time, the
       call is a failure of the class `timeout`. Otherwise it is ignored.
     * `:classify` maps the exception or the reason of a failure to its class, `:ignore`, or `nil` for
       the default.
-    * `:reason` maps it to the text that the fleet sees, or `nil` for the default.
+    * `:reason` maps it to the text that the fleet and rejected callers see, or `nil` for the default.
 
   Inside a probe, further calls of that circuit are admitted, also those of the caller's tasks.
 

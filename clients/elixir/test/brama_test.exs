@@ -113,10 +113,6 @@ defmodule BramaTest do
 
   test "register refuses an invalid policy, and can be repeated with a valid one" do
     for {opts, text} <- [
-          {[policy: %{failure_rate_treshold: 0.5}], "did you mean failure_rate_threshold"},
-          {[max_atempts: 1], "did you mean max_attempts"},
-          {[failure_rate_threshold: 0.5], "did you mean policy:"},
-          {[drop_limit: "1s"], "drop_limit must"},
           {[policy: %{failure_rate_threshold: 50}], "failure_rate_threshold"},
           {[initial_expiry: 5_000, max_expiry: 1_000], "expiry"}
         ] do
@@ -126,6 +122,19 @@ defmodule BramaTest do
     end
 
     assert {:ok, %{max_attempts: 2}} = Brama.register("pay", max_attempts: 2, type: :http)
+  end
+
+  test "unknown options cause a warning, and no error" do
+    for {opts, text} <- [
+          {[failure_threshold: 3], "option failure_threshold"},
+          {[expiry_ms: 1, window: 1], "option window"},
+          {[policy: %{failure_rate_treshold: 0.5}], "no field failure_rate_treshold"},
+          {[timeout: "1s"], "timeout must"}
+        ] do
+      {result, log} = ExUnit.CaptureLog.with_log(fn -> Brama.register(text, opts) end)
+      assert {:ok, %{max_attempts: 5}} = result
+      assert log =~ text
+    end
   end
 
   test "defaults come from the application and from configure/1", %{mode: mode} do

@@ -43,6 +43,7 @@ defmodule Brama.CallTest do
           {:ok, [], :closed},
           {[1, 2], [], :closed},
           {:error, [], :half_open},
+          {{:deny, 100}, [], :half_open},
           {:ok, [error_handler: fn _ -> :ignore end], :half_open}
         ] do
       set_state("mail", :half_open)
@@ -63,6 +64,58 @@ defmodule Brama.CallTest do
     assert {:ok, %{state: :open, reason: :timeout}} = Brama.status("pay")
     assert catch_throw(Brama.call("other", fn -> throw(:ball) end, timeout: 600_000)) == :ball
     refute_received {:EXIT, _, _}
+  end
+
+  test "with timeout, the function shares the process dictionary" do
+    Enum.each([tenant: "eu", old: true], fn {key, value} -> Process.put(key, value) end)
+
+    work = fn ->
+      Process.put(:written, 1)
+      Process.put(:table, :ets.new(:table, []))
+      Process.delete(:old)
+      throw(Process.get(:tenant))
+    end
+
+    assert catch_throw(Brama.call("pay", work, timeout: 600_000)) == "eu"
+    assert Enum.map([:written, :table, :old], &Process.get/1) == [1, nil, nil]
+  end
+
+  test "a call after a timeout does not repeat its random numbers" do
+    test = self()
+    :rand.uniform()
+    work = fn -> send(test, {:drawn, :rand.uniform()}) && hang() end
+
+    draw = fn ->
+      Brama.call("pay", work, timeout: 20, max_attempts: nil)
+      receive do: ({:drawn, number} -> number), after: (0 -> nil)
+    end
+
+    assert eventually(fn -> eventually(draw) != eventually(draw) end)
+  end
+
+  test "a rule for the error's type precedes its class", %{mode: mode} do
+    ignored = %{ignored: true}
+    rules = %{"etimedout" => ignored, "Brama.Error" => ignored, "14" => %{max_attempts: 2}}
+
+    for connected? <- Enum.uniq([mode == :cluster, false]) do
+      if not connected?, do: restart_client(mode, endpoints: "127.0.0.1:#{refusing_port()}")
+      Brama.register("pay", policy: %{classes: %{rules: rules}})
+
+      for {error, opts, outcome} <- [
+            {%{reason: :etimedout}, [], :ignored},
+            {%Brama.Error{status: 404}, [], :ignored},
+            {%Brama.Error{status: 404}, [classify: & &1.status], :failure},
+            {%{__struct__: GRPC.RPCError, status: 14}, [], :failure},
+            {%{__struct__: GRPC.RPCError, status: 14}, [], :failure},
+            {:down, [], :rejected}
+          ] do
+        Brama.call("pay", fn -> {:error, error} end, opts)
+        assert {error, outcome()} == {error, outcome}
+      end
+
+      restart_client(mode)
+      reset("pay")
+    end
   end
 
   test "a killed call is ignored, except after the drop limit" do
@@ -120,6 +173,7 @@ defmodule Brama.CallTest do
     for work <- [
           fn -> rejected end,
           fn -> {:error, {:step, [{:ok, 1}, rejected]}} end,
+          fn -> {:error, {:fuse_blown, :search}} end,
           fn -> :httpc.request(:get, {url, [{~c"a", :no_text}]}, [], []) end,
           fn -> :httpc.request(:get, {url ++ ~c"/a b", []}, [], []) end
         ] do
@@ -131,10 +185,13 @@ defmodule Brama.CallTest do
     assert outcome() == :ignored
   end
 
-  test "a rejected caller gets the reason without secrets, as the program has chosen it" do
-    Brama.register("pay", max_attempts: 1)
-    Brama.call("pay", fn -> {:error, %{password: "SECRET"}} end)
-    assert {:error, %{reason: "%{password: ***}"}} = Brama.call("pay", &flunk/0)
+  test "a rejected caller gets the term, or the text without secrets that the program has chosen" do
+    for {error, reason} <- [{{:http, 503}, {:http, 503}}, {"password=SECRET", "password=***"}] do
+      Brama.register("pay", max_attempts: 1)
+      Brama.call("pay", fn -> {:error, error} end)
+      assert {:error, %{reason: ^reason}} = Brama.call("pay", &flunk/0)
+      reset("pay")
+    end
 
     classify = fn code -> if code == 404, do: :ignore end
     Brama.register("own", max_attempts: 1, classify: classify, reason: &"#{&1} token=SECRET")

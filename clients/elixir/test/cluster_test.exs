@@ -156,6 +156,61 @@ defmodule Brama.ClusterTest do
     assert {fields -- Brama.Policy.fields(), Brama.Policy.fields() -- fields} == {[], []}
   end
 
+  test "no body of a response reaches the cluster", %{id: id} do
+    {:ok, server} = :gen_tcp.listen(0, ip: :loopback, active: false)
+    {:ok, port} = :inet.port(server)
+
+    spawn_link(fn ->
+      {:ok, socket} = :gen_tcp.accept(server)
+      {:ok, _} = :gen_tcp.recv(socket, 0)
+      :gen_tcp.send(socket, "HTTP/1.1 503 Busy\r\ncontent-length: 4\r\n\r\nIBAN")
+    end)
+
+    {:ok, response} = :httpc.request(~c"http://127.0.0.1:#{port}")
+    Brama.register(id, max_attempts: nil)
+    failure = &fn -> {:error, &1} end
+
+    for {work, text} <- [
+          {failure.(response), "HTTP 503"},
+          {failure.(%{__struct__: Req.Response, status: 502, body: "IBAN"}),
+           "Req.Response: HTTP 502"},
+          {failure.({:http_error, 404, %{body: "IBAN"}}), "HTTP 404"},
+          {failure.({:unexpected, 500, "IBAN"}), "HTTP 500"},
+          {fn -> raise Brama.Error, status: 429, message: "IBAN" end, "Brama.Error: HTTP 429"},
+          {fn -> raise MatchError, term: {:ok, response} end, "MatchError: HTTP 503"},
+          {failure.({:http, 503}), "{:http, 503}"}
+        ] do
+      try do: Brama.call(id, work), rescue: (_ -> :raised)
+      assert Brama.flush(30_000) == :ok
+      assert stored(id)["last_reason"] == text
+    end
+  end
+
+  test "a node without notes causes one warning for all options that it drops", %{id: id} do
+    Brama.register(id, adaptive: true)
+    circuit = Brama.ConnectionManager.whereis({nil, id})
+
+    log =
+      capture_log(fn ->
+        for _ <- 1..2, do: send(circuit, {:notes, %{follow: false}, nil})
+        :sys.get_state(circuit)
+      end)
+
+    assert [_] = Regex.scan(~r/adaptive.*feature level 8/, log)
+  end
+
+  test "a stall excuses a timeout only if it took most of the call" do
+    now = Brama.Clock.now()
+    started = System.convert_time_unit(now - 600_000, :millisecond, :native)
+    permit = %Brama.Permit{asked_at: now - 600_000, started: started}
+
+    for {stall, wait, excused?} <- [{200, 0, false}, {500, 0, true}, {0, 100, true}] do
+      Brama.Cluster.put(stalls: [{now - 1_000 * stall, now}])
+      permit = %{permit | asked_at: permit.asked_at - 1_000 * wait}
+      assert Brama.Permit.delayed?(permit) == excused?
+    end
+  end
+
   test "a crowd that reads the status shares a few connections", %{id: id} do
     Brama.register(id)
     before = length(Port.list())

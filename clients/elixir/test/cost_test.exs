@@ -34,12 +34,12 @@ defmodule Brama.CostTest do
     assert {:ok, %{reason: %Loud{}, failure_count: 1_000}} = Brama.status(id)
   end
 
-  test "rejected callers get the text of the failure that has opened the circuit", %{id: id} do
+  test "rejected callers get the reason of the failure that has opened the circuit", %{id: id} do
     for mode <- [:cluster, :standalone] do
       {:ok, _} = restart_client(mode)
       Brama.register(id, max_attempts: 3)
-      for number <- 1..3, do: Brama.failure(id, reason: {number, password: "SECRET"})
-      assert {:error, %{reason: "{3, [password: ***]}"}} = Brama.call(id, &flunk/0)
+      for number <- 1..3, do: Brama.failure(id, reason: {:http, number})
+      assert {:error, %{reason: {:http, 3}}} = Brama.call(id, &flunk/0)
     end
   end
 

@@ -31,6 +31,12 @@ defmodule Brama.FailureTest do
     refute Failure.blameless?([:improper | :list])
   end
 
+  test "a full pool of poolboy is no failure, unlike another call that times out" do
+    exit = &{:timeout, {:gen_server, :call, [:pool, &1, 5_000]}}
+    assert Failure.blameless?(exit.({:checkout, make_ref(), true}))
+    refute Failure.blameless?(exit.(:query))
+  end
+
   test "no count of an item is above the limit of the protocol" do
     add =
       &Outbox.add(

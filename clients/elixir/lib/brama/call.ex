@@ -68,8 +68,12 @@ defmodule Brama.Call do
        else: verdict
   end
 
-  defp error?(result) when tuple_size(result) > 0, do: elem(result, 0) in [:error, :exit, :EXIT]
-  defp error?(result), do: result in [:error, :timeout, :ignore] or is_exception(result)
+  # A rate limiter says `:deny`, a pool `:full` and a fuse `:blown`, without calling the dependency.
+  defp error?(result) when tuple_size(result) > 0,
+    do: elem(result, 0) in [:error, :exit, :EXIT, :deny]
+
+  defp error?(result),
+    do: result in [:error, :timeout, :ignore, :full, :blown] or is_exception(result)
 
   @spec acquire(Brama.id(), keyword(), via()) :: {:ok, Permit.t()} | {:error, Status.t()}
   def acquire(identifier, opts, via),

@@ -220,7 +220,7 @@ defmodule Brama.Circuit do
 
   defp settle(circuit) do
     circuit = circuit |> State.advance() |> Reports.publish() |> Admission.serve()
-    circuit = if circuit.running.probers == %{}, do: circuit, else: Reports.publish(circuit)
+    circuit = if circuit.running.probes == [], do: circuit, else: Reports.publish(circuit)
     Gate.put_activity(circuit.gate, Reports.waiting?(circuit), removable_after(circuit))
     {done, parked} = Enum.split_with(circuit.parked, &(met?(&1, circuit) or in_vain?(&1)))
 

@@ -55,10 +55,14 @@ defmodule Brama.ConnectionManager do
     end
   end
 
-  # A guarded call does not fail for what this finds.
+  # A guarded call does not fail for what this finds. Nothing fails for the options of calls,
+  # because the library ignores them.
   defp check(name, opts, policy, by) do
-    result = with :ok <- Policy.check(opts, policy), do: CallOptions.check(opts)
-    with {:error, error} <- result, do: Log.warning("#{Name.describe(name)}: #{error.message}")
+    result = Policy.check(opts, policy)
+
+    for {:error, error} <- [result, CallOptions.check(opts)],
+        do: Log.warning("#{Name.describe(name)}: #{error.message}")
+
     if by == :register, do: result, else: :ok
   end
 

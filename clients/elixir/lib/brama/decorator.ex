@@ -44,6 +44,7 @@ defmodule Brama.Decorator do
 
   Other results are ignored. In a probe, a guarded call takes them as successes, unless they look
   like errors: `:error`, `:timeout`, `:ignore`, an exception, or a tuple of `:error` or `:exit`.
+  `{:deny, _}`, `:full` and `:blown` of local limiters are no successes either.
   """
   @spec default_error_handler(term()) :: Brama.Outcome.verdict()
   def default_error_handler(result) when result == :ok when elem(result, 0) == :ok, do: :success

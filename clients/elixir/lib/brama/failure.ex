@@ -3,15 +3,20 @@ defmodule Brama.Failure do
   # What an error says about the dependency. It knows the errors of common libraries by their
   # shapes, and runs none of their code.
 
+  alias Brama.Text
+
   @grpc_codes ~w(OK CANCELLED UNKNOWN INVALID_ARGUMENT timeout NOT_FOUND ALREADY_EXISTS
                  PERMISSION_DENIED RESOURCE_EXHAUSTED FAILED_PRECONDITION ABORTED OUT_OF_RANGE
                  UNIMPLEMENTED INTERNAL UNAVAILABLE DATA_LOSS UNAUTHENTICATED)
   @timeouts [:timeout, :etimedout, :connect_timeout, :recv_timeout]
-  # Of Mint, and so of Finch and Req; of `:httpc`; and of the pool of hackney.
+  # Of Mint, and so of Finch and Req; of `:httpc`; of the pool of hackney; and of other breakers.
+  # `:queue_timeout` of DBConnection is none: it is also the only sign of a database that is down.
   @mistakes ~w(invalid_header_name invalid_header_value invalid_request_target
-               headers_error invalid_uri bad_scheme no_scheme invalid_method
-               bad_body_generator checkout_timeout)a
-  # How deep a rejection can be in other terms, and how many entries of each are read.
+               too_many_concurrent_requests headers_error invalid_uri bad_scheme no_scheme
+               invalid_method bad_body_generator checkout_timeout blown fuse_blown)a
+  # Where a rejection or a response can be in other terms: in which fields, how deep, and among how
+  # many entries of each.
+  @wrappers [:term, :reason, :error, :errors, :cause, :response, :env]
   @depth 4
   @width 8
 
@@ -31,9 +36,32 @@ defmodule Brama.Failure do
   def class(reason) when reason in @timeouts, do: :timeout
   def class(reason), do: if(is_atom(reason) and not is_boolean(reason), do: reason)
 
-  @doc "Whether the error is a cancellation, the caller's mistake, or a rejection by a circuit."
+  @doc """
+  The names that precede `class/1` if the circuit has a rule for them: the error's struct, and the
+  class that the error had in Brama 0.7.0.
+  """
+  @spec names(term()) :: [module() | String.t()]
+  def names(%module{} = error), do: [module | own_name(error)]
+  def names(error), do: own_name(error)
+
+  defp own_name(%{status: status}) when is_integer(status), do: [Text.of(status)]
+  defp own_name(%{reason: reason}) when is_atom(reason), do: own_name(reason)
+  defp own_name(reason), do: if(is_atom(reason), do: [Text.of(reason, 64)], else: [])
+
+  @doc "Whether the error is a cancellation, the caller's mistake, or a rejection in this VM."
   @spec blameless?(term()) :: boolean()
-  def blameless?(error), do: mistake?(error) or rejection?(error, @depth)
+  def blameless?(error), do: mistake?(error) or rejected_by(error) != nil
+
+  @doc "The circuit whose rejection is in the error, as its scope and its identifier."
+  @spec rejected_by(term()) :: {term(), term()} | nil
+  def rejected_by(error), do: find(error, &rejection/1, @depth)
+
+  @doc "The text for an error with an HTTP response. Its own text would have the body."
+  @spec without_body(term()) :: String.t() | nil
+  def without_body(error) do
+    if status = find(error, &http_status/1, @depth),
+      do: if(is_struct(error), do: "#{type(error, nil)}: HTTP #{status}", else: "HTTP #{status}")
+  end
 
   @doc "The name of the error's struct, or else the class."
   @spec type(term(), String.t() | nil) :: String.t()
@@ -69,24 +97,40 @@ defmodule Brama.Failure do
   defp mistake?(%{__struct__: GRPC.RPCError, status: 1}), do: true
   defp mistake?(%RuntimeError{message: "Finch was unable to provide a connection" <> _}), do: true
   defp mistake?({:timeout, {NimblePool, :checkout, _}}), do: true
+  defp mistake?({:timeout, {:gen_server, :call, [_poolboy, {:checkout, _, _} | _]}}), do: true
+  defp mistake?(%{__struct__: ExternalService.CircuitBreakerOpen}), do: true
+  defp mistake?(%{__exception__: true, term: {:error, reason}}), do: mistake?(reason)
   defp mistake?(%{reason: reason}), do: mistake?(reason)
   defp mistake?(reason) when tuple_size(reason) > 0, do: elem(reason, 0) in @mistakes
   defp mistake?(reason), do: reason in @mistakes
 
-  defp rejection?(%{identifier: _, state: _, failure_count: _, retry_after: _}, _depth), do: true
-  defp rejection?(_term, 0), do: false
-  defp rejection?(term, depth) when is_list(term), do: any_rejection?(term, depth - 1, @width)
+  defp rejection(%{identifier: id, state: _, failure_count: _, retry_after: _} = status),
+    do: {Map.get(status, :scope), id}
 
-  defp rejection?(term, depth) when tuple_size(term) <= @width,
-    do: rejection?(Tuple.to_list(term), depth)
+  defp rejection(_term), do: nil
 
-  defp rejection?(%{} = term, depth),
-    do: rejection?(Map.values(Map.take(term, [:term, :reason, :error, :errors, :cause])), depth)
+  defp http_status(%{status: status}) when status in 100..599, do: status
+  defp http_status(%{status_code: status}) when status in 100..599, do: status
+  defp http_status({{_version, status, _phrase}, _, _body}) when status in 100..599, do: status
+  defp http_status({:http_error, status, _response}) when status in 100..599, do: status
+  # That of hackney, and those that programs make of a response.
+  defp http_status({tag, status, _headers, body}), do: http_status({tag, status, body})
+  defp http_status({tag, status, body}) when is_atom(tag), do: http_status({status, body})
 
-  defp rejection?(_term, _depth), do: false
+  defp http_status({status, body}) when status in 400..599,
+    do: if(is_binary(body) or is_list(body) or is_map(body), do: status)
 
-  defp any_rejection?([first | rest], depth, left) when left > 0,
-    do: rejection?(first, depth) or any_rejection?(rest, depth, left - 1)
+  defp http_status(_term), do: nil
 
-  defp any_rejection?(_rest, _depth, _left), do: false
+  # The first result of `fun` for the term or one of its parts.
+  defp find(term, fun, 0), do: fun.(term)
+
+  defp find(term, fun, depth),
+    do: fun.(term) || Enum.find_value(parts(term, @width), &find(&1, fun, depth - 1))
+
+  defp parts([first | rest], left) when left > 0, do: [first | parts(rest, left - 1)]
+  defp parts({_server, :call, arguments}, _left) when is_list(arguments), do: []
+  defp parts(term, left) when tuple_size(term) <= left, do: Tuple.to_list(term)
+  defp parts(%{} = term, _left), do: Map.values(Map.take(term, @wrappers))
+  defp parts(_term, _left), do: []
 end

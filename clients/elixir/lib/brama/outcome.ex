@@ -7,8 +7,9 @@ defmodule Brama.Outcome do
   The options are those of `Brama.success/2` and `Brama.failure/2`.
 
   Without `:class`, a failure has the class of its reason: `timeout`, an HTTP status, the name of a
-  gRPC code, or an atom. It is then ignored if the reason is a rejection by a circuit, a
-  cancellation, or a mistake of the caller such as an invalid header.
+  gRPC code, or an atom. A rule of the circuit for the reason's struct or atom precedes that. The
+  failure is then ignored if the reason is a rejection by a circuit or a local pool, a cancellation,
+  or a mistake of the caller such as an invalid header.
   """
   @type verdict ::
           :success
@@ -23,10 +24,12 @@ defmodule Brama.Outcome do
 
   # `kind` is a field of the protocol's summary, and `details` are fields of its item. `rule` is the
   # class if it has a count of its own. `picked` calls count as consecutive. `was_slow` marks the
-  # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or else
-  # that of `reason`.
-  defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id] ++
-              [count: 1, picked: 0, was_slow: false, metadata: %{}, details: %{}]
+  # end of a slow call. `reason` is the term for this VM. The fleet gets the text of `chosen`, or
+  # else that of `reason`. The term is `hidden` from rejected callers if the program has chosen.
+  # `names` and `rejected_by` are those of `Brama.Failure`.
+  defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
+              [count: 1, picked: 0, was_slow: false, hidden: false, names: []] ++
+              [metadata: %{}, details: %{}]
 
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
@@ -66,7 +69,10 @@ defmodule Brama.Outcome do
   def abandoned({:crashed, error}) do
     class = Failure.class(error)
     text = "the calling process has crashed: " <> Failure.type(error, class && Text.of(class))
-    if Failure.blameless?(error), do: new(:ignore), else: prepare(failure(text, text, class, %{}))
+
+    if Failure.blameless?(error),
+      do: ignored(error),
+      else: prepare(%{failure(text, text, class, %{}) | names: Failure.names(error)})
   end
 
   # The reason of a failure that has no text yet, or `nil`.
@@ -74,7 +80,7 @@ defmodule Brama.Outcome do
   @spec unprepared(t()) :: Reason.t() | nil
   def unprepared(%{kind: :failures, details: details} = outcome)
       when not is_map_key(details, :reason) and (outcome.chosen != nil or outcome.reason != nil),
-      do: Reason.new(outcome.reason, outcome.chosen, outcome.class)
+      do: %{Reason.new(outcome.reason, outcome.chosen, outcome.class) | hidden: outcome.hidden}
 
   def unprepared(_outcome), do: nil
 
@@ -88,20 +94,30 @@ defmodule Brama.Outcome do
     end
   end
 
-  defp failure(error, reason, class, options) do
-    class = class || choose(options, :classify, error)
+  defp failure(error, reason, named, options) do
+    named = named || choose(options, :classify, error)
 
-    if class == :ignore or (class == nil and Failure.blameless?(error)) do
-      new(:ignore)
+    if named == :ignore or (named == nil and Failure.blameless?(error)) do
+      ignored(error)
     else
       class =
-        with class when class != nil <- class || Failure.class(error), do: Text.of(class, 64)
+        with class when class != nil <- named || Failure.class(error), do: Text.of(class, 64)
 
       type = if Settings.get().reasons == :type, do: Failure.type(error, class)
       chosen = choose(options, :reason, error) || type
-      %__MODULE__{kind: :failures, reason: reason, chosen: chosen, class: class}
+
+      %__MODULE__{
+        kind: :failures,
+        reason: reason,
+        chosen: chosen || Failure.without_body(error),
+        hidden: chosen != nil,
+        class: class,
+        names: if(named, do: [], else: Failure.names(error))
+      }
     end
   end
+
+  defp ignored(error), do: %__MODULE__{kind: :ignored, rejected_by: Failure.rejected_by(error)}
 
   defp choose(options, key, error) when is_map_key(options, key) do
     options[key].(error) || nil

@@ -5,9 +5,10 @@ defmodule Brama.Permit do
 
   # `gate` has admitted the call, in `epoch`. `monitor` is set if the circuit tracks the call. A
   # probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
-  # probe. The caller has asked at `asked_at`, and was admitted at `started`, in native units.
+  # probe. The caller has asked at `asked_at`, and was admitted at `started`, in native units. A
+  # `sibling` has waited for the end of a probe.
   defstruct [:gate, :epoch, :monitor, :id, :expires, :slow_at, :asked_at, :started] ++
-              [nested: false, options: %{}]
+              [nested: false, sibling: false, options: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -17,16 +18,19 @@ defmodule Brama.Permit do
   @spec admitted_at(t()) :: integer()
   def admitted_at(permit), do: :erlang.convert_time_unit(permit.started, :native, :millisecond)
 
-  # Whether waits for the client and stalls of the VM took over a tenth of the call.
+  # Whether waits for the client and stalls of the VM have used up the time of the call:
+  # "Lost time" in docs/reference/protocol.md.
   @doc false
   @spec delayed?(t()) :: boolean()
   def delayed?(%{started: nil}), do: false
 
   def delayed?(permit) do
-    # Alone, no call waits, and the first one of a test must count like the others.
-    waited = if Settings.get().standalone, do: 0, else: admitted_at(permit) - permit.asked_at
+    # Alone, only siblings wait, and the first call of a test must count like the others.
+    waits? = permit.sibling or not Settings.get().standalone
+    waited = if waits?, do: admitted_at(permit) - permit.asked_at, else: 0
     lost = waited + Stalls.since(admitted_at(permit))
-    lost >= @least_lost and 10 * lost > Clock.now() - permit.asked_at
+    whole = Clock.now() - permit.asked_at
+    (waited >= @least_lost and 10 * waited > whole) or (lost >= @least_lost and 2 * lost > whole)
   end
 
   # Whether the call was running during a pause of the VM.

@@ -12,12 +12,12 @@ defmodule Brama.Policy do
   | `:backoff_factor` | 2.0 | the factor between them: 1 to 100 |
   | `:probe_timeout` | 30,000 | when a probe without an outcome is given up |
   | `:adaptive` | `false` | sheds load by the results of the whole fleet, instead of opening for all; needs a cluster |
-  | `:policy` | | a map with further fields of the HTTP API's policy; needs a cluster |
+  | `:policy` | | a map with further fields of the HTTP API's policy; all but `classes` need a cluster |
 
   With `follow_deployment: true`, the newest VM of the `service` sets these options, also for a
   circuit that exists. Otherwise that circuit keeps its own, and the log says which differ.
 
-  A misspelt option, or an unknown field in `:policy`, is an error.
+  An unknown option, or an unknown field in `:policy`, causes a warning.
   """
 
   alias Brama.{Error, Log, Settings}
@@ -44,8 +44,6 @@ defmodule Brama.Policy do
   # What else functions take beside a policy.
   @others ~w(identifier scope metadata error_handler fallback timeout drop_limit reason classify
              follow_deployment cleanup_interval inactive_threshold)a
-  # The Jaro similarity from which an unknown option is a misspelt one.
-  @similar 0.88
   @built_in %{
     adaptive: false,
     max_attempts: 5,
@@ -104,43 +102,21 @@ defmodule Brama.Policy do
   @spec fields() :: [String.t()]
   def fields, do: @fields
 
-  # Finds misspelt options. Without a cluster, it also makes the cluster's commonest refusals.
+  # The library ignores unknown options, and its examples have some. So they are no error. Without
+  # a cluster, this makes the cluster's commonest refusals.
   @doc false
   @spec check(Enumerable.t(), t()) :: :ok | {:error, Error.t()}
   def check(opts, policy) do
     wire = to_wire(Map.take(policy, @options))
 
-    problem =
-      Enum.find_value(opts, fn {key, _} -> key not in (@options ++ @others) && misspelt(key) end) ||
-        Enum.find_value(
-          Map.keys(wire) -- @fields,
-          &"policy has no field #{&1}; did you mean #{nearest(&1, @fields)}?"
-        ) ||
-        (Settings.get().standalone && out_of_range(wire))
+    for {key, _} <- opts,
+        key not in (@options ++ @others),
+        do: Log.warning("the unknown option #{Brama.Text.of(key)} is ignored")
 
+    for name <- Map.keys(wire) -- @fields, do: Log.warning("policy has no field #{name}")
+    problem = Settings.get().standalone && out_of_range(wire)
     if problem, do: {:error, Error.invalid(problem)}, else: :ok
   end
-
-  # The library ignores unknown options, and its examples have some.
-  defp misspelt(key) do
-    name = Brama.Text.of(key)
-    option = nearest(name, Enum.map(@options ++ @others, &Atom.to_string/1))
-    field = nearest(name, @fields)
-
-    cond do
-      String.jaro_distance(name, option) >= @similar ->
-        "unknown option #{name}; did you mean #{option}?"
-
-      String.jaro_distance(name, field) >= @similar ->
-        "unknown option #{name}; did you mean policy: %{#{field}: ..}?"
-
-      true ->
-        Log.warning("the unknown option #{name} is ignored")
-        nil
-    end
-  end
-
-  defp nearest(name, names), do: Enum.max_by(names, &String.jaro_distance(name, &1))
 
   defp out_of_range(wire) do
     {first, longest} = {wire["initial_expiry_ms"], wire["max_expiry_ms"]}
@@ -164,6 +140,7 @@ defmodule Brama.Policy do
   def warn_if_ignored(policy) do
     if Settings.get().standalone do
       for {name, _} <- to_wire(Map.take(policy, [:adaptive, :policy])),
+          name != "classes",
           do: Log.warning_once("the option #{name} needs a cluster, so this VM ignores it")
     end
 
@@ -175,7 +152,7 @@ defmodule Brama.Policy do
   @spec rate(t(), map()) :: map()
   def rate(policy, defaults) do
     wire = to_wire(policy)
-    window = if is_map(wire["window"]), do: wire["window"][:ms] || wire["window"]["ms"]
+    window = field(wire["window"], :ms)
     rate = wire["failure_rate_threshold"]
 
     if share?(rate) and rate > 0 do
@@ -188,6 +165,20 @@ defmodule Brama.Policy do
       %{}
     end
   end
+
+  # The rules of classes as a view has them, for a circuit of which the cluster has sent no policy.
+  @doc false
+  @spec classes(t()) :: map()
+  def classes(policy) do
+    rules = policy[:policy] |> field(:classes) |> field(:rules)
+
+    for {class, rule} <- if(is_map(rules), do: rules, else: []), into: %{} do
+      limit = field(rule, :max_attempts)
+      {to_string(class), %{"ignored" => field(rule, :ignored) == true, "hold_after" => limit}}
+    end
+  end
+
+  defp field(map, key), do: if(is_map(map), do: map[key] || map[Atom.to_string(key)])
 
   @doc false
   @spec effective(t()) :: t()

@@ -9,9 +9,16 @@ defmodule Brama.Reason do
   alias Brama.{Clock, Failure, Settings, Text}
 
   # `term` is the reason for this VM. The text is that of `chosen`, or else that of `term`.
-  defstruct [:id, :term, :chosen, :class]
+  # Rejected callers get the text in place of a `hidden` term.
+  defstruct [:id, :term, :chosen, :class, hidden: false]
 
-  @type t :: %__MODULE__{id: integer(), term: term(), chosen: term(), class: String.t() | nil}
+  @type t :: %__MODULE__{
+          id: integer(),
+          term: term(),
+          chosen: term(),
+          class: String.t() | nil,
+          hidden: boolean()
+        }
 
   @least_patience 50
 

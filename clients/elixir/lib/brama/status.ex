@@ -8,8 +8,8 @@ defmodule Brama.Status do
   @typedoc """
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
   opening. Times are Unix milliseconds. For a rejected call, `retry_after` is the milliseconds after
-  which to try again, if they are known, and `reason` is a text without secrets or an atom. While
-  the fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`.
+  which to try again, if they are known, and a `reason` that is a text has no secrets. While the
+  fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`.
   """
   @type t :: %{
           :identifier => Brama.id(),

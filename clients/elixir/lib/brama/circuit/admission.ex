@@ -8,59 +8,79 @@ defmodule Brama.Circuit.Admission do
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
   # `{epoch, until}`.
-  defstruct [:waiting, :asking, :granted, :pause]
+  #
+  # The other fields are for siblings: see "Probes" in docs/reference/protocol.md. `crowded` has the
+  # monitors of the probes of which one was rejected. Such a probe was cancelled in the epoch
+  # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered.
+  defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended, crowded: [], siblings: %{}]
 
   @type t :: %__MODULE__{}
 
   @retry_soon 100
   @totals_only {nil, 0, :none}
+  @sibling_window 100
+  @sibling_wait 30_000
 
   @spec new() :: t()
   def new, do: %__MODULE__{waiting: :gb_trees.empty()}
 
   @spec enqueue(State.t(), GenServer.from(), Call.request()) :: State.t()
   def enqueue(circuit, from, request) do
-    caller = Map.put(request, :from, from)
+    caller = Map.merge(request, %{from: from, since: request.permit.asked_at})
 
-    if Running.inside_probe?(circuit, request.lineage) do
-      admit(circuit, caller, epoch: @totals_only, nested: true, slow_at: nil)
-    else
-      decision = State.decision(circuit)
-      key = System.unique_integer([:monotonic])
-      remind(key, limit(caller, decision))
-      circuit = if decision == :missing, do: State.register(circuit), else: circuit
-      update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
-    end
+    if Running.inside_probe?(circuit, request.lineage),
+      do: admit(circuit, caller, epoch: @totals_only, nested: true, slow_at: nil),
+      else: wait(circuit, System.unique_integer([:monotonic]), caller)
+  end
+
+  defp wait(circuit, key, caller) do
+    decision = State.decision(circuit)
+    remind(key, limit(caller, decision))
+    circuit = if decision == :missing, do: State.register(circuit), else: circuit
+    update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
 
   # When a caller stops waiting. Holds and registrations also have deadlines of their own.
-  defp limit(%{permit: permit} = caller, decision) do
+  defp limit(%{permit: permit, since: since} = caller, decision) do
     longest = Settings.get().acquire_timeout
     timeout = permit.options[:timeout]
 
     cond do
-      decision == :ask ->
-        permit.asked_at + min(longest, div(timeout || 4 * longest, 4))
-
-      decision not in [:hold, :missing, :stale] ->
+      decision not in [:ask, :hold, :missing, :stale] ->
         nil
 
+      decision == :ask or permit.sibling ->
+        patience(permit, since - permit.asked_at + longest)
+
       timeout ->
-        permit.asked_at + min(longest, div(timeout, 10))
+        since + min(longest, div(timeout, 10))
 
       # A task can have a timeout that the client cannot see.
       decision != :hold and match?([_, _ | _], caller.lineage) ->
-        permit.asked_at + div(longest, 4)
+        since + div(longest, 4)
 
       true ->
-        permit.asked_at + longest
+        since + longest
     end
   end
+
+  # The end of a wait that may take a quarter of the call's deadline.
+  defp patience(permit, longest),
+    do: permit.asked_at + min(longest, div(permit.options[:timeout] || 4 * longest, 4))
 
   defp remind(key, time), do: time && Process.send_after(self(), {:waited, key}, Clock.left(time))
 
   @doc "Decides about a caller without the cluster, if it has waited long enough."
   @spec waited(State.t(), integer()) :: State.t()
+  def waited(%{admission: %{siblings: siblings}} = circuit, key) when is_map_key(siblings, key) do
+    if Clock.passed?(patience(siblings[key].permit, @sibling_wait)) do
+      {caller, circuit} = pop_in(circuit.admission.siblings[key])
+      reject(circuit, caller, @retry_soon)
+    else
+      circuit
+    end
+  end
+
   def waited(circuit, key) do
     decision = State.decision(circuit)
 
@@ -84,6 +104,9 @@ defmodule Brama.Circuit.Admission do
   @spec serve(State.t()) :: State.t()
   def serve(%{admission: %{waiting: waiting, granted: granted}} = circuit) do
     cond do
+      siblings_due?(circuit) ->
+        circuit |> wake_siblings() |> serve()
+
       granted && (circuit.gate.epoch != granted.epoch or circuit.gate.admit not in [:ask, :hold]) ->
         circuit |> return_permit() |> serve()
 
@@ -91,13 +114,23 @@ defmodule Brama.Circuit.Admission do
         if Clock.passed?(granted[:until]), do: return_permit(circuit), else: circuit
 
       true ->
-        {_, caller, rest} = :gb_trees.take_smallest(waiting)
+        {key, caller, rest} = :gb_trees.take_smallest(waiting)
 
         case decide(put_in(circuit.admission.waiting, rest), circuit.gate.admit, caller) do
-          :wait -> if Clock.passed?(granted[:until]), do: return_permit(circuit), else: circuit
-          :register -> State.register(circuit)
-          :ask -> ask(circuit)
-          circuit -> serve(circuit)
+          :wait ->
+            if Clock.passed?(granted[:until]), do: return_permit(circuit), else: circuit
+
+          :register ->
+            State.register(circuit)
+
+          :ask ->
+            ask(circuit)
+
+          {:refuse, pause} ->
+            put_in(circuit.admission.waiting, rest) |> refuse(key, caller, pause) |> serve()
+
+          circuit ->
+            serve(circuit)
         end
     end
   end
@@ -122,7 +155,7 @@ defmodule Brama.Circuit.Admission do
       until = Clock.deadline(breaker.rules.probe_timeout)
       admit(put_in(circuit.breaker.probe_until, until), caller, expires: until)
     else
-      reject(circuit, caller, @retry_soon)
+      {:refuse, @retry_soon}
     end
   end
 
@@ -137,7 +170,7 @@ defmodule Brama.Circuit.Admission do
         admit(put_in(circuit.admission.granted, nil), caller, admission.granted.fields)
 
       epoch == circuit.gate.epoch and not Clock.passed?(until) ->
-        reject(circuit, caller, Clock.left(until))
+        {:refuse, Clock.left(until)}
 
       Clock.passed?(limit(caller, :ask)) and admission.asking != nil ->
         reject(circuit, caller, @retry_soon)
@@ -148,6 +181,60 @@ defmodule Brama.Circuit.Admission do
       true ->
         :ask
     end
+  end
+
+  # There is no place for another probe. The caller that holds one would wait for itself.
+  defp refuse(%{admission: admission} = circuit, key, %{permit: permit} = caller, retry_after) do
+    probes =
+      for %{permit: probe, request: %{lineage: [pid | _]}} <- Running.probes(circuit),
+          permit.asked_at < Permit.admitted_at(probe) + @sibling_window,
+          probe.epoch == circuit.gate.epoch and pid != hd(caller.lineage),
+          do: probe.monitor
+
+    if admission.patient_in == circuit.gate.epoch and probes != [] do
+      remind(key, patience(permit, @sibling_wait))
+      put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
+    else
+      crowded = Enum.uniq(probes ++ admission.crowded)
+      reject(put_in(circuit.admission.crowded, crowded), caller, retry_after)
+    end
+  end
+
+  defp siblings_due?(%{admission: %{siblings: siblings, ended: ended}} = circuit) do
+    siblings != %{} and
+      (circuit.admission.patient_in != circuit.gate.epoch or circuit.gate.admit in [:all, :none] or
+         (ended != nil and (circuit.breaker != nil or circuit.reports.answered >= ended)))
+  end
+
+  defp wake_siblings(%{admission: admission} = circuit) do
+    Enum.reduce(
+      admission.siblings,
+      %{circuit | admission: %{admission | siblings: %{}, ended: nil}},
+      fn {key, caller}, circuit -> wait(circuit, key, %{caller | since: Clock.now()}) end
+    )
+  end
+
+  @doc "The process of a call has exited. A task is often killed because its sibling was rejected."
+  @spec cancel(State.t(), reference() | nil) :: State.t()
+  def cancel(circuit, monitor) do
+    if monitor in circuit.admission.crowded,
+      do: put_in(circuit.admission.patient_in, circuit.running.calls[monitor].permit.epoch),
+      else: circuit
+  end
+
+  @doc "A probe has ended, and its outcome is recorded. Refusals from before are out of date."
+  @spec free(State.t(), Permit.t()) :: State.t()
+  def free(%{admission: admission, breaker: breaker} = circuit, %{expires: expires} = probe) do
+    admission = %{
+      admission
+      | pause: nil,
+        asking: with({id, _epoch} <- admission.asking, do: {id, nil}),
+        crowded: List.delete(admission.crowded, probe.monitor),
+        ended: if(admission.siblings != %{}, do: circuit.reports.recorded)
+    }
+
+    breaker = with %{probe_until: ^expires} <- breaker, do: %{breaker | probe_until: nil}
+    %{circuit | admission: admission, breaker: breaker}
   end
 
   # The request outlasts a caller with a short deadline, so that the next one can take its permit.
@@ -209,7 +296,8 @@ defmodule Brama.Circuit.Admission do
     do: put_in(circuit.admission.pause, {epoch, Clock.deadline(duration)})
 
   defp reject(circuit, caller, retry_after, changes \\ %{}) do
-    {:error, status} = Gate.reject(circuit.gate, retry_after)
+    gate = %{circuit.gate | status: State.public_status(circuit, :none)}
+    {:error, status} = Gate.reject(gate, retry_after)
     GenServer.reply(caller.from, {:error, Map.merge(status, changes)})
     circuit
   end

@@ -14,6 +14,9 @@ defmodule Brama.Circuit.Declaration do
 
   @type t :: %__MODULE__{found: Policy.t() | nil, answered: boolean(), noted: [String.t()]}
 
+  # What a node before 0.8.0 drops without a word.
+  @new_options [:follow_deployment, :adaptive]
+
   @doc "The field `register`. Only the first registration follows the deployment."
   @spec message(State.t()) :: map()
   def message(%{policy: policy, follows: follows} = circuit) do
@@ -60,19 +63,22 @@ defmodule Brama.Circuit.Declaration do
 
     kept =
       for {key, value} <- circuit.declaration.found || %{},
-          Map.get(circuit.policy, key, value) != value,
+          key not in @new_options and Map.get(circuit.policy, key, value) != value,
           do: "#{key}: #{inspect(value)}"
 
+    declared = Map.put(Policy.to_wire(circuit.policy), "follow_deployment", register.follow)
+    dropped = Enum.filter(@new_options, &declared[Atom.to_string(&1)])
+
     no_effect =
-      "follow_deployment has no effect on #{name}, because the node is older than Brama 0.8.0: " <>
-        "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8"
+      "#{name} does without #{Enum.join(dropped, " and ")}, because the node is older than " <>
+        "Brama 0.8.0. Upgrade the cluster to feature level 8"
 
     differs =
       "#{name} exists in the cluster and keeps #{Enum.join(kept, ", ")}. " <>
         "To change it, use Brama.configure/2 or `brama configure`."
 
     for {true, kind, text} <- [
-          {register.follow, "feature_level", no_effect},
+          {dropped != [], "feature_level", no_effect},
           {kept != [], "differs", differs}
         ],
         do: %{"kind" => kind, "text" => text}

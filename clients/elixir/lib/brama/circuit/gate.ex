@@ -6,7 +6,7 @@ defmodule Brama.Circuit.Gate do
   # is either collected with its epoch or refused. `shared` lasts as long as the circuit.
   #
   # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
-  # call copies the gate, so it holds no error terms.
+  # call copies the gate, so it holds an error term only while it rejects all.
   #
   # Cleanups read the gate too, so they wake no idle circuit.
 

@@ -26,10 +26,11 @@ defmodule Brama.Circuit.Repeats do
          %{gate: %{admit: :all, epoch: epoch} = gate, parked: [], registering_until: nil} =
            circuit,
          %{epoch: epoch, monitor: nil, slow_at: nil, nested: false} = permit,
-         %{kind: :failures, class: class, details: details}
+         %{kind: :failures, class: class, details: details} = outcome
        )
-       when map_size(details) == 0 and not is_map_key(circuit.view.classes, class) do
+       when map_size(details) == 0 do
     circuit.status.last_failure_time == :erlang.system_time(:millisecond) and
+      State.classify(circuit, outcome).rule == nil and
       not Gate.has_successes?(gate) and not Permit.paused?(permit) and
       not (class == "timeout" and Permit.delayed?(permit))
   end

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Reports do
   # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings, Telemetry}
-  alias Brama.Circuit.{Agenda, Breaker, Gate, Outbox, State, View, Window}
+  alias Brama.Circuit.{Agenda, Breaker, Gate, Outbox, Running, State, View, Window}
   alias Brama.Cluster.Reporter
 
   defstruct [
@@ -66,12 +66,14 @@ defmodule Brama.Circuit.Reports do
     epoch = State.epoch(circuit)
 
     if epoch == old.epoch do
+      admit = State.decision(circuit)
+
       gate = %{
         old
-        | admit: State.decision(circuit),
-          status: State.public_status(circuit),
+        | admit: admit,
+          status: State.public_status(circuit, admit),
           pause: circuit.pause,
-          probing: circuit.running.probers != %{},
+          probing: Running.probing?(circuit),
           options: circuit.options,
           follows: circuit.follows,
           retry_at: State.retry_at(circuit)
@@ -112,11 +114,11 @@ defmodule Brama.Circuit.Reports do
   @doc "Whether this failure can open the breaker or begin a hold. In doubt, it can."
   @spec can_stop_calls?(State.t(), Outcome.t()) :: boolean()
   def can_stop_calls?(%{view: view, breaker: breaker} = circuit, outcome) do
-    rule = view.classes[outcome.class] && outcome.class
+    %{rule: rule} = outcome = State.classify(circuit, outcome)
 
     cond do
       breaker ->
-        breaker.state != :open and Breaker.record(breaker, %{outcome | rule: rule}).state == :open
+        breaker.state != :open and Breaker.record(breaker, outcome).state == :open
 
       circuit.reports.hold || view.admit == :none ->
         false
@@ -135,9 +137,7 @@ defmodule Brama.Circuit.Reports do
   @spec finish(State.t(), Outcome.t(), tuple(), integer() | nil) ::
           {[Telemetry.event()], State.t()}
   def finish(circuit, outcome, epoch, started) do
-    rule = circuit.view.classes[outcome.class]
-    kind = if rule["ignored"], do: :ignored, else: outcome.kind
-    outcome = %{outcome | kind: kind, rule: rule && outcome.class}
+    %{kind: kind} = outcome = State.classify(circuit, outcome)
     name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
 
     {events, circuit} =
@@ -161,7 +161,7 @@ defmodule Brama.Circuit.Reports do
 
     if circuit.gate.admit == :none,
       do: circuit,
-      else: State.put_reason(circuit, outcome.reason, outcome.details[:reason])
+      else: State.put_reason(circuit, outcome.reason, outcome.details[:reason], outcome.hidden)
   end
 
   defp note(circuit, _outcome, _time), do: circuit

@@ -3,42 +3,57 @@ defmodule Brama.Circuit.Running do
   # The calls that a circuit monitors, and what the end of each call counts as.
 
   alias Brama.{Call, Clock, Failure, Outcome, Permit, Telemetry}
-  alias Brama.Circuit.{Reports, State}
+  alias Brama.Circuit.{Admission, Reports, State}
 
-  # `calls` has the monitored calls by their monitors. `probers` has the processes of those that
-  # are probes of `Brama.call/3`.
-  defstruct calls: %{}, probers: %{}
+  # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
+  # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
+  defstruct [:nests_in, calls: %{}, probes: []]
 
   @type t :: %__MODULE__{}
 
   @spec track(State.t(), Permit.t(), Call.request()) :: State.t()
   def track(circuit, permit, request) do
-    call = %{permit: permit, request: nil, timer: time(permit), slow: false}
-    adopt(put_in(circuit.running.calls[permit.monitor], call), permit.monitor, request)
+    call = %{permit: permit, request: request, timer: time(permit), slow: false}
+    circuit = put_in(circuit.running.calls[permit.monitor], call)
+
+    if permit.expires,
+      do: update_in(circuit.running.probes, &[permit.monitor | &1]),
+      else: circuit
   end
 
-  @doc "Says who makes the call of a permit. A guarded call can take the probe of `available?`."
+  @doc "A guarded call takes the probe of `available?`."
   @spec adopt(State.t(), reference(), Call.request()) :: State.t()
   def adopt(%{running: %{calls: calls}} = circuit, monitor, request)
       when is_map_key(calls, monitor) do
     %{permit: permit} = call = calls[monitor]
     call = %{call | request: request, permit: %{permit | options: request.permit.options}}
-    circuit = put_in(circuit.running.calls[monitor], call)
-
-    if permit.expires && request.via == :call,
-      do: put_in(circuit.running.probers[monitor], {hd(request.lineage), permit.expires}),
-      else: circuit
+    put_in(circuit.running.calls[monitor], call)
   end
 
   def adopt(circuit, _monitor, _request), do: circuit
 
-  @doc "Whether one of these processes is making a probe."
+  @doc """
+  Whether one of these processes is making a probe. A late one counts until its epoch ends.
+
+  A `GenServer` that a probe calls has no such lineage. Once the rejection of such a call has ended
+  a probe, all calls count as inside the next ones.
+  """
   @spec inside_probe?(State.t(), [pid()]) :: boolean()
-  def inside_probe?(circuit, lineage) do
-    Enum.any?(circuit.running.probers, fn {_, {pid, expires}} ->
-      pid in lineage and not Clock.passed?(expires)
+  def inside_probe?(%{running: running, gate: %{epoch: epoch}} = circuit, lineage) do
+    Enum.any?(probes(circuit), fn %{permit: permit, request: %{via: via, lineage: [pid | _]}} ->
+      {current?, in_time?} = {permit.epoch == epoch, not Clock.passed?(permit.expires)}
+
+      (via == :call and pid in lineage and (current? or in_time?)) or
+        (running.nests_in == epoch and current? and in_time?)
     end)
   end
+
+  @spec probes(State.t()) :: [map()]
+  def probes(%{running: running}), do: Enum.map(running.probes, &running.calls[&1])
+
+  @doc "Whether a probe of `Brama.call/3` runs. The gate cannot tell which calls are inside it."
+  @spec probing?(State.t()) :: boolean()
+  def probing?(circuit), do: Enum.any?(probes(circuit), &(&1.request.via == :call))
 
   defp time(%{slow_at: nil}), do: nil
 
@@ -82,10 +97,18 @@ defmodule Brama.Circuit.Running do
         Process.demonitor(monitor, [:flush])
         if call.timer, do: Process.cancel_timer(call.timer)
 
-        update_in(circuit.running.probers, &Map.delete(&1, monitor))
-        |> free_probe(permit)
-        |> finish(permit, %{outcome | was_slow: call.slow, permit_id: permit.id})
+        {events, circuit} =
+          update_in(circuit.running.probes, &List.delete(&1, monitor))
+          |> finish(permit, %{outcome | was_slow: call.slow, permit_id: permit.id})
+
+        {events, if(permit.expires, do: end_probe(circuit, permit, outcome), else: circuit)}
     end
+  end
+
+  defp end_probe(%{status: status} = circuit, permit, outcome) do
+    circuit = Admission.free(circuit, permit)
+    own? = outcome.rejected_by == {status.scope, status.identifier}
+    if own?, do: put_in(circuit.running.nests_in, permit.epoch), else: circuit
   end
 
   defp finish(circuit, permit, outcome) do
@@ -112,7 +135,7 @@ defmodule Brama.Circuit.Running do
 
       # `available?` does not say that a call has begun.
       %{permit: permit} ->
-        end_for_caller(circuit, permit, Outcome.new(:ignore))
+        circuit |> Admission.cancel(monitor) |> end_for_caller(permit, Outcome.new(:ignore))
     end
   end
 
@@ -122,12 +145,13 @@ defmodule Brama.Circuit.Running do
     limit = permit.options[:drop_limit]
     late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
     cause = if cause == :cancelled and late?, do: :timeout, else: cause
+    circuit = if cause == :cancelled, do: Admission.cancel(circuit, permit.monitor), else: circuit
     end_for_caller(circuit, permit, Outcome.abandoned(cause))
   end
 
   @spec cancel_probes(State.t()) :: State.t()
   def cancel_probes(circuit) do
-    probes = for {_, %{permit: permit}} <- circuit.running.calls, permit.id, do: permit
+    probes = for %{permit: permit} <- probes(circuit), permit.id, do: permit
     Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Outcome.new(:ignore)))
   end
 
@@ -136,11 +160,4 @@ defmodule Brama.Circuit.Running do
     Telemetry.defer(events)
     circuit
   end
-
-  defp free_probe(circuit, %{expires: nil}), do: circuit
-
-  defp free_probe(%{breaker: %{probe_until: same}} = circuit, %{expires: same}),
-    do: put_in(circuit.breaker.probe_until, nil)
-
-  defp free_probe(circuit, _permit), do: put_in(circuit.admission.pause, nil)
 end

@@ -2,8 +2,8 @@ defmodule Brama.Circuit.State do
   @moduledoc false
   # What a VM knows about a circuit, and who decides: the cluster's view or the local breaker.
 
-  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Policy, Reason, Settings, Stalls}
-  alias Brama.{Status, Text}
+  alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Policy, Reason, Settings}
+  alias Brama.{Stalls, Status, Text}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, View}
 
   # A map of more than 32 keys is much slower, and this struct has reached that number.
@@ -41,7 +41,8 @@ defmodule Brama.Circuit.State do
     # Whether the policy follows the deployment.
     follows: false,
     view: %View{},
-    # The last reasons of this VM, as `{text, term}`. The cluster's events come a little later.
+    # The last reasons of this VM, as `{text, term, what rejected callers get}`. The cluster's
+    # events come a little later.
     reasons: [],
     seen: 0,
     offline: false,
@@ -200,11 +201,16 @@ defmodule Brama.Circuit.State do
 
   def status(circuit), do: own_reason(status_with_text(circuit), circuit)
 
-  @doc "The status for other callers. An error term can be large or secret, unless it is an atom."
-  @spec public_status(t()) :: Status.t()
-  def public_status(circuit) do
+  @doc "The status for the gate. Each call copies that, so it has an error's term only to reject."
+  @spec public_status(t(), atom()) :: Status.t()
+  def public_status(circuit, admit) do
     own = status(circuit)
-    if is_atom(own.reason), do: own, else: %{own | reason: circuit.status.reason}
+
+    cond do
+      is_atom(own.reason) -> own
+      admit == :none -> %{own | reason: elem(recall(circuit, circuit.status.reason), 2)}
+      true -> %{own | reason: circuit.status.reason}
+    end
   end
 
   defp status_with_text(%{breaker: breaker, status: status} = circuit) do
@@ -218,29 +224,56 @@ defmodule Brama.Circuit.State do
 
   @doc "Replaces the text of a reason with the term that this VM has reported."
   @spec own_reason(map(), t()) :: map()
-  def own_reason(%{reason: text} = status, circuit),
-    do: %{status | reason: elem(List.keyfind(circuit.reasons, text, 0, {text, text}), 1)}
+  def own_reason(status, circuit), do: %{status | reason: elem(recall(circuit, status.reason), 1)}
 
-  @spec put_reason(t(), term(), Reason.t() | String.t() | nil) :: t()
-  def put_reason(circuit, _term, %Reason{} = reason),
+  defp recall(circuit, text), do: List.keyfind(circuit.reasons, text, 0, {text, text, text})
+
+  @spec put_reason(t(), term(), Reason.t() | String.t() | nil, boolean()) :: t()
+  def put_reason(circuit, term, text, hidden? \\ false)
+
+  def put_reason(circuit, _term, %Reason{} = reason, _hidden?),
     do: put_in(circuit.reports.unprepared, reason)
 
-  def put_reason(circuit, term, text) do
+  def put_reason(circuit, term, text, hidden?) do
     circuit = put_in(circuit.reports.unprepared, nil)
-    remember(put_in(circuit.status.reason, text), {text, term})
+    remember(put_in(circuit.status.reason, text), {text, term}, hidden?)
   end
 
   @doc "The reporter has made the text of a reason."
   @spec prepared(t(), Reason.t(), String.t()) :: t()
-  def prepared(%{reports: %{unprepared: %{id: id, term: term}}} = circuit, %{id: id}, text),
-    do: put_reason(circuit, term, text)
+  def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
+    do: put_reason(circuit, reason.term, text, reason.hidden)
 
   def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
-  def prepared(circuit, reason, text), do: remember(circuit, {text, reason.term})
+  def prepared(circuit, reason, text), do: remember(circuit, {text, reason.term}, reason.hidden)
 
-  @spec remember(t(), {String.t() | nil, term()} | nil) :: t()
-  def remember(circuit, reason),
-    do: %{circuit | reasons: List.wrap(reason) ++ Enum.take(circuit.reasons, 3)}
+  @spec remember(t(), {String.t() | nil, term()} | nil, boolean()) :: t()
+  def remember(circuit, reason, hidden? \\ false) do
+    new = for {text, term} <- List.wrap(reason), do: {text, term, shown(text, term, hidden?)}
+    %{circuit | reasons: new ++ Enum.take(circuit.reasons, 3)}
+  end
+
+  # Programs match on the term of a rejection, and show its text to users.
+  defp shown(text, term, hidden?) when hidden? or term == text, do: text
+  defp shown(_text, term, _hidden?), do: if(is_binary(term), do: Text.redacted(term), else: term)
+
+  @doc "Gives a failure the first of its names that has a rule, and applies that rule."
+  @spec classify(t(), Outcome.t()) :: Outcome.t()
+  def classify(circuit, outcome) do
+    with classes when classes != %{} <- classes(circuit),
+         names = Enum.map(outcome.names, &if(is_atom(&1), do: inspect(&1), else: &1)),
+         name when name != nil <- Enum.find(names ++ [outcome.class], &classes[&1]) do
+      kind = if classes[name]["ignored"], do: :ignored, else: outcome.kind
+      %{outcome | kind: kind, class: name, rule: name}
+    else
+      _ -> outcome
+    end
+  end
+
+  defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
+    do: Map.merge(circuit.view.classes, Policy.classes(policy))
+
+  defp classes(circuit), do: circuit.view.classes
 
   defp mode?(%{view: %{mode: mode}}), do: mode != nil and not Clock.passed?(mode.until)
 
@@ -346,7 +379,7 @@ defmodule Brama.Circuit.State do
     cond do
       error = wire["error"] ->
         message = "#{Name.describe(circuit.name)} is not shared: #{error["message"]}"
-        Log.warning(message)
+        if message != (circuit.refusal && circuit.refusal.message), do: Log.warning(message)
         Cluster.put(last_error: message)
 
         refusal =
@@ -463,17 +496,18 @@ defmodule Brama.Circuit.State do
     %{Breaker.new(offline_rules(circuit), failures) | runs: runs}
   end
 
-  defp offline_rules(%{view: %{admit: :missing} = view, policy: policy}) do
+  defp offline_rules(%{view: %{admit: :missing} = view, policy: policy} = circuit) do
     rate = if Settings.get().standalone, do: %{}, else: Policy.rate(policy, view.offline)
-    Policy.effective(view.offline |> Map.merge(policy) |> Map.merge(rate))
+    view.offline |> Map.merge(policy) |> Map.merge(rate) |> with_classes(circuit)
   end
 
-  defp offline_rules(%{view: view} = circuit) do
-    classes = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
+  defp offline_rules(%{view: view, status: status} = circuit),
+    do: view.offline |> Map.put(:probe_timeout, status.probe_timeout) |> with_classes(circuit)
 
-    Policy.effective(
-      Map.merge(view.offline, %{probe_timeout: circuit.status.probe_timeout, classes: classes})
-    )
+  defp with_classes(rules, circuit) do
+    view = %{circuit.view | classes: classes(circuit)}
+    limits = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
+    Policy.effective(Map.put(rules, :classes, limits))
   end
 
   defp open_locally(circuit, why, expiry) do
@@ -494,7 +528,10 @@ defmodule Brama.Circuit.State do
         %{state: :open} = breaker,
         event
       ),
-      do: circuit |> put_reason(term, Reason.text_at_once(reason)) |> put_breaker(breaker, event)
+      do:
+        circuit
+        |> put_reason(term, Reason.text_at_once(reason), reason.hidden)
+        |> put_breaker(breaker, event)
 
   def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do
     opened_at =
@@ -522,10 +559,9 @@ defmodule Brama.Circuit.State do
 
   @spec configure(t(), Policy.t()) :: t()
   def configure(%{local: :standalone} = circuit, changes) do
-    policy = Map.merge(circuit.policy, changes)
-    rules = Policy.effective(policy)
-    breaker = %{circuit.breaker | rules: rules}
-    %{circuit | policy: policy, breaker: breaker, status: Map.merge(circuit.status, rules)}
+    circuit = %{circuit | policy: Map.merge(circuit.policy, changes)}
+    status = Map.merge(circuit.status, Policy.effective(circuit.policy))
+    %{circuit | breaker: %{circuit.breaker | rules: offline_rules(circuit)}, status: status}
   end
 
   # A change by hand must not become a part of the policy that the deployment declares.
