@@ -58,7 +58,8 @@ defmodule Brama do
       call is a failure of the class `timeout`. Otherwise it is ignored.
     * `:classify` maps the exception or the reason of a failure to its class, `:ignore`, or `nil` for
       the default.
-    * `:reason` maps it to the text that the fleet and rejected callers see, or `nil` for the default.
+    * `:reason` maps it to the text that the fleet and rejected callers see, or `nil` for the
+      default.
 
   Inside a probe, further calls of that circuit are admitted, also those of the caller's tasks.
 
