@@ -7,7 +7,7 @@ import { runInThisContext } from "node:vm";
 
 import { messageOf, RejectedError } from "./errors.js";
 
-/** `caller`: a mistake of the program, or the rejection of another circuit. */
+/** `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process. */
 export type Blame = "dependency" | "timeout" | "cancelled" | "caller";
 
 export interface Thrown {
@@ -42,7 +42,10 @@ const MISTAKE_CODES = new Set<unknown>([
   ...["ERR_UNESCAPED_CHARACTERS", "ERR_INVALID_PROTOCOL", "ERR_BAD_OPTION", "ERR_BAD_OPTION_VALUE"],
   ...["ERR_FR_MAX_BODY_LENGTH_EXCEEDED", "UND_ERR_INVALID_ARG", "UND_ERR_NOT_SUPPORTED"],
   ...["UND_ERR_REQ_CONTENT_LENGTH_MISMATCH", "UND_ERR_CLOSED", "UND_ERR_DESTROYED", "EMFILE", "ENFILE"],
+  ...["EOPENBREAKER", "ESEMLOCKED"], // opossum
 ]);
+/** The refusals of cockatiel and rate-limiter-flexible. */
+const LIMITER_TYPES = /^(BulkheadRejectedError|(Broken|Isolated)CircuitError|RateLimiterRes)$/;
 /** The mistakes that have no code. */
 const MISTAKE_TEXT = new RegExp(
   [
@@ -50,6 +53,13 @@ const MISTAKE_TEXT = new RegExp(
     ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
     ...["^Only HTTP\\(S\\) protocols are supported", "^Unsupported protocol "],
     ...["^Metadata (?:key|string value) ", "^13 INTERNAL: Request message serialization failure"],
+    // Bottleneck, async-mutex, and the queues of generic-pool, pg and mysql2.
+    ...[
+      "^This job has been dropped by Bottleneck",
+      "^timeout while waiting for mutex",
+      "^mutex already locked",
+    ],
+    ...["^max waitingClients count", "^timeout exceeded when trying to connect", "^Queue limit reached\\.$"],
   ].join("|"),
 );
 /** How node-fetch ends the text for a header, which begins with the header itself. */
@@ -105,6 +115,18 @@ export function grpcCode({ code, details, metadata }: Thrown): string | undefine
   return typeof code === "number" && details !== undefined && metadata ? GRPC_CODES[code] : undefined;
 }
 
+/** The status of the HTTP response that has caused the error. */
+export function responseStatus({ response, $metadata, status, statusCode }: Thrown): number | undefined {
+  const answer = inspect(response);
+  // The `status` of a child process is its exit code.
+  const own = isStatus(status) && status > 255 && status;
+  return [answer.status, answer.statusCode, $metadata?.httpStatusCode, statusCode, own].find(isStatus);
+}
+
+export function isStatus(value: unknown): value is number {
+  return typeof value === "number" && Number.isInteger(value) && value >= 100 && value < 600;
+}
+
 /** The name of an error, or that of its class if it has none of its own. */
 export function typeOf(error: Thrown): string | undefined {
   const own: unknown = error.name === "Error" && (error.constructor as { name?: unknown } | undefined)?.name;
@@ -128,7 +150,7 @@ export function isText(value: unknown): value is string {
   return typeof value === "string" && value !== "";
 }
 
-function isAbort(error: Thrown): boolean {
+export function isAbort(error: Thrown): boolean {
   // A CANCELLED of the server has other details.
   if (grpcCode(error) === "CANCELLED")
     return /^Cancelled (on client|by parent call)/.test(String(error.details));
@@ -150,7 +172,10 @@ function meansTimeout(reason: unknown): boolean {
 }
 
 function isMistake(error: Thrown): boolean {
-  if (MISTAKE_CODES.has(error.code)) return true;
+  // With a response, the code and the text can be those of the server's own limiters.
+  if (responseStatus(error)) return false;
+  const type: unknown = (error.constructor as { name?: unknown } | undefined)?.name;
+  if (MISTAKE_CODES.has(error.code) || (isText(type) && LIMITER_TYPES.test(type))) return true;
   // Only the ends of a long text are read.
   const text = messageOf(error);
   return MISTAKE_TEXT.test(text.slice(0, 100)) || text.includes(ILLEGAL_HEADER, text.length - 100);

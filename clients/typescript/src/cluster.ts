@@ -2,6 +2,7 @@
 
 import { hostname } from "node:os";
 
+import { isText } from "./blame.js";
 import type { Connection } from "./connection.js";
 import { type Context, randomId } from "./context.js";
 import { asClusterError, ClusterError, messageOf } from "./errors.js";
@@ -14,12 +15,16 @@ export const VERSION = "0.9.0";
 /** From this `spread_ms` on, "Fleets of thousands" in docs/reference/protocol.md applies. */
 const CROWDED_SPREAD = 100;
 
-/** A node before 0.8.0 ignores `follow`, and says nothing. */
-function noteOfOldNode(name: wire.Name): wire.PolicyNote {
+/** A node before 0.8.0 ignores what needs feature level 8, and says nothing. */
+function notesOfOldNode({ name, register }: wire.Wanted): wire.PolicyNote[] {
+  const options = [register?.follow && "followDeployment", register?.policy?.adaptive && "adaptive"].filter(
+    isText,
+  );
+  if (options.length === 0) return [];
   const text =
-    `followDeployment has no effect on ${wire.labelOf(name)}, because the node is older than Brama 0.8.0: ` +
-    "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8";
-  return { name, kind: "feature_level", text };
+    `${wire.labelOf(name)} works without ${options.join(" and ")}, because the node is older than ` +
+    "Brama 0.8.0. Upgrade the cluster to feature level 8";
+  return [{ name, kind: "feature_level", text }];
 }
 
 export class Cluster {
@@ -68,7 +73,7 @@ export class Cluster {
       throw new ClusterError(`${connection.node.endpoint.label}: the answer lacks its results`);
     }
     if (response.has_quorum) {
-      this.onRegistered(following, response.policy_notes ?? following.map(noteOfOldNode));
+      this.onRegistered(following, response.policy_notes ?? request.circuits?.flatMap(notesOfOldNode) ?? []);
       this.apply(response, false);
     } else if (!response.results?.length && !response.permits?.length) {
       throw new ClusterError(`${connection.node.endpoint.label}: the node has no quorum`, "NO_LEADER");

@@ -1,6 +1,15 @@
 /** Describes a failed call to the fleet: a reason without secrets, and a class. */
 
-import { chainOf, grpcCode, inspect, isText, type Thrown, typeOf } from "./blame.js";
+import {
+  chainOf,
+  grpcCode,
+  inspect,
+  isStatus,
+  isText,
+  responseStatus,
+  type Thrown,
+  typeOf,
+} from "./blame.js";
 import { messageOf } from "./errors.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
 
@@ -19,6 +28,8 @@ export class Failure {
     text: string,
     readonly errorClass: string,
     readonly retryAfter?: number,
+    /** Lost time excuses it, also if a rule has given it another class. */
+    readonly isTimeout = errorClass === TIMEOUT,
   ) {
     this.#text = text;
   }
@@ -45,6 +56,9 @@ export interface Choices {
   readonly reason?: string | undefined;
   readonly errorClass?: string | undefined;
   readonly retryAfter?: number | undefined;
+  readonly isTimeout?: boolean;
+  /** The classes for which the circuit has a rule. */
+  readonly rules?: ReadonlyMap<string, unknown>;
   /** The reason is the type of the error, or else the class. */
   readonly typeOnly?: boolean;
 }
@@ -56,11 +70,13 @@ const MAX_RETRY_AFTER = 30 * 86_400_000;
 /** Works for all that can be thrown. */
 export function describeError(error: unknown, choices: Choices = {}): Failure {
   const found = examine(error);
-  const errorClass = className(choices.errorClass ?? found.errorClass ?? "");
+  const derived = choices.errorClass ?? (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
+  const names = choices.errorClass === undefined ? found.names : undefined;
+  const errorClass = names?.find((name) => choices.rules?.has(name)) ?? className(derived);
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
   const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
   const wait = retryAfter > 0 ? Math.ceil(Math.min(retryAfter, MAX_RETRY_AFTER)) : undefined;
-  return new Failure(choices.reason ?? text, errorClass, wait);
+  return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT);
 }
 
 function className(text: string): string {
@@ -74,13 +90,16 @@ export function parseRetryAfter(header: unknown): number | undefined {
   return header.endsWith(" GMT") ? Date.parse(header) - Date.now() : undefined;
 }
 
-function examine(error: unknown): Choices & { text: string; type?: string | undefined } {
+function examine(error: unknown): Choices & { text: string; type?: string | undefined; names?: string[] } {
   if (typeof error === "string") return { text: error };
   try {
     const chain = chainOf(error);
     const [thrown = {}, cause] = chain;
-    // The message of fetch is only "fetch failed".
-    const texts = [thrown.name, messageOf(error).trimStart(), cause && messageOf(thrown.cause)];
+    const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
+    // The message of fetch is only "fetch failed". Those of many SDKs have the body of the response.
+    const texts = status
+      ? [type, `HTTP status ${status}`]
+      : [thrown.name, messageOf(error).trimStart(), cause && messageOf(thrown.cause)];
     // Unlike `join`, a template copies no text.
     let text = "";
     for (const [index, part] of texts.entries()) {
@@ -89,7 +108,8 @@ function examine(error: unknown): Choices & { text: string; type?: string | unde
     const { headers } = inspect(thrown.response ?? error);
     return {
       text,
-      type: typeOf(thrown),
+      type,
+      names: namesOf(thrown, cause, type).filter(isText),
       errorClass: [...chain.map(statusOf), thrown.code, cause?.code, thrown.name].find(isText),
       retryAfter: parseRetryAfter(headers?.get?.("retry-after") ?? headers?.["retry-after"]),
     };
@@ -105,6 +125,19 @@ function statusOf(error: Thrown): string | undefined {
   return [status, statusCode, error.$metadata?.httpStatusCode].find(isStatus)?.toString() ?? grpcCode(error);
 }
 
-function isStatus(value: unknown): value is number {
-  return typeof value === "number" && Number.isInteger(value) && value >= 100 && value < 600;
+/**
+ * The names that become the class if they have a rule, the best first: the type that a status or
+ * `timeout` stands for, and the class of Brama 0.7.0. That knew fewer statuses and timeouts.
+ */
+function namesOf(thrown: Thrown, cause: Thrown = {}, type = ""): unknown[] {
+  const { status, statusCode } = inspect(thrown.response ?? thrown);
+  const own = [status, statusCode].find(isStatus)?.toString();
+  const timedOut = ({ name, code }: Thrown): boolean =>
+    code === "ETIMEDOUT" || (isText(name) && name.includes("Timeout"));
+  const former =
+    timedOut(thrown) || timedOut(cause)
+      ? undefined
+      : [own, thrown.code, cause.code, thrown.name].find(isText);
+  // Other types, such as the TypeError of fetch, would hide the codes of the network.
+  return [(type.includes("Timeout") || (responseStatus(thrown) && type !== "Error")) && type, former];
 }

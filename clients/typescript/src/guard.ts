@@ -38,6 +38,9 @@ export interface Observer<Result> {
   onRejection(error: RejectedError, args: unknown[]): Promise<Result>;
 }
 
+/** The generators of which a step was seen. Nothing else tells that one has started. */
+const started = new WeakSet<AsyncGenerator>();
+
 export function guard<Result>(
   gate: Gate,
   plan: Plan<Result>,
@@ -76,7 +79,7 @@ function obey<Result>(
   return outcome.then(
     (result) => {
       if (running) timeouts?.remove(running);
-      if (isAsyncGenerator(result)) {
+      if (isAsyncGenerator(result) && !started.has(result)) {
         return follow(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
       }
       const failure = plan.failureIn?.(result);
@@ -113,7 +116,7 @@ function invoke<Result>(
   args: unknown[],
 ): Promise<Result> {
   try {
-    if (!ticket.isProbe) return Promise.resolve(action.apply(context, args as never[]));
+    if (!ticket.probes) return Promise.resolve(action.apply(context, args as never[]));
     return gate.admission.nesting.run(ticket, async () => action.apply(context, args as never[]));
   } catch (error) {
     return Promise.reject(error);
@@ -129,7 +132,9 @@ function either(own: AbortSignal, other: AbortSignal | false | undefined): Abort
 function isAsyncGenerator<Result>(result: Result): result is Result & AsyncGenerator {
   if (typeof result !== "object" || result === null) return false;
   try {
-    return (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag] === "AsyncGenerator";
+    const tag = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag];
+    // The end of a frozen one would never be seen.
+    return tag === "AsyncGenerator" && Object.isExtensible(result);
   } catch {
     // Getters are code of others.
     return false;
@@ -144,21 +149,27 @@ function follow<Result>(
   { judge, observer }: Plan<Result>,
   circumstances: Circumstances,
 ): Result {
-  const step = async (advance: () => Promise<IteratorResult<unknown>>): Promise<IteratorResult<unknown>> => {
+  const step = async (
+    advance: () => Promise<IteratorResult<unknown>>,
+    mistaken: boolean,
+  ): Promise<IteratorResult<unknown>> => {
+    started.add(generator);
     try {
-      const next = await (ticket.isProbe && ticket.running
+      const next = await (ticket.probes && ticket.running
         ? gate.admission.nesting.run(ticket, advance)
         : advance());
       if (next.done && ticket.running) judge.end(gate, ticket, "success");
       return next;
     } catch (error) {
-      if (ticket.running) judge.endWithError(gate, ticket, error, circumstances);
+      if (ticket.running) judge.endWithError(gate, ticket, error, { ...circumstances, mistaken });
       throw error;
     }
   };
   for (const name of ["next", "return", "throw"] as const) {
     const method: (value: unknown) => Promise<IteratorResult<unknown>> = generator[name].bind(generator);
-    Reflect.set(generator, name, (value: unknown) => step(() => method(value)));
+    // With `throw`, a consumer such as `Readable.from` hands in an error of its own.
+    const value = (given: unknown): unknown => step(() => method(given), name === "throw");
+    Reflect.defineProperty(generator, name, { value, writable: true, configurable: true });
   }
   observer?.onSuccess(generator, 0);
   return generator;

@@ -2,7 +2,7 @@
 
 import { isPromise } from "node:util/types";
 
-import { blame, type Blame, inspect, isFromBlockingCall } from "./blame.js";
+import { blame, type Blame, chainOf, inspect, isAbort, isFromBlockingCall } from "./blame.js";
 import { messageOf, RejectedError } from "./errors.js";
 import { describeError, Failure, TIMEOUT } from "./failure.js";
 import type { Gate } from "./gate/gate.js";
@@ -14,6 +14,7 @@ import {
   type FailureOptions,
   type Outcome,
 } from "./hooks.js";
+import { labelOf } from "./wire.js";
 
 /** What the caller does after an error. Only `failure` and `ignored` get the fallback. */
 export type Verdict = "success" | "failure" | "ignored" | "aborted";
@@ -53,7 +54,11 @@ export class Judge {
   /** Records the end of a call, and tells the hook. */
   end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     const recorded = gate.recorder.end(ticket, outcome);
-    if (ticket.isProbe) gate.admission.nesting.end(ticket);
+    if (ticket.probes) {
+      gate.admission.nesting.end(ticket);
+      ticket.probes.onEnd(ticket);
+      gate.state.changed();
+    }
     this.tell(gate, recorded, ticket.endedAt - ticket.began);
     return recorded;
   }
@@ -64,6 +69,7 @@ export class Judge {
   }
 
   fail(gate: Gate, ticket: Ticket, error: unknown, errorClass?: string, retryAfter?: number): Outcome {
+    if (learnFromProbe(gate, ticket, error)) return this.end(gate, ticket, "ignored");
     const failure = this.describe(
       gate,
       error,
@@ -76,6 +82,7 @@ export class Judge {
 
   cancel(gate: Gate, ticket: Ticket): Outcome {
     const { settings, clock } = gate.context;
+    ticket.probes?.onCancelled(ticket);
     const limit = this.options.dropLimit ?? settings.failures.dropLimit ?? Infinity;
     if (clock.now() - ticket.began < limit) return this.end(gate, ticket, "ignored");
     const reason = `cancelled after the drop limit of ${limit} ms`;
@@ -85,6 +92,7 @@ export class Judge {
   /** Counts a call whose function has thrown. */
   endWithError(gate: Gate, ticket: Ticket, error: unknown, circumstances: Circumstances): Verdict {
     const { args, signal, tooLate, obeysSignal, mistaken } = circumstances;
+    learnFromProbe(gate, ticket, error, signal);
     let found = mistaken ? "caller" : findBlame(error, signal);
     if (found === "dependency" && obeysSignal && signal?.aborted) found = findBlame(signal.reason, signal);
     // A timeout is what a stall by others causes. Other errors follow the call's own blocking.
@@ -126,11 +134,25 @@ export class Judge {
     };
     return describeError(error, {
       reason: choose("reason"),
-      errorClass: named ?? choose("classify") ?? (found === "timeout" ? TIMEOUT : undefined),
+      errorClass: named ?? choose("classify"),
+      isTimeout: found === "timeout",
+      rules: gate.view.classes,
       retryAfter,
       typeOnly: settings.reasons === "type",
     });
   }
+}
+
+/** Notes what the next probes need. Says whether this one's own circuit has made it fail. */
+function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: AbortSignal): boolean {
+  const { probes } = ticket;
+  if (!probes) return false;
+  const has = (test: (link: object) => boolean): boolean => !!attempt(() => chainOf(error).some(test));
+  const isOwn = has((link) => link instanceof RejectedError && link.circuit === labelOf(gate.name));
+  // The reason of an abort is often the rejection of a sibling.
+  if (signal?.aborted || has(isAbort)) probes.onCancelled(ticket);
+  else if (isOwn) probes.hidesInnerCalls = true;
+  return isOwn;
 }
 
 function findBlame(error: unknown, signal?: AbortSignal): Blame {

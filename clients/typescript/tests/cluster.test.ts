@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { getEventListeners, once } from "node:events";
+import { createServer as createHttpServer } from "node:http";
 import { connect, createServer } from "node:net";
 import { before, describe, test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -258,6 +259,22 @@ test("while the node hangs, waits leave the callers their time", async (t) => {
   await Promise.all([...calls, circuit.call(() => 1, { timeout: 1000 })]);
   assert(performance.now() - began < PATIENT.acquireTimeout / 2);
   assert.equal(getEventListeners(signal, "abort").length, 0);
+});
+
+test("a node of 0.7.0 causes one warning for a circuit with a newer option", async (t) => {
+  const answer = JSON.stringify({ header: { cluster_id: "old" }, has_quorum: true });
+  const endpoints = await listen(createHttpServer((_, response) => response.end(answer)));
+  const warnings: string[] = [];
+  const client = new Client({
+    endpoints,
+    stream: false,
+    logger: { ...logger, warn: (text) => warnings.push(text) },
+    ...PATIENT,
+  });
+  t.after(() => client.close(0));
+  for (const adaptive of [true, true, false])
+    await client.circuit(`${adaptive}`, { policy: { adaptive } }).register();
+  assert.match(warnings.join("\n"), /^true works without adaptive.*feature level 8$/);
 });
 
 test("actions that block for seconds and fail open their circuit", async (t) => {

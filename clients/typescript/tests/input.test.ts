@@ -95,7 +95,7 @@ test("an error gives the reason, the class and the time to retry", () => {
     retryAfter: undefined,
   });
   const busy = described({ message: "busy", response: { status: 429, headers: { "retry-after": "2" } } });
-  assert.deepEqual(busy, { reason: "busy", errorClass: "429", retryAfter: 2000 });
+  assert.deepEqual(busy, { reason: "HTTP status 429", errorClass: "429", retryAfter: 2000 });
   assert.equal(describeError("a🐢".repeat(300)).reason, `${"a🐢".repeat(204)}a`);
   assert((parseRetryAfter(new Date(Date.now() + 3_600_000).toUTCString()) ?? 0) > 3_000_000);
 });

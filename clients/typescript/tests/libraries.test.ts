@@ -4,16 +4,26 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { createServer as createTcpServer } from "node:net";
-import { Readable } from "node:stream";
+import { Readable, Writable } from "node:stream";
+import { pipeline } from "node:stream/promises";
 import { after, describe, test } from "node:test";
 
 import * as grpc from "@grpc/grpc-js";
 import axios from "axios";
 import nodeFetch, { type RequestInit as NodeFetchInit } from "node-fetch";
+import OpenAI from "openai";
+import Opossum from "opossum";
 import * as undici from "undici";
 
-import { type Circuit, CircuitBreaker, Client, guardFetch, RejectedError } from "../src/index.js";
-import { HOST, listen, until } from "./support.js";
+import {
+  type Circuit,
+  CircuitBreaker,
+  Client,
+  guardFetch,
+  type Policy,
+  RejectedError,
+} from "../src/index.js";
+import { block, HOST, listen, until } from "./support.js";
 
 /** The types of node-fetch do not know `exactOptionalPropertyTypes`. */
 type NodeFetchSignal = NonNullable<NodeFetchInit["signal"]>;
@@ -158,6 +168,102 @@ describe("HTTP", () => {
       assert.equal((await circuit.status()).failures, 1);
     }
   });
+});
+
+async function* rows(): AsyncGenerator<number> {
+  for (let row = 1; ; row++) yield await Promise.resolve(row);
+}
+
+describe("SDKs", () => {
+  const api = createServer(({ url }, response) => {
+    response.writeHead(url === "/models/good" ? 200 : 429, {
+      "Content-Type": "application/json",
+      Connection: "close",
+    });
+    response.end(JSON.stringify({ id: "good", error: { message: "the IBAN of a customer" } }));
+  });
+  const sdk = listen(api).then(
+    (address) => new OpenAI({ baseURL: `http://${address}`, apiKey: "key", maxRetries: 0 }),
+  );
+  const circuitWith = (policy: Policy): Circuit =>
+    new Client({ standalone: true }).circuit("pay", { policy });
+
+  test("the caller gets the function's own result", async () => {
+    const [circuit, { models }] = [circuitWith({}), await sdk];
+    assert.equal((await circuit.call(() => models.retrieve("good"))).id, "good");
+    const generator = rows();
+    for (const value of [1, 2]) {
+      assert.equal(await circuit.call(() => generator), generator);
+      assert.deepEqual([Object.keys(generator), (await generator.next()).value], [[], value]);
+    }
+    // The second call has returned a generator that had started.
+    assert.equal((await circuit.status()).successes, 2);
+  });
+
+  test("a rule matches by the type of an error and by its status, and the type wins", async () => {
+    const { models } = await sdk;
+    const missing = Object.assign(new Error("no key"), {
+      name: "NoSuchKey",
+      $metadata: { httpStatusCode: 404 },
+    });
+    const refused = new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } });
+    const cases: [Policy["classes"], () => Promise<unknown>, string][] = [
+      [{ NoSuchKey: "ignored", 404: 1 }, () => Promise.reject(missing), "closed"],
+      [{ 404: "ignored" }, () => Promise.reject(missing), "closed"],
+      [{ RateLimitError: "ignored", 429: 1 }, () => models.retrieve("bad"), "closed"],
+      [{ ECONNABORTED: "ignored" }, async () => http.get(await hang, { timeout: 20 }), "closed"],
+      [{ TypeError: "ignored" }, () => Promise.reject(refused), "open"],
+    ];
+    for (const [classes, action, state] of cases) {
+      const circuit = circuitWith({ maxAttempts: 1, classes });
+      await assert.rejects(circuit.call(action));
+      assert.equal(circuit.state, state, JSON.stringify(classes));
+    }
+  });
+
+  test("a timeout after a stall is ignored, also under the name of its rule", async () => {
+    const circuit = circuitWith({ classes: { TimeoutError: 1 } });
+    // The machine can be slow without a stall, and then the call counts.
+    await until(async () => {
+      await circuit.reset();
+      const call = assert.rejects(circuit.call(() => new Promise(String), { timeout: 10 }));
+      block(500);
+      await call;
+      return circuit.state === "closed";
+    });
+  });
+
+  test("no body of a response becomes a reason", async () => {
+    const [circuit, { models }] = [circuitWith({ maxAttempts: 1 }), await sdk];
+    await assert.rejects(
+      circuit.call(() => models.retrieve("bad")),
+      /IBAN/,
+    );
+    await assert.rejects(circuit.call(String), { reason: "RateLimitError: HTTP status 429" });
+  });
+});
+
+test("other breakers, and the errors of a consumer, are ignored", async () => {
+  const [open, full] = [
+    new Opossum(() => Promise.resolve()),
+    new Opossum(() => new Promise(String), { capacity: 1, timeout: false }),
+  ];
+  open.open();
+  void full.fire();
+  const disk = new Writable({
+    objectMode: true,
+    write: (_row, _, done) => done(new Error("the disk is full")),
+  });
+  await areIgnored(
+    (circuit) => circuit.call(() => open.fire()),
+    (circuit) => circuit.call(() => full.fire()),
+    async (circuit) => {
+      const source = Readable.from(await circuit.call(rows));
+      const closed = new Promise((resolve) => source.on("close", resolve));
+      await pipeline(source, disk).finally(() => closed);
+    },
+  );
+  for (const breaker of [open, full]) breaker.shutdown();
 });
 
 test("gRPC codes are classes, and only the caller's cancellation is ignored", async (t) => {

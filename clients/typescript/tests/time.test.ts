@@ -22,6 +22,20 @@ test("timeouts are ignored if other code has blocked the event loop", async () =
   assert.deepEqual([state, ignored], ["closed", 8]);
 });
 
+test("a timeout counts if the event loop was blocked for less than half of the call", async () => {
+  const circuit = new Client({ standalone: true }).circuit("pay", {
+    timeout: 2000,
+    policy: { maxAttempts: 1 },
+  });
+  // A stall of the machine can still make the client ignore one of these calls.
+  await until(async () => {
+    const call = assert.rejects(circuit.call(() => new Promise(String)));
+    block(500);
+    await call;
+    return circuit.state === "open";
+  });
+});
+
 test("the time for which an action itself blocks is no stall", async () => {
   const hang = (): unknown => execFileSync("sleep", ["60"], { timeout: 500 });
   for (const action of [hang, () => nextTurn().then(hang)]) {

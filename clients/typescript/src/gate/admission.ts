@@ -7,13 +7,13 @@ import { awaited } from "../time.js";
 import type { LocalBreaker } from "./local-breaker.js";
 import { Nesting } from "./nesting.js";
 import type { Permits } from "./permits.js";
+import { PROBE_PATIENCE, type Probes } from "./probes.js";
 import type { Recorder } from "./recorder.js";
 import type { Registration } from "./registration.js";
 import type { CircuitState } from "./state.js";
 import { Ticket } from "./ticket.js";
 
 const RETRY_SOON = 100;
-const OFFLINE_PROBE_TIMEOUT = 30_000;
 /** The deadline of a signal cannot be read, so the client assumes this one. */
 const SIGNAL_DEADLINE = 500;
 /** The parts of its deadline for which a call waits at most. */
@@ -21,6 +21,16 @@ const VIEW_PART = 0.1;
 const PERMIT_PART = 0.25;
 
 export type Decision = Ticket | RejectedError;
+
+/** A call that asks for admission. */
+interface Caller {
+  readonly askedAt: number;
+  /** It waits for a probe of which it is a sibling until this time at most. */
+  patientUntil: number;
+  /** Its other waits are parts of `deadline`, and begin at `since`. */
+  since: number;
+  deadline: number;
+}
 
 export class Admission {
   readonly nesting = new Nesting();
@@ -46,16 +56,18 @@ export class Admission {
     const now = this.context.clock.now();
     if (this.nesting.isInsideProbe) return this.start(0, "", now);
     const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
-    const answer = this.decide(now, now, deadline);
+    const patientUntil = signal?.aborted ? now : now + Math.min(timeout * PERMIT_PART, PROBE_PATIENCE);
+    const caller = { askedAt: now, patientUntil, since: now, deadline };
+    const answer = this.decide(now, caller);
     if (typeof answer !== "number") return answer;
-    return awaited(this.wait(answer, now, deadline, obeysSignal ? signal : undefined));
+    return awaited(this.wait(answer, caller, signal, obeysSignal));
   }
 
   private async wait(
     until: number,
-    askedAt: number,
-    deadline: number,
-    signal?: AbortSignal,
+    caller: Caller,
+    signal: AbortSignal | undefined,
+    obeysSignal: boolean,
   ): Promise<Decision> {
     const { changes } = this.state;
     const { clock } = this.context;
@@ -64,27 +76,34 @@ export class Admission {
       let answer: Decision | number = until;
       while (typeof answer === "number") {
         await changes.wait(answer - clock.now());
-        if (signal?.aborted) throw signal.reason;
-        answer = this.decide(clock.now(), askedAt, deadline);
+        if (signal?.aborted && obeysSignal) throw signal.reason;
+        const now = clock.now();
+        if (answer === caller.patientUntil) {
+          // It is decided again, and can need a permit of its own.
+          caller.since = now;
+          caller.deadline = Math.min(caller.deadline, (answer - now) / PERMIT_PART);
+        }
+        if (signal?.aborted) caller.patientUntil = 0;
+        answer = this.decide(now, caller);
       }
-      if (answer instanceof Ticket) answer.waited = answer.began - askedAt;
+      if (answer instanceof Ticket) answer.waited = answer.began - caller.askedAt;
       return answer;
     } finally {
       forget?.();
     }
   }
 
-  /** The time until which a call that has asked at `askedAt` waits for at most `limit`. */
-  private endOfWait(askedAt: number, limit: number): number {
+  /** The end of a wait for at most this part of the deadline. */
+  private endOfWait({ since, deadline }: Caller, part: number): number {
     const { nodes, settings } = this.context;
-    return nodes.unreachable ? askedAt : askedAt + Math.min(limit, settings.acquireTimeout);
+    return nodes.unreachable ? since : since + Math.min(deadline * part, settings.acquireTimeout);
   }
 
   /** The answer, or the time until which the caller waits for a change. */
-  private decide(now: number, askedAt: number, deadline: number): Decision | number {
+  private decide(now: number, caller: Caller): Decision | number {
     const { state, registration } = this;
     const { view } = state;
-    const waitUntil = this.endOfWait(askedAt, deadline * VIEW_PART);
+    const waitUntil = this.endOfWait(caller, VIEW_PART);
     const freshAt = state.feed?.need(now) ?? 0;
     if (!state.isOffline(now)) {
       if (view.missing) registration.request(now);
@@ -92,13 +111,13 @@ export class Admission {
       if (now < until) return until;
     }
     const breaker = state.localBreaker(now);
-    if (breaker) return this.decideLocally(breaker, now);
+    if (breaker) return this.decideLocally(breaker, now, caller);
     if (state.hold) {
       if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
       return this.reject(view.state, state.hold.reason, RETRY_SOON);
     }
     if (view.admit === "none") return this.reject(view.state, view.reason, view.retryAt - now);
-    if (view.admit === "ask") return this.decideProbe(now, this.endOfWait(askedAt, deadline * PERMIT_PART));
+    if (view.admit === "ask") return this.decideProbe(now, caller);
     if (view.shedding) {
       if (Math.random() >= view.shedding.share)
         return this.reject(view.state, view.shedding.reason, RETRY_SOON);
@@ -108,19 +127,34 @@ export class Admission {
     return this.start(view.generation, state.cluster, now);
   }
 
-  private decideProbe(now: number, waitUntil: number): Decision | number {
+  private decideProbe(now: number, caller: Caller): Decision | number {
     const { permits } = this;
-    const { view } = this.state;
+    const { view, probes } = this.state;
+    if (probes.coversCall(now)) return this.start(0, "", now);
     const grant = permits.take();
-    if (grant) return this.start(grant.generation, grant.cluster, now, grant.permit);
+    if (grant)
+      return this.start(
+        grant.generation,
+        grant.cluster,
+        now,
+        grant.permit,
+        grant.permit ? probes : undefined,
+      );
+    const waitUntil = this.endOfWait(caller, PERMIT_PART);
     if (now < permits.askAt || now >= waitUntil) {
+      const canWait = now < caller.patientUntil && !this.context.nodes.unreachable;
+      if (probes.detains(caller.askedAt, canWait)) return caller.patientUntil;
       return this.reject(view.state, view.reason, Math.max(permits.askAt - now, RETRY_SOON));
     }
     permits.ask();
     return waitUntil;
   }
 
-  private decideLocally(breaker: LocalBreaker, now: number): Decision {
+  private decideLocally(
+    breaker: LocalBreaker,
+    now: number,
+    { askedAt, patientUntil }: Caller,
+  ): Decision | number {
     const { view, cluster, suspended } = this.state;
     const choice = suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
     if (choice === "reject") {
@@ -128,19 +162,26 @@ export class Admission {
     }
     const state = this.state.at(now);
     if (choice === "allow" || state === "closed") return this.start(view.generation, cluster, now);
-    if (state === "open" || breaker.probe) {
-      return this.reject(state, breaker.reason, breaker.probe ? RETRY_SOON : breaker.retryAt - now);
+    if (state === "open") return this.reject(state, breaker.reason, breaker.retryAt - now);
+    if (breaker.probes.coversCall(now)) return this.start(0, "", now);
+    if (breaker.probe) {
+      if (breaker.probes.detains(askedAt, now < patientUntil)) return patientUntil;
+      return this.reject(state, breaker.reason, RETRY_SOON);
     }
-    const ticket = this.start(0, "", now);
-    ticket.isProbe = true;
-    breaker.probe = ticket;
-    breaker.retryAt = now + OFFLINE_PROBE_TIMEOUT;
-    return ticket;
+    breaker.retryAt = now + PROBE_PATIENCE;
+    return (breaker.probe = this.start(0, "", now, "", breaker.probes));
   }
 
-  private start(generation: number | undefined, cluster: string, now: number, permit?: string): Ticket {
+  private start(
+    generation: number | undefined,
+    cluster: string,
+    now: number,
+    permit?: string,
+    probes?: Probes,
+  ): Ticket {
     const ticket = new Ticket(generation, cluster, now, permit);
-    ticket.isProbe = !!permit;
+    ticket.probes = probes;
+    probes?.begin(ticket);
     this.recorder.begin(ticket);
     return ticket;
   }

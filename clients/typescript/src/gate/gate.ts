@@ -92,9 +92,12 @@ export class Gate {
   }
 
   onReported(): void {
-    if (!this.state.hold?.sent) return;
-    this.state.endHold();
-    this.state.changed();
+    const { state } = this;
+    const [hadProbe, hadHold] = [state.probes.onReported(), state.hold?.sent];
+    // The place of that probe is free.
+    if (hadProbe) this.permits.askAt = 0;
+    if (hadHold) state.endHold();
+    if (hadProbe || hadHold) state.changed();
   }
 
   /** The process has stood still, so its failures are old. */

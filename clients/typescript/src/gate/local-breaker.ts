@@ -1,14 +1,16 @@
 /** The breaker that decides while the cluster cannot: "Offline" in docs/reference/protocol.md. */
 
 import type { State } from "../errors.js";
+import { Probes } from "./probes.js";
 import { RateWindow } from "./rate-window.js";
 
 export class LocalBreaker {
   state: State = "closed";
   reason: string | undefined;
   retryAt = 0;
-  /** The call that tests the dependency. */
+  /** The probe that has the only place, until `retryAt`. */
   probe: object | undefined;
+  probes = new Probes();
   readonly window = new RateWindow();
 
   enter(state: State, reason?: string, retryAt = 0): void {
@@ -16,12 +18,12 @@ export class LocalBreaker {
     this.reason = reason;
     this.retryAt = retryAt;
     this.probe = undefined;
+    this.probes = new Probes();
     this.window.clear();
   }
 
-  /** This also gives up a probe that has not ended by `retryAt`. */
   stateAt(now: number): State {
-    if (this.state !== "closed" && now >= this.retryAt) this.enter("half_open", this.reason);
+    if (this.state !== "closed" && now >= this.retryAt) [this.state, this.probe] = ["half_open", undefined];
     return this.state;
   }
 }

@@ -3,7 +3,7 @@
  */
 
 import type { Context } from "../context.js";
-import { type Failure, TIMEOUT } from "../failure.js";
+import type { Failure } from "../failure.js";
 import type { Outcome } from "../hooks.js";
 import type * as wire from "../wire.js";
 import type { LocalBreaker } from "./local-breaker.js";
@@ -13,9 +13,11 @@ import { SlowCalls } from "./slow-calls.js";
 import type { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
 
-/** A timeout is ignored if the call has lost both this time, and more than this part of its own. */
+/** Less lost time than this excuses no timeout. */
 const LOST_TIME = 10;
-const LOST_PART = 0.1;
+/** The parts of a call that its wait, or its wait and the stalls, must exceed for that. */
+const WAIT_PART = 0.1;
+const STALL_PART = 0.5;
 
 const CLOSED = "the client is closed";
 
@@ -71,7 +73,7 @@ export class Recorder {
     this.outcomes.expire(this.oldBefore(now));
     this.slowCalls.remove(ticket, now);
     const ignored = failure ? this.ignores(ticket, failure) : outcome === "ignored";
-    if (ignored || (ticket.isProbe && this.wasInterrupted(ticket))) {
+    if (ignored || (ticket.probes && this.wasInterrupted(ticket))) {
       if (state.breaker?.probe === ticket) state.breaker.probe = undefined;
       if (!ticket.wasSlow) this.record(ticket, "ignored", now);
       return "ignored";
@@ -95,6 +97,7 @@ export class Recorder {
     const { state, outcomes } = this;
     outcomes.expire(this.oldBefore(this.context.clock.now()));
     if (state.hold) state.hold.sent = true;
+    state.probes.onSent();
     return outcomes.take(name, state.report, state.view.generation, regular);
   }
 
@@ -104,11 +107,12 @@ export class Recorder {
     this.rateAlarm.clear();
   }
 
-  private ignores(ticket: Ticket, { errorClass }: Failure): boolean {
+  private ignores(ticket: Ticket, { errorClass, isTimeout }: Failure): boolean {
     if (this.state.view.classes.get(errorClass)?.ignored) return true;
     const lost = ticket.waited + this.context.clock.stalled - ticket.stalledBefore;
     const whole = ticket.waited + ticket.endedAt - ticket.began;
-    return errorClass === TIMEOUT && lost >= LOST_TIME && lost > LOST_PART * whole;
+    const exceeds = (time: number, part: number): boolean => time >= LOST_TIME && time > part * whole;
+    return isTimeout && (exceeds(ticket.waited, WAIT_PART) || exceeds(lost, STALL_PART));
   }
 
   /** A call during which the process stood still says nothing about the dependency. */
@@ -129,7 +133,10 @@ export class Recorder {
       this.hurry();
     }
     const breaker = state.localBreaker(now);
-    if (breaker?.probe === ticket) this.endLocalProbe(breaker, failure, now);
+    // The success of a probe counts also after it has lost its place.
+    if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
+      this.endLocalProbe(breaker, failure, now);
+    }
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
     if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
 

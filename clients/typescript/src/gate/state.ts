@@ -6,6 +6,7 @@ import { Signal } from "../time.js";
 import { Reporting, type View } from "../view.js";
 import type * as wire from "../wire.js";
 import { LocalBreaker } from "./local-breaker.js";
+import { Probes } from "./probes.js";
 
 /** What a gate needs to know about the source of its views. */
 export interface ViewSource {
@@ -30,6 +31,8 @@ export class CircuitState {
   feed: ViewSource | undefined;
   /** Set while it decides. `localBreaker` brings this up to date. */
   breaker: LocalBreaker | undefined;
+  /** Those with a permit of the view's generation. */
+  probes = new Probes();
   readonly runs = new Map<string, Run>();
   /** Set while calls wait for the report of a run that can open the circuit. */
   hold: { until: number; reason: string; sent: boolean } | undefined;
@@ -115,6 +118,7 @@ export class CircuitState {
     this.endHold();
     this.breaker = undefined;
     this.suspended = false;
+    this.probes = new Probes();
   }
 
   suspend({ revision, reason, remaining_ms: remaining }: wire.Suspension, now: number): void {

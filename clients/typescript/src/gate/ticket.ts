@@ -1,10 +1,12 @@
 /** What a gate knows about an admitted call. */
 
+import type { Probes } from "./probes.js";
+
 export class Ticket {
   /** From its admission until its end. */
   running = false;
-  /** It tests the dependency, for the cluster or for the local breaker. */
-  isProbe = false;
+  /** Set if it tests the dependency, for the cluster or for the local breaker. */
+  probes: Probes | undefined;
   /** How long it has waited for the client before `began`. */
   waited = 0;
   /** `Clock.stalled` at `began`, plus the time for which its own code has blocked. */
