@@ -1,6 +1,7 @@
 package brama
 
 import (
+	"cmp"
 	"context"
 	"time"
 )
@@ -8,8 +9,10 @@ import (
 const (
 	// A call waits for at most these parts of its time: for a view or a hold, and for a permit.
 	viewPart, permitPart = 10, 4
-	// A timeout is ignored if the call has lost so much time, and more than lostPart of it.
-	leastLostTime, lostPart = 10 * time.Millisecond, 10
+	// Less lost time than this excuses no timeout.
+	leastLostTime = 10 * time.Millisecond
+	// The parts of a call that its wait, or its wait and the stalls, must exceed for that.
+	waitPart, stallPart = 10, 2
 )
 
 // A ticket stands for one admitted call.
@@ -24,26 +27,35 @@ type ticket struct {
 
 // hasLostTime reports whether the wait and the stalls can be why the call has timed out.
 func (t *ticket) hasLostTime(now instant, stalled time.Duration) bool {
-	lost := t.admittedAt.since(t.askedAt) + stalled - t.stalled
-	return lost >= leastLostTime && lost > now.since(t.askedAt)/lostPart
+	waited := t.admittedAt.since(t.askedAt)
+	exceeds := func(lost, part time.Duration) bool { return lost >= leastLostTime && lost > now.since(t.askedAt)/part }
+	return exceeds(waited, waitPart) || exceeds(waited+stalled-t.stalled, stallPart)
 }
 
 // waitLimits say until when one call waits.
 type waitLimits struct{ view, hold, permit instant }
 
-// waitLimits takes 0 as no timeout.
+// A caller is a call that asks for admission.
+type caller struct {
+	waitLimits
+	// It waits for a probe of which it is a sibling until patientUntil at most.
+	askedAt, patientUntil instant
+}
+
+// availableTime takes 0 as no timeout.
+func availableTime(ctx context.Context, timeout time.Duration) time.Duration {
+	available := cmp.Or(timeout, forever)
+	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
+		return min(available, time.Until(deadline))
+	}
+	return available
+}
+
 func (c *Client) waitLimits(ctx context.Context, timeout time.Duration, now instant) waitLimits {
-	longest, available := c.config.AcquireTimeout, forever
-	if timeout > 0 {
-		available = timeout
-	}
-	deadline, hasDeadline := ctx.Deadline()
-	if hasDeadline {
-		available = min(available, time.Until(deadline))
-	}
+	longest, available := c.config.AcquireTimeout, availableTime(ctx, timeout)
 	short := now.add(min(longest, available/viewPart))
 	limits := waitLimits{view: short, hold: short, permit: now.add(min(longest, available/permitPart))}
-	if !hasDeadline && ctx.Done() != nil {
+	if _, hasDeadline := ctx.Deadline(); !hasDeadline && ctx.Done() != nil {
 		// A timer can be behind the cancellation, such as that of a server's client.
 		limits.view = min(short, now.add(longest/4))
 	}
@@ -66,7 +78,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 		g.rejections.Add(1)
 		return ticket{}, rejection
 	}
-	limits := g.client.waitLimits(ctx, timeout, now)
+	call := caller{g.client.waitLimits(ctx, timeout, now), now, now.add(min(availableTime(ctx, timeout)/permitPart, probePatience))}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
@@ -74,9 +86,9 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 	}
 	for {
 		if g.client.nodes.unreachable.Load() {
-			limits = waitLimits{}
+			call.waitLimits = waitLimits{}
 		}
-		granted, waitUntil := g.decide(now, limits)
+		granted, waitUntil := g.decide(now, &call)
 		if granted != nil {
 			return g.start(t, granted), nil
 		} else if waitUntil == 0 {
@@ -90,7 +102,10 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 		if g.mu.Lock(); err != nil {
 			return ticket{}, err
 		}
-		now = clock()
+		if now = clock(); waitUntil == call.patientUntil {
+			// It is decided again, and can need a permit of its own.
+			call.permit = min(waitUntil, now.add(g.client.config.AcquireTimeout))
+		}
 		t.admittedAt, t.stalled = now, stalls.before(now)
 	}
 }

@@ -50,7 +50,10 @@ func TestNothingWaitsWhileAllNodesRefuse(t *testing.T) {
 	config.AcquireTimeout, config.Timeout, config.UnreachableAfter = time.Minute, time.Minute, time.Hour
 	client := newClient(t, config)
 	must(t, client.MustCircuit(Settings{Name: "pay"}).Do(background, succeed))
-	matches(t, client.Close(background), ErrDropped)
+	err := client.Close(background)
+	matches(t, err, ErrDropped)
+	matches(t, err, context.DeadlineExceeded)
+	equal(t, errors.As(err, new(*ClusterError)), true)
 	equal(t, time.Since(began) < time.Minute, true)
 	equal(t, client.Health().Dropped, 1)
 }
@@ -98,12 +101,14 @@ func TestAStallExcusesTimeoutsOnly(t *testing.T) {
 	}
 }
 
-func TestLostTimeMustBeOverATenth(t *testing.T) {
+func TestAWaitMustTakeOverATenthAndAStallOverHalf(t *testing.T) {
 	const ms = time.Millisecond
-	waited := ticket{admittedAt: instant(6 * ms), stalled: time.Hour}
-	equal(t, waited.hasLostTime(instant(7*ms), time.Hour), false)
-	equal(t, waited.hasLostTime(instant(99*ms), time.Hour+4*ms), true)
-	equal(t, waited.hasLostTime(instant(100*ms), time.Hour+4*ms), false)
+	short, long := ticket{admittedAt: instant(6 * ms), stalled: time.Hour}, ticket{admittedAt: instant(10 * ms)}
+	equal(t, short.hasLostTime(instant(7*ms), time.Hour), false)
+	equal(t, short.hasLostTime(instant(19*ms), time.Hour+4*ms), true)
+	equal(t, short.hasLostTime(instant(20*ms), time.Hour+4*ms), false)
+	equal(t, long.hasLostTime(instant(99*ms), 0), true)
+	equal(t, long.hasLostTime(instant(100*ms), 0), false)
 }
 
 func TestCallsInsideAProbeShareIt(t *testing.T) {

@@ -1,18 +1,16 @@
 package brama
 
-import "time"
-
-// A local probe that does not end within this time is given up.
-const localProbeTimeout = 30 * time.Second
-
 // A breaker decides for a gate without the cluster: "Offline" in docs/reference/protocol.md.
 type breaker struct {
 	state  State
 	reason string
 	// When the next probe can begin.
 	retryAt instant
-	probe   *grant
-	window  window
+	// The probe that has the only place, until retryAt.
+	probe *grant
+	// Set while it is half-open.
+	probes *ownProbes
+	window window
 }
 
 func (b *breaker) open(reason string, until instant) {
@@ -23,6 +21,13 @@ func (b *breaker) close() { *b = breaker{state: StateClosed} }
 
 func (b *breaker) advance(now instant) {
 	if b.state != StateClosed && now >= b.retryAt {
-		b.state, b.probe = StateHalfOpen, nil
+		if b.state, b.probe = StateHalfOpen, nil; b.probes == nil {
+			b.probes = &ownProbes{}
+		}
 	}
+}
+
+// owns reports whether the call is a probe of the current half-open period. b can be nil.
+func (b *breaker) owns(granted *grant) bool {
+	return b != nil && b.probes != nil && b.probes == granted.period
 }

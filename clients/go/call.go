@@ -50,7 +50,9 @@ func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) erro
 //
 // Allow waits only for the first state of the circuit, for the permit of a probe, or after enough
 // failures of this process to open the circuit. It waits for at most [Config.AcquireTimeout], and
-// for a tenth of the time until the call's deadline, or a quarter for a permit.
+// for a tenth of the time until the call's deadline, or a quarter for a permit. If the rejection of
+// a call has cancelled a probe that began with it, as in an errgroup, such calls wait for the next
+// probe. That takes at most 30 s, and a quarter of their time.
 func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
 	err = call.begin(ctx, c)
 	return call, err
@@ -120,11 +122,12 @@ func (c *Call) Context() context.Context { return c.ctx }
 //     So do not cancel the context of Allow before Done. A passed deadline is no cancellation.
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
 //   - It is a success if IsSuccessful says so. Without that function, it is one if err is nil.
-//   - It is ignored if net/http or grpc-go has found the request invalid.
+//   - It is ignored if net/http or grpc-go has found the request invalid, or if a limiter, a pool or
+//     a breaker of this process has refused it.
 //   - It is a failure. A [*Failure] in the chain of err says more about it.
 //
-// A failure of the class timeout is ignored if the wait of Allow and the stalls of the process have
-// taken over a tenth of the call's time.
+// A timeout is ignored if the wait of Allow has taken over a tenth of the call's time, or if that
+// wait and the stalls of the process have taken over half of it.
 func (c *Call) Done(err error) {
 	if circuit := c.circuit; circuit == nil {
 		return
@@ -144,20 +147,24 @@ func (c *Call) judge(err error) outcome {
 		if limit := circuit.dropLimit; limit > 0 && clock().since(c.ticket.admittedAt) >= limit {
 			return circuit.timedOut("cancelled after at least", limit)
 		}
-		return outcome{kind: ignored}
-	case found.rejection, circuit.isExcluded != nil && circuit.isExcluded(err):
+		return outcome{kind: ignored, cancelled: true}
+	case found.rejection:
+		return outcome{kind: ignored, rejectedInside: found.rejectedBy == circuit.gate.name}
+	case circuit.isExcluded != nil && circuit.isExcluded(err):
 		return outcome{kind: ignored}
 	case circuit.isSuccessful == nil && err == nil,
 		circuit.isSuccessful != nil && circuit.isSuccessful(err):
 		return outcome{kind: succeeded}
-	case found.mistake && found.class == "":
+	case found.mistake && found.class == "" && found.response == 0:
 		return outcome{kind: ignored}
 	}
 	return outcome{kind: failed, failure: circuit.describe(c.ctx, err, &found)}
 }
 
 // Ignore ends the call as neither a success nor a failure. A probe returns its permit.
-func (c *Call) Ignore() { c.end(outcome{kind: ignored}) }
+func (c *Call) Ignore() {
+	c.end(outcome{kind: ignored, cancelled: c.isProbe() && isCancelled(c.ctx)})
+}
 
 func (c *Call) failIfRunning() {
 	if c.circuit != nil {

@@ -28,16 +28,18 @@ func (c *Client) Flush(ctx context.Context) error {
 // breakers decide about later calls. Close can be called more than once.
 //
 // If ctx has ended already, as after a signal, [Config.Timeout] takes its place. The flush gives up
-// when each node has refused one more attempt.
+// when each node has refused one more attempt. The error then matches the one that ctx had, or else
+// [context.DeadlineExceeded].
 func (c *Client) Close(ctx context.Context) (err error) {
-	if ctx.Err() != nil {
+	ended := ctx.Err()
+	if ended != nil {
 		ctx = context.WithoutCancel(ctx)
 	}
 	ctx, cancel := c.withTimeout(ctx)
 	defer cancel()
 	dropped, isFirst := c.reporter.dropped.Load(), c.closing.CompareAndSwap(false, true)
 	if isFirst {
-		err = c.flushLast(ctx)
+		err = c.flushLast(ctx, cmp.Or(ended, context.DeadlineExceeded))
 		c.shutDown()
 	}
 	sleep(ctx, forever, c.done)
@@ -58,7 +60,8 @@ func (c *Client) Close(ctx context.Context) (err error) {
 	}
 }
 
-func (c *Client) flushLast(ctx context.Context) error {
+// flushLast gives up early. Its error then matches end, as it would after the whole wait.
+func (c *Client) flushLast(ctx context.Context, end error) error {
 	if c.alone.Load() {
 		return nil
 	}
@@ -67,7 +70,7 @@ func (c *Client) flushLast(ctx context.Context) error {
 	began := clock()
 	c.spawn(func(context.Context) {
 		c.nodes.awaitAllDown(ctx, began)
-		cancel(cmp.Or(c.Health().LastError, errors.New("no node can be reached")))
+		cancel(fmt.Errorf("%w (%w)", cmp.Or(c.Health().LastError, errors.New("no node can be reached")), end))
 	})
 	return c.Flush(ctx)
 }

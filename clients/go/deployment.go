@@ -3,34 +3,40 @@ package brama
 import (
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 )
 
 // Policies that follow a deployment, and the notes about policies: "Register" in
 // docs/reference/protocol.md.
 
-// setProcessAge prepares one attempt of a Sync. It returns the circuits that follow the deployment.
-func setProcessAge(entries []wantedCircuit) (following []name) {
+// setProcessAge prepares one attempt of a Sync.
+func setProcessAge(entries []wantedCircuit) {
 	for _, entry := range entries {
 		if entry.Register != nil && entry.Register.Follow {
 			entry.Register.ProcessAge = millis(max(time.Since(clockStart).Milliseconds(), 0))
-			following = append(following, entry.Name)
 		}
 	}
-	return following
 }
 
 // takeNotes follows the answer to a Sync, before its views. No lock may be held.
-func (c *Client) takeNotes(following []name, notes []policyNote) {
-	// A node before 0.8.0 ignores the choice, and sends no list of notes.
+func (c *Client) takeNotes(entries []wantedCircuit, notes []policyNote) {
+	// A node before 0.8.0 ignores what needs feature level 8, and sends no list of notes.
 	isOldNode := notes == nil
-	for _, circuit := range following {
-		if g := c.findGate(circuit); g != nil {
-			g.onFollowed()
+	for _, entry := range entries {
+		var options []string
+		if entry.Register != nil && entry.Register.Follow {
+			options = append(options, "FollowDeployment")
+			if g := c.findGate(entry.Name); g != nil {
+				g.onFollowed()
+			}
 		}
-		if isOldNode {
-			notes = append(notes, policyNote{circuit, "feature_level", "FollowDeployment has no effect on " + circuit.String() +
-				", because the node is older than Brama 0.8.0: a circuit that exists keeps its policy. Upgrade the cluster to feature level 8"})
+		if entry.Register != nil && entry.Register.adaptive {
+			options = append(options, "Adaptive")
+		}
+		if isOldNode && options != nil {
+			notes = append(notes, policyNote{entry.Name, "feature_level", entry.Name.String() + " works without " + strings.Join(options, " and ") +
+				", because the node is older than Brama 0.8.0. Upgrade the cluster to feature level 8"})
 		}
 	}
 	for _, note := range notes {

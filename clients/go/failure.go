@@ -43,6 +43,8 @@ type failure struct {
 	reason, class string
 	frozen        *frozenError // It takes the place of reason.
 	retryAfter    time.Duration
+	// The name of a type. It takes the place of class if the circuit has a rule for it.
+	typeClass string
 }
 
 // text still has its secrets.
@@ -61,7 +63,7 @@ var statusClasses = func() (classes [600]string) {
 	return classes
 }()
 
-// describe allocates only for the functions of the program.
+// describe allocates only for the functions of the program, and for the status of a response.
 func (c *Circuit) describe(ctx context.Context, err error, found *findings) failure {
 	if err == nil {
 		return failure{reason: "the call was not successful"}
@@ -72,7 +74,7 @@ func (c *Circuit) describe(ctx context.Context, err error, found *findings) fail
 		f.class = client.choose(err, c.classify, client.config.Classify)
 	}
 	if f.class == "" {
-		f.class = found.derivedClass(ctx)
+		f.class, f.typeClass = found.derivedClass(ctx)
 	}
 	if f.class != "" {
 		f.class = cut(f.class, maxClassBytes)
@@ -81,6 +83,12 @@ func (c *Circuit) describe(ctx context.Context, err error, found *findings) fail
 	case f.reason != "":
 	case client.config.Reasons == ReasonsType:
 		f.reason = cmp.Or(found.typeName, f.class, "error")
+	case found.response != 0:
+		// The errors of many SDKs have the body of the response in their text.
+		f.reason = (&StatusError{found.response}).Error()
+		if found.responseType != "" && found.responseType != "brama.StatusError" {
+			f.reason = found.responseType + ": " + f.reason
+		}
 	default:
 		f.reason, f.frozen = found.text, found.frozen
 	}
@@ -102,14 +110,21 @@ func (c *Client) choose(err error, ofCircuit, ofClient func(error) string) (text
 	return text
 }
 
-func (f *findings) derivedClass(ctx context.Context) string {
+// derivedClass also returns the type that the class stands for. That is never a mere wrapper of a
+// timeout or a status: a rule for url.Error is about its other errors.
+func (f *findings) derivedClass(ctx context.Context) (class, typeClass string) {
 	switch deadline, hasDeadline := ctx.Deadline(); {
 	case f.timeout || f.deadline || (hasDeadline && time.Until(deadline) <= 0):
-		return classTimeout
-	case f.status >= 100 && f.status < len(statusClasses):
-		return statusClasses[f.status]
+		if strings.Contains(f.typeName, "Timeout") {
+			return classTimeout, f.typeName
+		}
+		return classTimeout, ""
+	case isStatus(f.status):
+		return statusClasses[f.status], f.responseType
+	case f.grpcClass != "":
+		return f.grpcClass, f.typeName
 	}
-	return cmp.Or(f.grpcClass, f.typeName)
+	return f.typeName, ""
 }
 
 // withoutControls also makes valid UTF-8.

@@ -84,6 +84,21 @@ func TestClasses(t *testing.T) {
 	}
 }
 
+type NoSuchKey struct{}
+
+func (NoSuchKey) Error() string   { return "the body" }
+func (NoSuchKey) StatusCode() int { return 404 }
+
+func TestARuleMatchesByTypeAndByStatus(t *testing.T) {
+	wrapped := &url.Error{Op: "Get", Err: NoSuchKey{}}
+	for _, classes := range []map[string]int{{"brama.NoSuchKey": Ignored, "404": 1}, {"url.Error": 1, "404": Ignored}} {
+		circuit := standalone(t, Settings{Policy: Policy{Classes: classes}})
+		circuit.Do(background, func(context.Context) error { return wrapped })
+		equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
+	}
+	equal(t, described(t, Config{}, Settings{}, wrapped).reason, "brama.NoSuchKey: HTTP 404 Not Found")
+}
+
 // The text of a changing error is gone after its call.
 type changing struct{ text *string }
 

@@ -1,13 +1,16 @@
 package brama
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 	"unicode"
@@ -32,22 +35,28 @@ type findings struct {
 	// Those of a Failure.
 	class      string
 	retryAfter time.Duration
-	status     int
-	grpcClass  string
+	// status is that of a method, and is a class. response can also be that of a field.
+	status, response int
+	// The type of the error that has the response.
+	responseType string
+	grpcClass    string
+	// The circuit of a RejectedError.
+	rejectedBy name
 	// deadline is that of a context. timeout is any other.
 	deadline, timeout, cancelled, rejection, mistake bool
 
 	inspected int
 }
 
-// mistakes are how the errors begin that a request causes by itself, or the pool of its process.
-// The libraries have no types for them.
+// mistakes are how the errors begin that a request causes by itself, or a pool, a limiter or a
+// breaker of its process. The libraries have no types for them.
 var mistakes = []string{
 	"net/http: invalid header field", "net/http: invalid trailer field", "net/http: invalid method",
 	"net/http: can't write control character", "http: invalid Host header", "http: no Host in request URL",
 	"http: nil Request.", "http: Request.", "http: ContentLength=", "unsupported protocol scheme",
 	"http2: request body larger than specified", "http2: invalid Host header",
-	"redis: connection pool timeout",
+	"redis: connection pool ", "redigo: connection pool exhausted", "rate: Wait(n=", "bulkhead full",
+	"circuit breaker is open", "circuit breaker open", "hystrix: circuit open", "hystrix: max concurrency",
 	"rpc error: code = Internal desc = header key ",
 	"rpc error: code = Internal desc = there is an empty key in the header",
 	"rpc error: code = Internal desc = grpc: error while marshaling",
@@ -163,6 +172,8 @@ func (f *findings) visitForeign(err error) {
 		if f.retryAfter == 0 {
 			f.retryAfter = known.RetryAfter
 		}
+	case *RejectedError:
+		f.rejection, f.rejectedBy = true, name{known.Scope, known.Circuit}
 	default:
 		if f.typeName == "" {
 			f.typeName = exportedName(err)
@@ -184,6 +195,11 @@ func (f *findings) visitForeign(err error) {
 	} else if answer, ok := err.(interface{ HTTPStatusCode() int }); ok && f.status == 0 {
 		f.status = answer.HTTPStatusCode()
 	}
+	if f.response == 0 {
+		if status := cmp.Or(f.status, statusField(err)); isStatus(status) {
+			f.response, f.responseType = status, exportedName(err)
+		}
+	}
 	switch wrapper := err.(type) {
 	case interface{ Unwrap() error }:
 		f.visit(wrapper.Unwrap())
@@ -199,6 +215,43 @@ func (f *findings) visitForeign(err error) {
 		f.readLeaf(text)
 	}
 }
+
+// statusField is the HTTP status that the errors of most SDKs have in a field, or 0.
+func statusField(err error) int {
+	value := reflect.Indirect(reflect.ValueOf(err))
+	if value.Kind() != reflect.Struct {
+		return 0
+	}
+	known, ok := statusPaths.Load(value.Type())
+	if !ok {
+		known = statusPath(value.Type())
+		statusPaths.Store(value.Type(), known)
+	}
+	if path := known.([]int); path != nil {
+		if field, err := value.FieldByIndexErr(path); err == nil && field.CanInt() {
+			return int(field.Int())
+		}
+	}
+	return 0
+}
+
+// statusPaths has the statusPath of each type so far.
+var statusPaths sync.Map
+
+func statusPath(errorType reflect.Type) []int {
+	_, hasBody := errorType.FieldByName("Body")
+	for _, field := range reflect.VisibleFields(errorType) {
+		if field.Type == reflect.TypeFor[*http.Response]() {
+			status, _ := field.Type.Elem().FieldByName("StatusCode")
+			return append(field.Index, status.Index...)
+		} else if field.Name == "StatusCode" || field.Name == "HTTPStatusCode" || (field.Name == "Code" && hasBody) {
+			return field.Index
+		}
+	}
+	return nil
+}
+
+func isStatus(status int) bool { return status >= 100 && status < len(statusClasses) }
 
 // readLeaf takes the text of an error that wraps no other.
 func (f *findings) readLeaf(text string) {

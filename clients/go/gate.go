@@ -70,8 +70,11 @@ type gate struct {
 	lastSuspension uint64
 
 	acquiring bool
+	answers   uint64 // The requests for a permit that have ended.
 	permit    *grant // Granted, and not yet taken by a call.
 	askAt     instant
+	// Those with a permit of the current generation.
+	probes *ownProbes
 
 	registration   registration
 	seen           uint64
@@ -99,6 +102,8 @@ type grant struct {
 	permit string
 	// It belongs to a probe that has not ended.
 	probing atomic.Bool
+	// It is set when a probe begins.
+	period *ownProbes
 }
 
 func newProbe(generation int64, epoch uint64, permit string) *grant {
@@ -111,7 +116,7 @@ func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
 		client: client, name: circuit, registration: declared,
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
-		holdUntil: never, state: StateClosed, settledPause: client.stalls.lastPause.Load(),
+		probes: &ownProbes{}, holdUntil: never, state: StateClosed, settledPause: client.stalls.lastPause.Load(),
 	}
 }
 
@@ -124,22 +129,22 @@ func (g *gate) currentState() State {
 
 // decide returns a grant, or the time until which the call waits for a change, or neither after
 // it has set g.rejection.
-func (g *gate) decide(now instant, limits waitLimits) (*grant, instant) {
+func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 	v := &g.view
 	if v.missing() && now < g.offlineAt {
-		if until := min(limits.view, g.awaitRegistration(now)); now < until {
+		if until := min(call.view, g.awaitRegistration(now)); now < until {
 			return nil, until
 		}
 	}
-	if until := min(limits.view, g.staleUntil, g.offlineAt); now < until {
+	if until := min(call.view, g.staleUntil, g.offlineAt); now < until {
 		return nil, until
 	}
 	g.refresh(now)
 	switch {
 	case g.breaker != nil:
-		return g.decideLocally(now)
-	case g.holdUntil != never && now < limits.hold:
-		return nil, min(limits.hold, g.holdUntil)
+		return g.decideLocally(now, call)
+	case g.holdUntil != never && now < call.hold:
+		return nil, min(call.hold, g.holdUntil)
 	case g.holdUntil != never:
 		return g.reject(g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
@@ -148,7 +153,7 @@ func (g *gate) decide(now instant, limits waitLimits) (*grant, instant) {
 		}
 		return nil, 0
 	case v.admit == admitAsk:
-		return g.decideProbe(now, limits.permit)
+		return g.decideProbe(now, call)
 	case v.shedding != nil && rand.Float64() >= v.shedding.Share:
 		return g.reject(v.shedding.Reason, retryHint{pause: retrySoon})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
@@ -157,9 +162,14 @@ func (g *gate) decide(now instant, limits waitLimits) (*grant, instant) {
 	return g.current, 0
 }
 
-func (g *gate) decideProbe(now, deadline instant) (*grant, instant) {
+func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
+	if g.probes.coversCall(now) {
+		return nestedGrant, 0
+	}
 	if permit := g.permit; permit != nil {
-		g.permit = nil
+		if g.permit = nil; permit.permit != "" {
+			g.probes.begin(permit, now)
+		}
 		g.changes.send()
 		return permit, 0
 	}
@@ -167,13 +177,16 @@ func (g *gate) decideProbe(now, deadline instant) (*grant, instant) {
 	if now >= g.askAt && !g.acquiring {
 		g.acquiring = g.client.spawn(g.acquire)
 	}
-	if now < g.askAt || now >= deadline {
-		return g.reject(g.view.reason, retryHint{g.askAt, retrySoon})
+	if now >= g.askAt && now < call.permit {
+		return nil, call.permit
 	}
-	return nil, deadline
+	if g.probes.detains(call.askedAt, now < call.patientUntil && !g.client.nodes.unreachable.Load()) {
+		return nil, call.patientUntil
+	}
+	return g.reject(g.view.reason, retryHint{g.askAt, retrySoon})
 }
 
-func (g *gate) decideLocally(now instant) (*grant, instant) {
+func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == UnreachableReject:
 		// A call that cannot wait for the first view is rejected before the state is known.
@@ -182,11 +195,15 @@ func (g *gate) decideLocally(now instant) (*grant, instant) {
 		return g.current, 0
 	case b.state == StateOpen:
 		return g.reject(b.reason, retryHint{at: b.retryAt})
-	case b.probe != nil:
-		return g.reject(b.reason, retryHint{pause: retrySoon})
-	default:
-		b.probe, b.retryAt = newProbe(0, g.current.epoch, ""), now.add(localProbeTimeout)
+	case b.probes.coversCall(now):
+		return nestedGrant, 0
+	case b.probe == nil:
+		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.add(probePatience)
 		return b.probe, 0
+	case b.probes.detains(call.askedAt, now < call.patientUntil):
+		return nil, call.patientUntil
+	default:
+		return g.reject(b.reason, retryHint{pause: retrySoon})
 	}
 }
 

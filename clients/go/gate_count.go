@@ -38,6 +38,15 @@ func (g *gate) end(t *ticket, o outcome) kind {
 		becomesSlow = running && now.add(-stalled) >= slowAt
 		o.wasSlow = becomesSlow || !running
 	}
+	if t.period != nil {
+		t.period.end(t.grant, &o)
+		g.changes.send()
+	}
+	if o.typeClass != "" {
+		if _, hasRule := g.view.classes[o.typeClass]; hasRule {
+			o.class = o.typeClass
+		}
+	}
 	draw := 0.0
 	if g.share > 0 {
 		draw = rand.Float64()
@@ -147,7 +156,8 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 		g.hurry(urgent)
 	}
 	b := g.breaker
-	if b != nil && b.probe == granted {
+	// The success of a probe counts also after it has lost its place.
+	if b.owns(granted) && (b.probe == granted || !isFailure) {
 		g.endLocalProbe(o, now)
 		return nil
 	}
@@ -205,7 +215,7 @@ func (g *gate) isOrdinary(granted *grant) bool {
 
 // isOldProbe reports whether the call must only return its permit.
 func (g *gate) isOldProbe(granted *grant) bool {
-	isProbe := granted.permit != "" || (g.breaker != nil && g.breaker.probe == granted)
+	isProbe := granted.permit != "" || g.breaker.owns(granted)
 	return isProbe && granted.epoch != g.current.epoch
 }
 

@@ -44,7 +44,9 @@ func (g *gate) wanted() wantedCircuit {
 // registerMessage needs the lock held. Client.sync adds the age of the process.
 func (g *gate) registerMessage() *circuitRegistration {
 	r := &g.registration
-	return &circuitRegistration{Policy: r.encodedPolicy, Metadata: r.metadata, Follow: r.follows && !g.hasFollowed}
+	return &circuitRegistration{
+		Policy: r.encodedPolicy, Metadata: r.metadata, Follow: r.follows && !g.hasFollowed, adaptive: r.policy.Adaptive == On,
+	}
 }
 
 // watched is the entry of the circuit in a Watch.
@@ -65,6 +67,7 @@ func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
 	now := clock()
 	g.settle(now)
 	g.holdSent, g.hurried = g.holdUntil != never, 0
+	g.probes.onSent()
 	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
 	g.refresh(now)
 	return items, g.report.limit(forever)
@@ -99,8 +102,14 @@ func (g *gate) age(items []takenItem) {
 func (g *gate) onReported() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.holdSent {
+	hadProbe, hadHold := g.probes.onReported(), g.holdSent
+	if hadProbe {
+		g.askAt = 0 // The place of that probe is free.
+	}
+	if hadHold {
 		g.endHold()
+	}
+	if hadProbe || hadHold {
 		g.changed(clock())
 	}
 }
@@ -164,7 +173,7 @@ func (g *gate) replaceView(v view, now instant) {
 	}
 	if isNew {
 		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
-		g.recent = window{}
+		g.recent, g.probes = window{}, &ownProbes{}
 	}
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
 		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))

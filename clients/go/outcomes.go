@@ -120,6 +120,8 @@ type outcome struct {
 	kind kind
 	failure
 	wasSlow bool
+	// Of an ignored call: its caller has cancelled it, or its error is a rejection by its own circuit.
+	cancelled, rejectedInside bool
 }
 
 // An item has outcomes that wait for their report: "Items" in docs/reference/protocol.md.

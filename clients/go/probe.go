@@ -32,20 +32,20 @@ func (g *gate) acquire(life context.Context) {
 	var permit *grant
 	var taken <-chan struct{}
 	g.update(func(now instant) {
-		answer, wait := result.Answer, minAskPause
+		answer, askAt := result.Answer, now.add(minAskPause)
 		switch {
 		case answer != nil && answer.Admitted:
-			permit, wait = newProbe(answer.Generation, g.current.epoch, answer.PermitID), 0
+			permit, askAt = newProbe(answer.Generation, g.current.epoch, answer.PermitID), 0
 			permit.probing.Store(answer.PermitID != "")
 			if g.permit = permit; permit.generation != g.current.generation || g.view.admit != admitAsk {
 				g.returnPermit()
 			}
 		case answer != nil && answer.Generation == g.current.generation:
-			wait = max(wait, result.Pause.duration())
+			askAt = max(askAt, now.add(result.Pause.duration()))
 		case answer == nil && unsure:
 			g.record(&grant{generation: noGeneration, epoch: g.current.epoch, permit: id}, &outcome{kind: ignored}, 1, now)
 		}
-		g.acquiring, g.askAt = false, now.add(wait)
+		g.acquiring, g.askAt, g.answers = false, askAt, g.answers+1
 	})
 
 	// If the caller has left, the next one can take the permit. Otherwise calls with deadlines
@@ -87,7 +87,7 @@ func (c *Client) requestPermit(ctx context.Context, g *gate, id string) (result 
 func (g *gate) giveUpPermit(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for askAt := g.askAt; g.acquiring && g.askAt == askAt && ctx.Err() == nil; {
+	for answers := g.answers; g.acquiring && g.answers == answers && ctx.Err() == nil; {
 		changed := g.changes.channel()
 		g.mu.Unlock()
 		sleep(ctx, forever, changed)

@@ -17,7 +17,7 @@ func (c *Client) sync(ctx context.Context, node node, message syncRequest) (*syn
 	defer cancel()
 	deadline, _ := ctx.Deadline()
 	message.Client, message.TimeoutMs = c.identity(), nodeTimeout(time.Until(deadline))
-	following := setProcessAge(message.Circuits)
+	setProcessAge(message.Circuits)
 	var response syncResponse
 	post := request{method: http.MethodPost, path: "/v1/client/sync", body: encode(message), repeatable: true}
 	if err := c.network.exchange(ctx, node, post, &response); err != nil {
@@ -30,7 +30,7 @@ func (c *Client) sync(ctx context.Context, node node, message syncRequest) (*syn
 		c.warn("the cluster warns", "warning", response.Warning)
 	}
 	if response.HasQuorum {
-		c.takeNotes(following, response.PolicyNotes)
+		c.takeNotes(message.Circuits, response.PolicyNotes)
 		c.apply(node, &response, false)
 	} else if len(message.Items) == 0 && len(message.Acquire) == 0 {
 		return nil, noQuorum(node)

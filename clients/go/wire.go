@@ -70,6 +70,8 @@ type circuitRegistration struct {
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	Follow     bool              `json:"follow,omitempty"`
 	ProcessAge millis            `json:"process_age_ms,omitempty"`
+	// Whether Policy has this option, which needs feature level 8.
+	adaptive bool
 }
 
 type policyNote struct {

@@ -1,0 +1,93 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	brama "brama.example/brama.git/clients/go"
+	"brama.example/brama.git/clients/go/bramatest"
+	"github.com/sony/gobreaker/v2"
+	"golang.org/x/oauth2/clientcredentials"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// opensAtOnce is a circuit that the first failure without a rule opens.
+func opensAtOnce(t *testing.T, classes map[string]int) *brama.Circuit {
+	return bramatest.NewClient(t).MustCircuit(brama.Settings{Name: "pay", Policy: brama.Policy{MaxAttempts: 1, Classes: classes}})
+}
+
+func TestARuleForTheTypeOfAStatusGoesBeforeThatOfItsCode(t *testing.T) {
+	circuit := opensAtOnce(t, map[string]int{"status.Error": brama.Ignored, "NOT_FOUND": 1, "timeout": 1})
+	for _, code := range []codes.Code{codes.NotFound, codes.DeadlineExceeded} {
+		circuit.Do(background, func(context.Context) error { return status.Error(code, "no") })
+		if circuit.State() != brama.StateClosed {
+			t.Fatal(code)
+		}
+	}
+}
+
+func TestTheLimitersOfTheProcessAreIgnored(t *testing.T) {
+	other := gobreaker.NewCircuitBreaker[int](gobreaker.Settings{Timeout: time.Hour})
+	call := func() (int, error) { return 0, errors.New("boom") }
+	for other.State() != gobreaker.StateOpen {
+		other.Execute(call)
+	}
+	_, rejection := other.Execute(call)
+	for _, refusal := range []error{rejection, rate.NewLimiter(1, 1).WaitN(background, 2)} {
+		circuit := opensAtOnce(t, nil)
+		circuit.Do(background, func(context.Context) error { return refusal })
+		if found, _ := circuit.Status(background); found.Totals != (brama.Totals{Ignored: 1}) {
+			t.Error(refusal, found.Totals)
+		}
+	}
+}
+
+func TestNoBodyOfAResponseBecomesAReason(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		w.WriteHeader(http.StatusBadRequest)
+		w.Write([]byte(`{"error": "the IBAN of a customer"}`))
+	}))
+	defer server.Close()
+	circuit := opensAtOnce(t, nil)
+	login := func(ctx context.Context) error {
+		_, err := (&clientcredentials.Config{TokenURL: server.URL}).Token(ctx)
+		return err
+	}
+	if err := circuit.Do(background, login); !strings.Contains(err.Error(), "IBAN") {
+		t.Fatal(err)
+	}
+	if reason := circuit.Do(background, login).(*brama.RejectedError).Reason; reason != "oauth2.RetrieveError: HTTP 400 Bad Request" {
+		t.Fatal(reason)
+	}
+}
+
+func TestAnErrgroupClosesAHalfOpenCircuit(t *testing.T) {
+	circuit := opensAtOnce(t, nil)
+	must(t, circuit.Open(background, "test", time.Millisecond))
+	work := func(ctx context.Context) error {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(200 * time.Millisecond):
+			return nil
+		}
+	}
+	for deadline := time.Now().Add(time.Minute); circuit.State() != brama.StateClosed; time.Sleep(time.Millisecond) {
+		group, ctx := errgroup.WithContext(background)
+		for range 3 {
+			group.Go(func() error { return circuit.Do(ctx, work) })
+		}
+		if err := group.Wait(); time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+}

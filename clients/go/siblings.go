@@ -1,0 +1,88 @@
+package brama
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// A call that begins before a probe is this old is its sibling.
+	siblingAge = 100 * time.Millisecond
+	// For so long, a probe makes its siblings wait, and keeps its place in a local breaker.
+	probePatience = 30 * time.Second
+)
+
+// ownProbes are the probes of this process in one half-open period: "Probes" in
+// docs/reference/protocol.md. Its methods need the gate's lock.
+type ownProbes struct {
+	// Those that run, or whose report has no answer yet.
+	pending []ownProbe
+	// A probe was cancelled after the rejection of a sibling, and so would be the next one.
+	siblingsWait bool
+	// A probe has ended with a rejection by its own circuit, so its inner calls lack its context.
+	hidesInnerCalls bool
+}
+
+type ownProbe struct {
+	grant *grant
+	began instant
+	// sent says that its outcome is in the batch in flight.
+	hasRejectedSibling, ended, sent bool
+}
+
+func (p *ownProbes) begin(probe *grant, now instant) *grant {
+	// A program can forget to end a probe.
+	p.forget(func(other ownProbe) bool { return now.since(other.began) > siblingAge+probePatience })
+	p.pending, probe.period = append(p.pending, ownProbe{grant: probe, began: now}), p
+	return probe
+}
+
+// coversCall reports whether a call must be taken for one inside a probe.
+func (p *ownProbes) coversCall(now instant) bool {
+	return p.hidesInnerCalls && slices.ContainsFunc(p.pending, func(probe ownProbe) bool {
+		return !probe.ended && now.since(probe.began) < probePatience
+	})
+}
+
+// detains reports whether a call that cannot be a probe waits for one. If not, it is rejected.
+func (p *ownProbes) detains(askedAt instant, canWait bool) bool {
+	for index := range p.pending {
+		if probe := &p.pending[index]; askedAt.since(probe.began) < siblingAge {
+			if p.siblingsWait && canWait {
+				return true
+			}
+			probe.hasRejectedSibling = true
+		}
+	}
+	return false
+}
+
+func (p *ownProbes) end(granted *grant, o *outcome) {
+	p.hidesInnerCalls = p.hidesInnerCalls || o.rejectedInside
+	for index := range p.pending {
+		if probe := &p.pending[index]; probe.grant == granted {
+			probe.ended, p.siblingsWait = true, p.siblingsWait || (o.cancelled && probe.hasRejectedSibling)
+		}
+	}
+	// No report follows the end of a local probe, or of a slow one.
+	if granted.permit == "" || o.wasSlow {
+		p.forget(func(probe ownProbe) bool { return probe.grant == granted })
+	}
+}
+
+func (p *ownProbes) onSent() {
+	for index := range p.pending {
+		p.pending[index].sent = p.pending[index].ended
+	}
+}
+
+// onReported reports whether the answered batch had a probe.
+func (p *ownProbes) onReported() bool {
+	return p.forget(func(probe ownProbe) bool { return probe.sent })
+}
+
+func (p *ownProbes) forget(isOver func(ownProbe) bool) bool {
+	before := len(p.pending)
+	p.pending = slices.DeleteFunc(p.pending, isOver)
+	return len(p.pending) < before
+}
