@@ -4,11 +4,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+import freezegun
 import pytest
 
 from brama import Client
 from conformance.cluster import Cluster
 from conformance.proxy import Proxy
+
+# It reads all attributes of each module, which makes these import all their parts.
+freezegun.configure(extend_ignore_list=["openai", "pydantic"])
 
 
 @pytest.fixture(autouse=True)

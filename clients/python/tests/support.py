@@ -1,11 +1,17 @@
 """What several files of tests use."""
 
+import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
-from brama import Circuit
+from brama import Circuit, Rejected
+from conformance.expect import until
+
+_README = (Path(__file__).parent.parent / "README.md").read_text("utf-8")
+README_EXAMPLES: list[str] = re.findall(r"```python\n(.*?)```", _README, re.DOTALL)
 
 
 def throw(error: BaseException) -> None:
@@ -21,6 +27,20 @@ def fail(circuit: Circuit, error: BaseException) -> None:
 def totals(circuit: Circuit) -> tuple[int, int, int, int]:
     status = circuit.status()
     return status.successes, status.failures, status.ignored, status.rejected
+
+
+def reason_of(circuit: Circuit) -> str | None:
+    """The reason of an open circuit, which is then reset."""
+    with pytest.raises(Rejected) as caught:
+        circuit.call(int)
+    circuit.reset()
+    return caught.value.reason
+
+
+def half_open(circuit: Circuit) -> Circuit:
+    circuit.open(expiry=0.001)
+    until(lambda: circuit.state, "half_open")
+    return circuit
 
 
 def run(program: str, *arguments: str) -> str:

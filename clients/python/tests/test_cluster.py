@@ -5,7 +5,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import fields, replace
 from random import Random
 
@@ -127,6 +127,19 @@ def test_a_refused_policy_fails_no_call(client: Client, caplog: pytest.LogCaptur
     with pytest.raises(ClusterError, match="min_reporters"):
         circuit.register()
     until(lambda: caplog.text, {"$has": "min_reporters"})
+
+
+@pytest.mark.parametrize("old_node", [False, True], ids=["level 7", "node without notes"])
+def test_an_option_that_the_cluster_lacks_is_named_once(
+    old_node: bool, owner: ExitStack, caplog: pytest.LogCaptureFixture
+) -> None:
+    proxy = Proxy(owner, Cluster(owner, nodes=1, backup="" if old_node else "level-7.backup").ports)
+    proxy.set("no_notes" if old_node else "pass")
+    with Client(proxy.endpoints, timeout=40) as client:
+        for name, adaptive in 2 * [("a", True), ("b", True), ("c", False)]:
+            with suppress(ClusterError):
+                client.circuit(name, Policy(adaptive=adaptive)).register()
+    assert ["adaptive" in text and "feature level 8" in text for text in caplog.messages] == [True, True]
 
 
 @pytest.mark.usefixtures("client")

@@ -1,5 +1,6 @@
 """The outcome, the class and the reason of an exception."""
 
+import asyncio
 import json
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -7,20 +8,15 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pybreaker
 import pytest
+import redis
 
-from brama import Circuit, Client, Policy, Rejected
-from support import fail, totals
+from brama import Client, Policy, Rejected
+from support import fail, reason_of, throw, totals
 
 VECTORS = json.loads((Path(__file__).parents[3] / "tests/conformance/reasons.json").read_text("utf-8"))
 ONE = Policy(max_attempts=1)
-
-
-def reason_of(circuit: Circuit) -> str | None:
-    with pytest.raises(Rejected) as caught:
-        circuit.call(int)
-    circuit.reset()
-    return caught.value.reason
 
 
 def test_reasons_are_those_of_all_clients(brama_client: Client) -> None:
@@ -87,3 +83,32 @@ def test_the_codes_of_grpc_are_classes(brama_client: Client) -> None:
         server.stop(None).wait()
     assert totals(circuit) == (0, 2, 1, 0)
     assert reason_of(circuit) == "_InactiveRpcError: DEADLINE_EXCEEDED: why"
+
+
+def test_a_rule_for_the_type_comes_before_one_for_timeouts(brama_client: Client) -> None:
+    class ReadTimeout(Exception):
+        pass
+
+    policy = Policy(classes={"ReadTimeout": "ignored", "timeout": 100})
+    circuit = brama_client.circuit("pay", policy)
+    for error in (TimeoutError(), TimeoutError(), ReadTimeout()):
+        with pytest.raises(type(error)):
+            circuit(throw)(error)
+    assert totals(circuit) == (0, 2, 1, 0)
+    fail(brama_client.circuit("pay", classify=lambda _: "timeout"), ReadTimeout())
+    assert totals(circuit) == (0, 3, 1, 0)
+
+
+def test_the_limiters_of_the_process_are_ignored(brama_client: Client) -> None:
+    circuit, breaker = brama_client.circuit("pay"), pybreaker.CircuitBreaker()
+    bulkhead, pool = asyncio.Queue[int](1), redis.BlockingConnectionPool(max_connections=1, timeout=0)
+    breaker.open()
+    bulkhead.put_nowait(1)
+    pool.pool.get()
+    with pytest.raises(pybreaker.CircuitBreakerError):
+        circuit.call(breaker.call, int)
+    with pytest.raises(asyncio.QueueFull):
+        circuit.call(bulkhead.put_nowait, 1)
+    with pytest.raises(redis.ConnectionError):
+        circuit.call(pool.get_connection)
+    assert totals(circuit) == (0, 0, 3, 0)

@@ -1,6 +1,5 @@
 """The installed package runs the examples of the README against a cluster from `brama init`."""
 
-import re
 import shutil
 import subprocess
 import sys
@@ -11,9 +10,11 @@ import pytest
 import brama
 from conformance.cluster import Cluster, clean_environment
 from conformance.expect import until
+from support import README_EXAMPLES
 
 PACKAGE = Path(__file__).parent.parent
-EXAMPLES = re.findall(r"```python\n(.*?)```", (PACKAGE / "README.md").read_text("utf-8"), re.DOTALL)
+# test_sdks.py has a server for the one that is left out.
+EXAMPLES = [example for example in README_EXAMPLES if "import openai" not in example]
 METRICS = """
 def test_the_metrics_reach_the_sdk():
     import time

@@ -3,14 +3,14 @@
 import asyncio
 import socket
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import pytest
 import trio
 from freezegun import freeze_time
 
-from brama import CallTimeout, Client, Policy
+from brama import CallTimeout, Client, Policy, Rejected
 from conformance.expect import until
 from support import run, totals
 
@@ -71,7 +71,7 @@ def test_a_blocked_loop_is_charged_only_to_the_call_that_blocks(client: Client) 
     assert victim.state == culprit.state == "closed"
 
     async def block() -> None:
-        time.sleep(1)
+        time.sleep(1.5)
         await asyncio.sleep(60)
 
     async def main() -> None:
@@ -82,6 +82,17 @@ def test_a_blocked_loop_is_charged_only_to_the_call_that_blocks(client: Client) 
 
     until(lambda: asyncio.run(main()) or culprit.status().failures, 1)
     assert victim.status().failures == 0
+
+
+def test_a_loop_that_is_blocked_for_a_part_of_a_call_excuses_no_timeout(client: Client) -> None:
+    circuit = client.circuit("busy", Policy(max_attempts=1), timeout=1.5)
+
+    async def main() -> None:
+        asyncio.get_running_loop().call_later(0.1, time.sleep, 0.55)
+        with suppress(CallTimeout, Rejected):
+            await circuit.call_async(asyncio.sleep, 60)
+
+    until(lambda: asyncio.run(main()) or circuit.status().state, "open")
 
 
 def test_trio_gets_its_first_view_and_a_probe(client: Client) -> None:
@@ -149,7 +160,7 @@ circuit.register()
 circuit.call(int)
 def call():
     with circuit.guard(), gevent.Timeout(0.5):
-        gevent.spawn(monkey.get_original("time", "sleep"), 1)
+        gevent.spawn(monkey.get_original("time", "sleep"), 1.5)
         gevent.sleep(60)
 try:
     call()

@@ -1,19 +1,22 @@
 """One guarded call, from its admission to its outcome. All ways to guard a call use it."""
 
 import sys
+import threading
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from math import inf
 
 from ._errors import CallTimeout, Rejected, log
-from ._gate import Gate, Patience
+from ._failure import is_interruption, is_rejection_by
+from ._gate import Gate
 from ._loops import (
     AsyncWakeup,
     Wakeup,
     asyncio_loop,
     cancel_after,
     in_event_loop,
+    in_task,
     interrupt_after,
     visible_deadline,
 )
@@ -22,10 +25,11 @@ from ._reason import Failure
 from ._rules import Outcome, Rules
 from ._runtime import Runtime
 from ._shared import Shared
-from ._ticket import Running, Ticket
+from ._ticket import Patience, Running, Ticket
 
 # The shares of a deadline for which a call waits.
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
+_LONGEST_SIBLING_WAIT = 30
 _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
 _UNLIMITED = nullcontext()
 # The probes inside which the current code runs.
@@ -42,8 +46,13 @@ def view_seconds(shared: Shared) -> float:
 def patience_of(gate: Gate, deadline: float, now: float) -> Patience:
     """For a call that has `deadline` seconds, or infinity."""
     limit = gate.shared.settings.acquire_timeout
-    until, permit_until = now + min(limit, deadline * _VIEW_SHARE), now + min(limit, deadline * _PERMIT_SHARE)
-    return Patience(until, permit_until, limit if deadline < inf else view_seconds(gate.shared))
+    return Patience(
+        began=now,
+        until=now + min(limit, deadline * _VIEW_SHARE),
+        permit_until=now + min(limit, deadline * _PERMIT_SHARE),
+        probe_until=now + min(_LONGEST_SIBLING_WAIT, deadline * _PERMIT_SHARE),
+        view_seconds=limit if deadline < inf else view_seconds(gate.shared),
+    )
 
 
 @contextmanager
@@ -63,7 +72,7 @@ class Attempt(Running):
 
     ended = False
     _is_async = False
-    _patience: Patience | None = None
+    _patience: Patience
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
         self._circuit, self._runtime, self.gate, self.rules = circuit, runtime, gate, rules
@@ -94,6 +103,9 @@ class Attempt(Running):
 
     def wait(self) -> None:
         """Admits a call that `admit_at_once` has not."""
+        # No event loop stands still for as long as a probe takes.
+        until = -inf if in_task() else self._patience.probe_until
+        self._patience = self._patience._replace(probe_until=until, blocks=threading.get_ident())
         with waiting(self.gate, wakeup := Wakeup()):
             while (seconds := self._decide()) is not None:
                 wakeup.wait(seconds)
@@ -106,7 +118,6 @@ class Attempt(Running):
     def _decide(self, first: bool = False) -> float | None:
         """Admits the call, or returns the seconds for which it waits for a change."""
         gate, inline = self.gate, self._runtime.inline
-        assert self._patience, "`admit_at_once` comes first"
         try:
             answer = gate.decide(self._patience)
             if inline and not first and not isinstance(answer, Ticket):
@@ -119,7 +130,7 @@ class Attempt(Running):
         now = gate.shared.now()
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
-        self.waited = 0 if gate.shared.alone else now - self.began
+        self.waited = 0 if gate.shared.alone and first else now - self.began
         self.ticket, self.began = answer, now
         if self.timeout or gate.standing.view.slow:
             self._start_timers()
@@ -173,9 +184,20 @@ class Attempt(Running):
             if self.rules.on_call or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
-    def raised(self, error: BaseException) -> None:
-        if not self.ended:
-            self.end(*self.rules.judge(error, self.duration()))
+    def raised(self, error: BaseException, in_block: bool = False) -> None:
+        """`in_block` says that the error comes from the caller's `with` block."""
+        if self.ended:
+            return
+        if self.ticket.probe:
+            with suppress(Exception):
+                self.cancelled = is_interruption(error)
+                self.rejected_inside = is_rejection_by(str(self.gate), error)
+        self.end(*self.rules.judge(error, self.duration(), in_block))
+
+    def abandon(self) -> None:
+        """Ends a call that was cancelled without an exception."""
+        self.cancelled = True
+        self.end(*self.rules.judge_abandoned(self.duration()))
 
     def end(self, kind: Kind, failure: Failure | None = None) -> None:
         if not self.ended:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ._half_open import HalfOpen
 from ._view import OfflineRules
 
 
@@ -36,18 +37,20 @@ class Breaker:
         self.state = "closed"
         self.reason: str | None = None
         self.retry_at = 0.0
+        # The probe that has the only place.
         self.probe: object = None
-        self.window = Window()
+        self.window, self.half_open = Window(), HalfOpen()
         self._on_change = on_change
 
     def enter(self, state: str, reason: str | None = None, retry_at: float = 0) -> None:
         if state != self.state:
             self._on_change(self.state, state, reason)
         self.state, self.reason, self.retry_at, self.probe = state, reason, retry_at, None
-        self.window = Window()
+        self.window, self.half_open = Window(), HalfOpen()
 
     def state_at(self, now: float) -> str:
-        # This also gives up a probe that has not ended by `retry_at`.
-        if self.state != "closed" and now >= self.retry_at:
-            self.enter("half_open", self.reason)
+        if now >= self.retry_at:
+            self.probe = None  # That only frees its place. Its success still counts.
+            if self.state == "open":
+                self.enter("half_open", self.reason)
         return self.state

@@ -47,7 +47,7 @@ class Circuit:
     """A circuit; see `Client.circuit`. It is a decorator for `def` and `async def`.
 
     A guarded call raises `Rejected` if it is not made, and `CallTimeout` if its `timeout` cancels
-    it. Its own exceptions pass unchanged. If it returns an awaitable, a future, a generator or a
+    it. Its own exceptions pass unchanged. If it returns a coroutine, a future, a new generator or a
     `contextmanager`, it counts when that ends.
     """
 

@@ -1,20 +1,26 @@
 """Guards functions."""
 
 import inspect
-from collections.abc import Callable
+import re
+import sys
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from functools import partial, wraps
-from types import CoroutineType
+from opcode import opname
+from types import CoroutineType, FrameType
 from typing import Any, Protocol
 
 from ._attempt import Attempt
 from ._errors import Rejected
 from ._gate import Gate
-from ._later import FINISHED, Deferred, Followed, follow, is_awaitable, resolved, run_async
-from ._loops import asyncio_loop, trio_token
+from ._later import FINISHED, Deferred, Followed, follow, resolved, run_async
+from ._loops import in_task
 from ._rules import Rules
 from ._runtime import Runtime
 
 Function = Callable[..., Any]
+_UNARY_RPC = re.compile(r"grpc\.aio\..*UnaryMultiCallable")
+_AWAITABLE_TYPE = re.compile("Awaitable|Coroutine|RequestContextManager|^ResponseT$")
 
 
 class Guard(Protocol):
@@ -83,9 +89,10 @@ def _guard_async(circuit: Guard, function: Function, fallback: Function | None) 
 
 
 def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Function:
-    """A `def` can return an awaitable. Then it must wait and fall back as an `async def` does."""
-    hides_async = inspect.iscoroutinefunction(inspect.unwrap(function))
-    # The type of its last result.
+    """The caller can await a `def`. Then it must wait and fall back as an `async def` does."""
+    is_rpc = bool(_UNARY_RPC.fullmatch(f"{type(function).__module__}.{type(function).__name__}"))
+    is_declared = is_rpc or _declares_awaitable(function)
+    # The type of all its results so far. `object` if they differ.
     returned: type | None = None
 
     async def call_after_wait(attempt: Attempt, args: Any, kwargs: Any) -> Any:
@@ -95,7 +102,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             if fallback is None:
                 raise
             return fallback(rejected, *args, **kwargs)
-        return run(attempt, function, args, kwargs)
+        return noted(run(attempt, function, args, kwargs))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
         # A call of a steady circuit gets an `Attempt` only if its end needs one.
@@ -120,38 +127,41 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             if not (failure and gate.fail_quietly(ticket, began, failure)):
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure)
             raise
-        if (returned := type(result)) in FINISHED:
-            draw = shared.random()
+        if type(result) in FINISHED:
+            returned, draw = object, shared.random()
             with shared.lock:
                 if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
                     return result
-        result = follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result)
-        returned = type(result)
-        return result
+        return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result))
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:
-        nonlocal returned
         attempt = circuit._begin()
         try:
             if not attempt.admit_at_once():
-                if returned is CoroutineType or (returned is None and hides_async and _in_task()):
-                    return resolved(Deferred(partial(call_after_wait, attempt, args, kwargs)))
-                # The caller of a future or of gRPC needs the object itself, for its methods.
-                if returned is Followed and not _is_of_grpc_aio(function):
-                    return Deferred(partial(call_after_wait, attempt, args, kwargs))
+                if in_task() and is_awaited():
+                    later = Deferred(partial(call_after_wait, attempt, args, kwargs))
+                    return resolved(later) if returned is CoroutineType else later
                 attempt.wait()
         except Rejected as rejected:
             if fallback is None:
                 raise
             value = fallback(rejected, *args, **kwargs)
-            if returned:
-                awaited = hasattr(returned, "__await__")
-            else:
-                awaited = _in_task() and (hides_async or _belongs_to_async_client(function))
-            return Deferred(partial(_ready, value)) if awaited and not is_awaitable(value) else value
-        result = run(attempt, function, args, kwargs)
-        returned = type(result)
+            awaited = is_awaited() or (is_declared and not returned and in_task()) or is_rpc
+            return Deferred(partial(_ready, value)) if awaited and not inspect.isawaitable(value) else value
+        return noted(run(attempt, function, args, kwargs))
+
+    def noted(result: Any) -> Any:
+        nonlocal returned
+        kind = result.__class__ if type(result) is Followed else type(result)
+        returned = kind if returned in (None, kind) else object
         return result
+
+    def is_awaited() -> bool:
+        """A coroutine must be awaited. Other awaitables, such as models, have other uses, too."""
+        if returned and issubclass(returned, Coroutine):
+            return True
+        can_be = hasattr(returned, "__await__") if returned else is_declared
+        return can_be and _is_at_await(sys._getframe(2).f_back)
 
     return guarded
 
@@ -160,17 +170,20 @@ async def _ready(value: object) -> object:
     return value
 
 
-def _in_task() -> bool:
-    return bool(asyncio_loop() or trio_token())
-
-
-def _belongs_to_async_client(function: Function) -> bool:
-    """A guess for a function that has never run, such as a method of redis.asyncio or aiohttp."""
+def _declares_awaitable(function: Function) -> bool:
+    """Whether it wraps an `async def`, or is an annotated method of an async client."""
     while isinstance(function, partial):
         function = function.func
-    owner = type(getattr(function, "__self__", function))
-    return hasattr(owner, "__aenter__") or _is_of_grpc_aio(function)
+    if inspect.iscoroutinefunction(inspect.unwrap(function)):
+        return True
+    method: Any = function
+    with suppress(Exception):  # It can lack these. From Python 3.14 on, annotations run when read.
+        is_client = hasattr(type(method.__self__), "__aenter__")
+        return is_client and bool(_AWAITABLE_TYPE.search(str(method.__annotations__["return"])))
+    return False
 
 
-def _is_of_grpc_aio(function: Function) -> bool:
-    return type(function).__module__.startswith("grpc.aio")
+def _is_at_await(caller: FrameType | None) -> bool:
+    """Whether the result goes straight to `await` or `async with`, so the caller never sees it."""
+    steps = (opname[code] for code in caller.f_code.co_code[caller.f_lasti + 2 :: 2]) if caller else ()
+    return next((step for step in steps if step != "CACHE"), "") in ("GET_AWAITABLE", "BEFORE_ASYNC_WITH")

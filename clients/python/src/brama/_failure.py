@@ -16,7 +16,7 @@ from ._reason import READ_CHARACTERS, Failure, class_name
 TIMEOUT = "timeout"
 _MAX_CAUSES = 8
 _HTTPX_MISTAKES = {"LocalProtocolError", "PoolTimeout", "UnsupportedProtocol", "InvalidURL", "StreamConsumed"}
-# The caller's own mistakes and its own pools, by package.
+# The caller's own mistakes, and the pools, limiters and other breakers of its process, by package.
 _MISTAKES = {
     **dict.fromkeys(("httpx", "httpx2", "httpcore", "httpcore2"), _HTTPX_MISTAKES),
     "requests": {
@@ -31,14 +31,25 @@ _MISTAKES = {
     "sqlalchemy": {"TimeoutError"},
     "concurrent": {"CancelledError"},
     "grpc": {"FutureCancelledError"},
+    **dict.fromkeys(("pybreaker", "aiobreaker", "circuitbreaker"), frozenset({"CircuitBreakerError"})),
+    **dict.fromkeys(("anyio", "trio"), frozenset({"WouldBlock"})),
+    "purgatory": {"OpenedState"},
+    "ratelimit": {"RateLimitException"},
+    "pyrate_limiter": {"BucketFullException", "LimiterDelayException"},
+    "psycopg2": {"PoolError"},
+    "psycopg_pool": {"TooManyRequests"},
+    "asyncio": {"QueueFull"},
+    "queue": {"Full"},
 }
 # How http.client and aiohttp refuse a header.
 _INVALID_HEADER = ("Invalid header ", "Newline or carriage return", "Forbidden control character")
 _TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
+_BROKEN_NAME = re.compile("Connection|NetworkError|RemoteProtocolError|IncompleteRead|PayloadError|gaierror")
+_FAILED_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "INTERNAL", "UNKNOWN", "DATA_LOSS")
 _WRAPPING_PACKAGES = ("requests", "urllib", "urllib3", "aiohttp", "botocore")
 _RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
 # An exception with one of these can wrap another one, or have a response.
-_TELLING = frozenset({"reason", "response", "status", "status_code"})
+_TELLING = frozenset({"reason", "response", "status", "status_code", "http_status", "body"})
 _MAX_TYPES = 512
 
 
@@ -70,7 +81,8 @@ def plain_failure(error: BaseException) -> Failure | None:
     if kind is ValueError and text.startswith(_INVALID_HEADER):
         return None
     text = text.lstrip()[:READ_CHARACTERS]
-    return Failure(f"{kind.__name__}: {text}".removesuffix(": "), error_class, None)
+    types = (kind.__name__,) if error_class is TIMEOUT else ()
+    return Failure(f"{kind.__name__}: {text}".removesuffix(": "), error_class, None, types)
 
 
 def is_interruption(error: BaseException) -> bool:
@@ -89,9 +101,29 @@ def is_the_callers(error: BaseException) -> bool:
         isinstance(cause, Rejected)
         or type(cause).__name__ in _MISTAKES.get(_package(type(cause)), ())
         or (type(cause) is ValueError and str(cause).startswith(_INVALID_HEADER))
+        or (_package(type(cause)) == "redis" and str(cause) == "No connection available.")
         or (_grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
         for cause in _causes(error)
     )
+
+
+def is_the_dependencys(error: BaseException) -> bool:
+    """Whether the error is or wraps a timeout, a broken connection or a failed status."""
+    return any(
+        (traits := _traits_of(type(cause))).is_timeout
+        or any(map(_BROKEN_NAME.search, traits.names))
+        # The drivers of databases have no type for a broken connection alone.
+        or (traits.kind.__name__ == "OperationalError" and _package(traits.kind).startswith("psycopg"))
+        or getattr(cause, "connection_invalidated", False)
+        or _grpc_code(cause) in _FAILED_CODES
+        or is_failure_status(_any_status(cause))
+        for cause in _causes(error)
+    )
+
+
+def is_rejection_by(circuit: str, error: BaseException) -> bool:
+    causes = (cause for member in members(error) or [error] for cause in _causes(member))
+    return any(isinstance(cause, Rejected) and cause.circuit == circuit for cause in causes)
 
 
 def members(error: BaseException) -> list[BaseException]:
@@ -103,9 +135,16 @@ def members(error: BaseException) -> list[BaseException]:
 
 
 def text_of(error: BaseException) -> str:
+    """SDKs copy the body of a response into their messages, and wrappers copy those messages."""
+    name = type(error).__name__
+    for cause in _causes(error):
+        if status := _any_status(cause):
+            return f"{name}: HTTP status {status}"
+        if getattr(cause, "body", None):  # Such as an error event in a stream.
+            return name
     code = _grpc_code(error)
     text = f"{code}: {_details(error)}" if code else str(error).lstrip()[:READ_CHARACTERS]
-    return f"{type(error).__name__}: {text}".removesuffix(": ")
+    return f"{name}: {text}".removesuffix(": ")
 
 
 def class_of(error: BaseException) -> tuple[str, float | None]:
@@ -118,9 +157,9 @@ def class_of(error: BaseException) -> tuple[str, float | None]:
             break
         if _traits_of(type(cause)).is_timeout:
             return TIMEOUT, None
-        status, retry_after = _http_response(cause)
-        if isinstance(status, int) and 100 <= status < 600:
-            return str(int(status)), parse_retry_after(retry_after)
+        found, retry_after = _http_response(cause)
+        if status := _valid(found):
+            return str(status), parse_retry_after(retry_after)
         # A policy can have a rule for the program's own type, whatever that wraps.
         if _package(type(cause)) not in _WRAPPING_PACKAGES:
             break
@@ -136,6 +175,16 @@ def parse_retry_after(header: str | None) -> float | None:
         date = parsedate_tz(header or "")
         return mktime_tz(date) - time.time() if date else int(header or "")
     return None
+
+
+def _valid(status: object) -> int:
+    return int(status) if isinstance(status, int) and 100 <= status < 600 else 0
+
+
+def _any_status(error: BaseException) -> int:
+    """The HTTP status or 0. It looks in more places than for a class, on which policies rely."""
+    own = (_valid(getattr(error, name, None)) for name in ("status_code", "status", "http_status"))
+    return _valid(_http_response(error)[0]) or max(own)
 
 
 def _http_response(error: BaseException) -> tuple[object, str | None]:

@@ -6,11 +6,11 @@
 import os
 from collections.abc import Callable
 from math import inf
-from typing import NamedTuple
 
 from ._breaker import Breaker
 from ._errors import Rejected
 from ._failure import TIMEOUT
+from ._half_open import HalfOpen
 from ._json import Json, key_of
 from ._outcomes import Kind
 from ._permits import Permits
@@ -20,7 +20,7 @@ from ._recorder import Recorder
 from ._registration import Registration
 from ._shared import Shared
 from ._standing import Standing
-from ._ticket import Running, Ticket
+from ._ticket import UNCOUNTED, Patience, Running, Ticket
 from ._timers import Timers
 from ._view import Reporting, View
 
@@ -28,21 +28,12 @@ _RETRY_SOON = 0.1
 _OFFLINE_PROBE_SECONDS = 30
 
 
-class Patience(NamedTuple):
-    """Until when a call waits: for a view or a hold, and for a permit."""
-
-    until: float
-    permit_until: float
-    # It waits for a view only in so many seconds after the circuit has asked for it.
-    view_seconds: float
-
-
 class Gate:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
         self.shared, self.name, self.key = shared, name, key_of(name)
         self.registration = Registration(shared, name, declared)
         self.standing = Standing(shared, name, View(offline_view(self.registration.policy, {}), shared.now()))
-        self.recorder = Recorder(shared, self.key, self.standing)
+        self.recorder = Recorder(shared, self.key, self.standing, self.registration)
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
         # Whether nothing must be started for a call: a thread keeps the view current, or none can.
@@ -68,7 +59,7 @@ class Gate:
             if (hold := standing.hold) and shared.nodes.down:
                 hold.until = now
             if breaker := standing.local_breaker(now):
-                return self._decide_locally(breaker, now)
+                return self._decide_locally(breaker, patience, now)
             view = standing.view
             if hold:
                 if now < patience.until:
@@ -77,7 +68,7 @@ class Gate:
             if view.admit == "none":
                 raise self._reject(view.state, view.reason, view.retry_at - now, now)
             if view.admit == "ask":
-                return self._decide_probe(patience.permit_until, now)
+                return self._decide_probe(patience, now)
             if (share := view.admitted_share(now)) < 1 and shared.random() >= share:
                 reason = "the circuit has just closed" if view.shed_share is None else view.shed_reason
                 raise self._reject(view.state, reason, _RETRY_SOON, now)
@@ -93,29 +84,53 @@ class Gate:
             return -inf
         return min(patience.until, asked_at + patience.view_seconds)
 
-    def _decide_probe(self, until: float, now: float) -> Ticket | float:
+    def _decide_probe(self, patience: Patience, now: float) -> Ticket | float:
+        shared, standing, until = self.shared, self.standing, patience.permit_until
+        half_open, pause = standing.half_open, self.permits.ask_at - now
         if grant := self.permits.take():
-            return grant
-        view, pause = self.standing.view, self.permits.ask_at - now
-        if pause <= 0 and not self.shared.nodes.down and (now < until or not self.waiters):
-            self.shared.agenda.acquire(self.key)
+            return half_open.begin(grant, patience, now)
+        if half_open.siblings_wait:  # After its wait for a probe, a call has new time for a permit.
+            until = max(until, min(patience.probe_until, half_open.answered_at + until - patience.began))
+        if pause <= 0 and not shared.nodes.down and (now < until or not self.waiters):
+            shared.agenda.acquire(self.key)
             if now < until:
                 return until
-        raise self._reject(view.state, view.reason, max(pause, _RETRY_SOON), now)
+        until = -inf if shared.nodes.down else min(patience.probe_until, standing.offline_at)
+        return self._without_place(half_open, patience, until, standing.view.reason, pause, now)
 
-    def _decide_locally(self, breaker: Breaker, now: float) -> Ticket:
+    def _decide_locally(self, breaker: Breaker, patience: Patience, now: float) -> Ticket | float:
         shared, standing = self.shared, self.standing
         choice = "local" if standing.suspended or shared.alone else shared.settings.on_unreachable
         if choice == "reject":
             raise self._reject("open", "the cluster does not decide about this circuit now", 1, now)
         if choice == "allow" or breaker.state_at(now) == "closed":
             return standing.ticket
-        if breaker.state == "open" or breaker.probe:
-            wait = _RETRY_SOON if breaker.probe else breaker.retry_at - now
-            raise self._reject(breaker.state, breaker.reason, wait, now)
+        if breaker.state == "open":
+            raise self._reject("open", breaker.reason, breaker.retry_at - now, now)
+        if breaker.probe:
+            return self._without_place(
+                breaker.half_open, patience, patience.probe_until, breaker.reason, 0, now
+            )
         ticket = Ticket(0, "", probe=True)
         breaker.probe, breaker.retry_at = ticket, now + _OFFLINE_PROBE_SECONDS
-        return ticket
+        return breaker.half_open.begin(ticket, patience, now)
+
+    def _without_place(
+        self,
+        half_open: HalfOpen,
+        patience: Patience,
+        until: float,
+        reason: str | None,
+        wait: float,
+        now: float,
+    ) -> Ticket | float:
+        """Decides about a call that cannot be a probe now."""
+        if half_open.admits_all():
+            return UNCOUNTED
+        if now < until and half_open.delays(patience):
+            return until
+        half_open.on_rejection(patience, now)
+        raise self._reject(self.standing.state(now), reason, max(wait, _RETRY_SOON), now)
 
     def _reject(self, state: str, reason: str | None, wait: float, now: float) -> Rejected:
         self.recorder.count_rejection(now)
@@ -153,6 +168,7 @@ class Gate:
                 and ticker.resumed_at <= began
                 and now < ticker.trusted_until
                 and not (failure.error_class == TIMEOUT and ticker.stalled(began, now, None, 0))
+                and not (failure.types and self.recorder.class_of(failure) != failure.error_class)
                 and streak.add_failure(failure, draw, now)
             )
 
@@ -177,6 +193,9 @@ class Gate:
                 self.recorder.count_end(call, kind, failure, draw, now)
             self.timers.remove(call)
             self.refresh(now)
+            if call.ticket.probe:
+                (self.standing.breaker or self.standing).half_open.on_end(call)
+                self.changed()
             if failure and self.fast:
                 self.recorder.begin_streak(call, failure)
 
@@ -213,7 +232,12 @@ class Gate:
         """The entry of `circuits` in a Sync."""
         return self.registration.wanted(self.standing.view)
 
-    def on_reported(self) -> None:
+    def on_reported(self, permit: str = "") -> None:
+        if permit:
+            self.standing.half_open.on_answer(permit, now := self.shared.now())
+            if self.standing.half_open.siblings_wait:
+                self.permits.ask_at = now  # The place of that probe is free.
+            self.changed()
         if self.standing.hold and self.standing.hold.sent:
             self.standing.end_hold()
             self.changed()

@@ -1,11 +1,17 @@
-"""Follows a result whose work ends after the guarded function has returned it."""
+"""Follows a result whose work ends after the guarded function has returned it.
+
+A result gets a stand-in only if nothing else shows the end of its work.
+"""
 
 import inspect
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextlib import _GeneratorContextManagerBase
-from functools import cached_property
+from functools import cached_property, partial
+from opcode import opname
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
+from weakref import proxy
 
 from ._attempt import Attempt
 from ._outcomes import Kind
@@ -21,50 +27,82 @@ class Owner:
         self.attempt, self._kind = attempt, kind
 
     def __del__(self) -> None:
+        self.attempt.cancelled = True
         self.attempt.end(self._kind)
 
 
-def follow(attempt: Attempt, result: Any) -> Any:
-    """Ends `attempt` with the work of `result`. Returns what the caller gets in its place."""
+def follow(attempt: Attempt, result: Any, is_block: bool = False) -> Any:
+    """Ends `attempt` with the work of `result`. Returns what the caller gets."""
     kind = type(result)
-    if kind is CoroutineType:
+    if kind is CoroutineType or (kind is GeneratorType and inspect.isawaitable(result)):
         return _awaited(Owner(attempt), result)
-    if kind is GeneratorType and not inspect.isawaitable(result):
-        return _iterated(Owner(attempt), result)
-    if kind is AsyncGeneratorType:
-        return _iterated_async(Owner(attempt), result)
+    if kind is GeneratorType and inspect.getgeneratorstate(result) == inspect.GEN_CREATED:
+        return _iterated(Owner(attempt), result, is_block)
+    if kind is AsyncGeneratorType and not _has_started(result):
+        return _iterated_async(Owner(attempt), result, is_block)
     if issubclass(kind, _GeneratorContextManagerBase) and hasattr(result, "gen"):
-        result.gen = follow(attempt, result.gen)
-    elif is_future(result):
-        result.add_done_callback(lambda future: _end_with(attempt, future))
-    elif is_awaitable(result):
+        result.gen = follow(attempt, result.gen, is_block=True)
+    elif issubclass(kind, Coroutine):
         return Followed(attempt, result)
+    elif str(kind.__module__).startswith("grpc.") and hasattr(kind, "add_done_callback"):
+        return _follow_rpc(attempt, result)
+    elif all(hasattr(kind, name) for name in ("add_done_callback", "exception", "cancelled")):
+        result.add_done_callback(partial(_end_with, attempt))
     else:
         attempt.succeed()
     return result
 
 
-def is_future(result: object) -> bool:
-    """Whether the result runs by itself, as a future of asyncio, of an executor or of gRPC."""
-    kind = type(result)
-    return hasattr(kind, "add_done_callback") and hasattr(kind, "exception") and hasattr(kind, "cancelled")
+def _has_started(generator: Any) -> bool:
+    if sys.version_info >= (3, 12):
+        return inspect.getasyncgenstate(generator) != inspect.AGEN_CREATED
+    frame = generator.ag_frame
+    return not frame or (
+        frame.f_lasti >= 0 and opname[frame.f_code.co_code[frame.f_lasti]] != "RETURN_GENERATOR"
+    )
 
 
-def is_awaitable(result: object) -> bool:
-    """Whether a task must await or iterate the result."""
-    kind = type(result)
-    if kind is GeneratorType:
-        return inspect.isawaitable(result)
-    return hasattr(kind, "__await__") or (hasattr(kind, "__aiter__") and hasattr(kind, "add_done_callback"))
+def _follow_rpc(attempt: Attempt, call: Any) -> Any:
+    """With `grpc.aio`, only a stand-in can raise `CallTimeout`, or see a reader leave its loop."""
+    if attempt.timeout and not hasattr(call, "exception"):
+        return Followed(attempt, call)
+    # gRPC cancels a call that is garbage, so the callback must not keep it alive.
+    type(call).add_done_callback(proxy(call), partial(_end_with_rpc, attempt))
+    return Followed(attempt, call) if hasattr(call, "__aiter__") else call
 
 
 def _end_with(attempt: Attempt, future: Any) -> None:
     if future.cancelled():
-        attempt.end(*attempt.rules.judge_abandoned(attempt.duration()))
+        attempt.abandon()
     elif (error := future.exception()) is not None:
         attempt.raised(error)
     else:
         attempt.succeed()
+
+
+def _end_with_rpc(attempt: Attempt, call: Any) -> None:
+    try:
+        if hasattr(call, "exception"):
+            _end_with(attempt, call)
+        elif not call.cancelled():
+            _raise_for_status(call).send(None)
+        elif hasattr(call, "__await__") or isinstance(
+            sys.exc_info()[1], sys.modules["asyncio"].CancelledError
+        ):
+            attempt.abandon()
+        else:  # The reader of a stream has had all that it wants.
+            attempt.succeed()
+    except (StopIteration, ReferenceError):
+        attempt.succeed()
+    except Exception as error:
+        attempt.raised(error)
+
+
+async def _raise_for_status(call: Any) -> None:
+    """For a call of `grpc.aio` that has ended, so nothing here waits."""
+    if (code := await call.code()).name != "OK":
+        metadata = await call.initial_metadata(), await call.trailing_metadata()
+        raise sys.modules["grpc.aio"].AioRpcError(code, *metadata, await call.details())
 
 
 async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends: bool = True) -> Any:
@@ -91,45 +129,66 @@ async def _awaited(owner: Owner, work: Awaitable[Any]) -> Any:
     return await run_async(owner.attempt, lambda: work)
 
 
-def _iterated(owner: Owner, generator: Generator[Any, Any, Any]) -> Generator[Any, Any, Any]:
+def _iterated(owner: Owner, generator: Generator[Any, Any, Any], is_block: bool) -> Generator[Any, Any, Any]:
     attempt = owner.attempt
     attempt.enter()
+    sent, thrown = None, None
     try:
-        return (yield from generator)
-    except GeneratorExit:  # The caller has had all that it wants.
-        raise
+        while True:
+            value = generator.send(sent) if thrown is None else generator.throw(thrown)
+            try:
+                sent, thrown = (yield value), None
+            except GeneratorExit:  # The caller has had all that it wants.
+                generator.close()
+                return None
+            except BaseException as error:
+                thrown = error
+    except StopIteration as stop:
+        return stop.value
     except BaseException as error:
-        attempt.raised(error)
+        _end_iteration(attempt, error, thrown, is_block)
         raise
     finally:
+        thrown = None  # Its traceback has this frame.
         attempt.succeed()
         attempt.leave()
 
 
-async def _iterated_async(owner: Owner, generator: AsyncGenerator[Any, Any]) -> AsyncGenerator[Any, Any]:
+async def _iterated_async(
+    owner: Owner, generator: AsyncGenerator[Any, Any], is_block: bool
+) -> AsyncGenerator[Any, Any]:
     attempt = owner.attempt
     attempt.join_task()
     attempt.enter()
+    sent, thrown = None, None
     try:
-        step = generator.asend(None)
         while True:
             with attempt.limit(awaits=True):
-                value = await step
+                value = await (generator.asend(sent) if thrown is None else generator.athrow(thrown))
             try:
-                step = generator.asend((yield value))
+                sent, thrown = (yield value), None
             except GeneratorExit:
                 await generator.aclose()
                 return
-            except BaseException as thrown:
-                step = generator.athrow(thrown)
+            except BaseException as error:
+                thrown = error
     except StopAsyncIteration:
         return
     except BaseException as error:
-        attempt.raised(error)
+        _end_iteration(attempt, error, thrown, is_block)
         raise
     finally:
+        thrown = None
         attempt.succeed()
         attempt.leave()
+
+
+def _end_iteration(attempt: Attempt, error: BaseException, thrown: object, is_block: bool) -> None:
+    """`thrown` is what the caller has thrown into the last step. `error` can be made from it."""
+    if error is thrown and isinstance(error, Exception) and not is_block:
+        attempt.end("ignored")
+    else:
+        attempt.raised(error, in_block=thrown is not None)
 
 
 class _Awaitable(Coroutine[Any, Any, Any]):
@@ -156,7 +215,7 @@ class _Awaitable(Coroutine[Any, Any, Any]):
 
 
 class Followed(_Awaitable):
-    """Stands for an awaitable that is more than a coroutine, such as a request of aiohttp."""
+    """Stands for a coroutine that has further methods, such as a request of aiohttp."""
 
     def __init__(self, attempt: Attempt, target: Any) -> None:
         self._owner, self._attempt, self._target = Owner(attempt), attempt, target
@@ -183,7 +242,7 @@ class Followed(_Awaitable):
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
         if error is not None:
-            self._attempt.raised(error)
+            self._attempt.raised(error, in_block=True)
         return await run_async(self._attempt, lambda: self._target.__aexit__(kind, error, traceback))
 
     def __aiter__(self) -> AsyncIterator[Any]:
@@ -191,7 +250,7 @@ class Followed(_Awaitable):
             async for item in self._target:
                 yield item
 
-        return _iterated_async(self._owner, items())
+        return _iterated_async(self._owner, items(), is_block=False)
 
 
 class Deferred(_Awaitable):

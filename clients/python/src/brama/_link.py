@@ -22,8 +22,8 @@ _ATTEMPT_SECONDS = 2
 # From this `spread_ms` on, "Fleets of thousands" in docs/reference/protocol.md applies.
 _CROWDED_SPREAD = 0.1
 _OLD_NODE = (
-    "follow_deployment has no effect on %s, because the node is older than Brama 0.8.0: "
-    "a circuit that exists keeps its policy. Upgrade the cluster to feature level 8"
+    "the circuit %s works without %s, because the node is older than Brama 0.8.0. "
+    "Upgrade the cluster to feature level 8"
 )
 
 
@@ -89,9 +89,10 @@ class Link:
         timeout, first = min(timeout, self.attempt_seconds), not connection.failures
         if first and self.node:
             connection.use(self.node)
-        following = [entry for entry in request.get("circuits", ()) if "follow" in entry.get("register", ())]
-        for entry in following:
-            entry["register"]["process_age_ms"] = int(process_age() * 1000)
+        registering = [entry for entry in request.get("circuits", ()) if "register" in entry]
+        for entry in registering:
+            if "follow" in entry["register"]:
+                entry["register"]["process_age_ms"] = int(process_age() * 1000)
         response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
         for asked, answered in (("items", "results"), ("acquire", "permits")):
             if len(response.get(answered, ())) < len(request.get(asked, ())):
@@ -99,7 +100,7 @@ class Link:
         if warning := response.get("warning"):
             self.shared.warn("the cluster warns: %s", warning)
         if response.get("has_quorum"):
-            self._on_registered([self.gates[key_of(entry["name"])] for entry in following], response)
+            self._on_registered(registering, response)
             self.apply(response, streamed=False)
             if not self.streaming:
                 self.node = connection.node
@@ -108,19 +109,26 @@ class Link:
         connection.failures = 0
         return response
 
-    def _on_registered(self, following: list[Gate], response: Json) -> None:
+    def _on_registered(self, registering: list[Json], response: Json) -> None:
         """Logs once what the cluster says about the policies of a request."""
-        notes = [
-            (gate, note["kind"], note["text"])
-            for note in response.get("policy_notes", ())
-            if (gate := self.gates.get(key_of(note["name"])))
+        notes = [(note["name"], note["kind"], note["text"]) for note in response.get("policy_notes", ())]
+        notes += [
+            (view["name"], "feature_level", f"the cluster refuses {_refusal(view)}")
+            for view in response.get("views", ())
+            if _needs_upgrade(view)
         ]
-        if "policy_notes" not in response:
-            notes = [(gate, "feature_level", _OLD_NODE % gate) for gate in following]
         with self.shared.lock:
-            for gate in following:
-                gate.registration.on_followed()
-            news = [(kind, text) for gate, kind, text in notes if gate.registration.take_note(kind)]
+            for entry in registering:
+                gate, register = self.gates[key_of(entry["name"])], entry["register"]
+                if "follow" in register:
+                    gate.registration.on_followed()
+                if "policy_notes" not in response and (options := _options_of_level_8(register)):
+                    notes.append((gate.name, "feature_level", _OLD_NODE % (gate, " and ".join(options))))
+            news = [
+                (kind, text)
+                for name, kind, text in notes
+                if (known := self.gates.get(key_of(name))) and known.registration.take_note(kind)
+            ]
         for kind, text in news:
             log.log(logging.INFO if kind == "newer_process" else logging.WARNING, "%s", text)
 
@@ -183,5 +191,22 @@ class Link:
             log.warning("the cluster was replaced by %s; circuits are registered again", cluster)
         for view in views:
             if "error" in view:
-                shared.last_error = f"{' / '.join(view['name'].values())}: {view['error'].get('message')}"
-                shared.warn("the cluster refuses %s", shared.last_error)
+                shared.last_error = _refusal(view)
+                if not _needs_upgrade(view):
+                    shared.warn("the cluster refuses %s", shared.last_error)
+
+
+def _options_of_level_8(register: Json) -> list[str]:
+    used = {
+        "follow_deployment": register.get("follow"),
+        "adaptive": register.get("policy", {}).get("adaptive"),
+    }
+    return [option for option, value in used.items() if value]
+
+
+def _refusal(view: Json) -> str:
+    return f"{' / '.join(view['name'].values())}: {view['error'].get('message')}"
+
+
+def _needs_upgrade(view: Json) -> bool:
+    return "needs feature level" in view.get("error", {}).get("message", "")

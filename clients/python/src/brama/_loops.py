@@ -30,8 +30,12 @@ def gevent_loop() -> Any:
     return sys.modules["gevent"].get_hub().loop if patched else None
 
 
+def in_task() -> bool:
+    return bool(asyncio_loop() or trio_token())
+
+
 def in_event_loop() -> bool:
-    return bool(asyncio_loop() or trio_token() or gevent_loop())
+    return in_task() or bool(gevent_loop())
 
 
 def visible_deadline() -> float:

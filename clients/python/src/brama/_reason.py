@@ -38,10 +38,14 @@ class Failure:
     It is a short copy: an exception can change, and its traceback keeps frames alive.
     """
 
-    __slots__ = ("error_class", "retry_after_ms", "text")
+    __slots__ = ("error_class", "retry_after_ms", "text", "types")
 
-    def __init__(self, text: str, error_class: str, retry_after_ms: int | None) -> None:
+    def __init__(
+        self, text: str, error_class: str, retry_after_ms: int | None, types: tuple[str, ...] = ()
+    ) -> None:
         self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
+        # The names of types that replace the class, if the circuit has a rule for them.
+        self.types = types
 
     @property
     def reason(self) -> str:

@@ -12,6 +12,7 @@ from ._failure import TIMEOUT
 from ._json import Json, Key
 from ._outcomes import FAILED, SUCCEEDED, Item, Kind, Outcomes
 from ._reason import Failure
+from ._registration import Registration
 from ._shared import Shared
 from ._standing import Hold, Run, Standing
 from ._streak import Streak
@@ -22,10 +23,10 @@ _MAX_STREAK = 4096
 
 
 class Recorder:
-    def __init__(self, shared: Shared, key: Key, standing: Standing) -> None:
+    def __init__(self, shared: Shared, key: Key, standing: Standing, registration: Registration) -> None:
         self.outcomes = Outcomes()
         self.report_next_success = False
-        self._shared, self._key, self._standing = shared, key, standing
+        self._shared, self._key, self._standing, self._registration = shared, key, standing, registration
         self._recovered_at = -inf
         # The calls of the current generation. If they reach the rate, a report is owed.
         self._window = Window()
@@ -128,11 +129,11 @@ class Recorder:
                 kind, failure = "ignored", None
             else:
                 call.ticket = UNCOUNTED
-        if failure and (
-            failure.error_class in standing.view.ignored
-            or (failure.error_class == TIMEOUT and call.lost_its_time(ticker, now))
-        ):
-            kind = "ignored"
+        if failure:
+            excused = failure.error_class == TIMEOUT and call.lost_its_time(ticker, now)
+            failure.error_class = self.class_of(failure)
+            if excused or failure.error_class in standing.view.ignored:
+                kind = "ignored"
         call.counted = kind
         if kind == "ignored":
             if standing.breaker and standing.breaker.probe is call.ticket:
@@ -141,6 +142,13 @@ class Recorder:
                 self._record(call.ticket, "ignored", now)
         elif not (call.was_slow and call.ticket.permit):
             self._count_result(call, failure, draw, now)
+
+    def class_of(self, failure: Failure) -> str:
+        """A rule for the type of the error comes before one for its status or for timeouts."""
+        for name in failure.types:
+            if name in self._standing.view.class_limits or name in self._registration.classes:
+                return name
+        return failure.error_class
 
     def check(self, now: float) -> float:
         """Sends the report that a rate asks for, if it is due. Returns when to check again."""
@@ -160,7 +168,7 @@ class Recorder:
             item.complete = True
             agenda.hurry(self._key)
         breaker = standing.local_breaker(now)
-        if breaker and breaker.probe is ticket:
+        if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.half_open.probes)):
             self._end_local_probe(breaker, failure, now)
         if not (standing.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return

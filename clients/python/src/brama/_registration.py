@@ -31,6 +31,11 @@ class Registration:
         policy: Json = self._declared.get("policy", {})
         return policy
 
+    @property
+    def classes(self) -> Json:
+        rules: Json = self.policy.get("classes", {}).get("rules", {})
+        return rules
+
     def message(self) -> Json:
         """The field `register`. `Link.sync` adds the age of the process."""
         message = self._declared.copy()

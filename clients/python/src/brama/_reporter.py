@@ -106,8 +106,8 @@ class Reporter:
             self._new_session()
         with self._shared.lock:
             self._batch = None
-            for gate, _, _ in batch.entries:
-                gate.on_reported()
+            for gate, _, item in batch.entries:
+                gate.on_reported(item.get("permit_id", ""))
             if not self._round.due:
                 self._flushed, self._round = self._round.flushes, None
                 self._agenda.reporter.notify_all()

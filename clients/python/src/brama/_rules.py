@@ -6,9 +6,18 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from ._errors import log
-from ._failure import TIMEOUT, class_of, is_interruption, is_the_callers, members, plain_failure, text_of
+from ._failure import (
+    TIMEOUT,
+    class_of,
+    is_interruption,
+    is_the_callers,
+    is_the_dependencys,
+    members,
+    plain_failure,
+    text_of,
+)
 from ._outcomes import Kind
-from ._reason import Failure, describe
+from ._reason import Failure, class_name, describe
 from ._settings import Reasons
 
 Outcome = Literal["success", "failure", "ignored", "rejected"]
@@ -16,6 +25,8 @@ Matcher = Callable[[Exception], bool]
 # Gives a reason or a class. None stands for the client's own.
 Namer = Callable[[Exception], str | None]
 Verdict = tuple[Kind, Failure | None]
+# In a group of exceptions, the first of these decides.
+_WEIGHTS = ("failures", "successes", "ignored")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,9 +42,12 @@ class Rules:
     drop_limit: float | None = None
     on_call: Callable[[Any, Outcome, float], object] | None = None
 
-    def judge(self, error: BaseException, duration: float) -> Verdict:
-        """How a call counts that has raised `error` after `duration` seconds."""
-        if not (self.reason or self.classify) and self.reasons == "text":
+    def judge(self, error: BaseException, duration: float, in_block: bool = False) -> Verdict:
+        """How a call counts that has raised `error` after `duration` seconds.
+
+        Of the errors of a caller's `with` block, only those count that are known as a dependency's.
+        """
+        if not (self.reason or self.classify or in_block) and self.reasons == "text":
             try:
                 failure = plain_failure(error)
             except Exception:
@@ -47,9 +61,13 @@ class Rules:
                 return "ignored", None
         if isinstance(error, Exception) and (verdict := self._filter(error)):
             return verdict
-        if verdicts := [self.judge(member, duration) for member in members(error)]:
-            return min(verdicts, key=lambda verdict: ("failures", "successes", "ignored").index(verdict[0]))
-        return "failures", self._failure_of(error)
+        if verdicts := [self.judge(member, duration, in_block) for member in members(error)]:
+            kind, failure = min(verdicts, key=lambda verdict: _WEIGHTS.index(verdict[0]))
+            if failure and failure.types:
+                failure.types += (type(error).__name__,)
+            return kind, failure
+        failure = self._failure_of(error, in_block)
+        return ("failures", failure) if failure else ("ignored", None)
 
     def judge_abandoned(self, duration: float) -> Verdict:
         if self.drop_limit is None or duration < self.drop_limit:
@@ -67,19 +85,24 @@ class Rules:
             return "ignored", None
         return ("successes", None) if _ask(self.exclude, error, "exclude") else None
 
-    def _failure_of(self, error: BaseException) -> Failure:
-        text = error_class = type(error).__name__
-        retry_after = None
+    def _failure_of(self, error: BaseException, in_block: bool) -> Failure | None:
+        name = text = error_class = type(error).__name__
+        retry_after, named, counts = None, "", not in_block
+        with suppress(Exception):
+            named = str(_ask(self.classify, error, "classify") or "")
         with suppress(Exception):
             error_class, retry_after = class_of(error)
+            counts = counts or is_the_dependencys(error)
+        if not (counts or named):
+            return None
         with suppress(Exception):
             if (chosen := _ask(self.reason, error, "reason", instead=text)) is not None:
                 text = str(chosen)
             elif self.reasons == "text":
                 text = text_of(error)
-        with suppress(Exception):
-            error_class = str(_ask(self.classify, error, "classify") or error_class)
-        return describe(text, error_class, retry_after)
+        failure = describe(text, named or error_class, retry_after)
+        failure.types = () if named else (class_name(name),)
+        return failure
 
 
 def _ask(

@@ -12,7 +12,8 @@ from weakref import WeakKeyDictionary
 from ._clock import real_time
 from ._loops import gevent_loop
 
-_TICK = 0.25
+# A stall looks up to one tick shorter than it is.
+_TICK = 0.1
 # A tick that is this late shows a stall. From `_PAUSE` on, it shows a pause of the process.
 _STALL, _PAUSE = 0.25, 3
 _MAX_STALLS = 256

@@ -8,6 +8,7 @@ from functools import partial
 from math import inf
 
 from ._breaker import Breaker
+from ._half_open import HalfOpen
 from ._json import Json
 from ._shared import Shared
 from ._ticket import Ticket
@@ -40,6 +41,7 @@ class Standing:
         self.streamed = False
         # That of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
+        self.half_open = HalfOpen()
         self.offline_at = -inf if shared.alone else inf
         self.breaker: Breaker | None = None
         self.runs: dict[str, Run] = {}
@@ -79,7 +81,7 @@ class Standing:
         """Returns whether the view begins another generation."""
         ticket = Ticket(view.generation, "" if view.missing else self._shared.cluster)
         if renewed := not self.is_current(ticket):
-            self.ticket = ticket
+            self.ticket, self.half_open = ticket, HalfOpen()
         if renewed or view.mode_until:
             self.end_hold()
             self.breaker, self.suspended = None, False

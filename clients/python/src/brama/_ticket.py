@@ -2,11 +2,27 @@
 
 from dataclasses import dataclass
 from math import inf
+from typing import NamedTuple
 
 from ._outcomes import Kind
 from ._stalls import Ticker, Ticks
 
-_MIN_LOST_SECONDS, _LOST_SHARE = 0.01, 0.1
+_MIN_LOST_SECONDS = 0.01
+# The shares of a call's time that excuse a timeout: of its wait, and of its wait and stalls.
+_WAITED_SHARE, _LOST_SHARE = 0.1, 0.5
+
+
+class Patience(NamedTuple):
+    """Until when a call waits: for a view or a hold, for a permit, and for a sibling's probe."""
+
+    began: float
+    until: float
+    permit_until: float
+    probe_until: float
+    # It waits for a view only in so many seconds after the circuit has asked for it.
+    view_seconds: float
+    # The id of the thread that its wait blocks.
+    blocks: int | None = None
 
 
 @dataclass(eq=False, frozen=True, slots=True)
@@ -33,6 +49,8 @@ class Running:
     # When it becomes slow, and when it fails although it has not ended.
     slow_at = fail_at = inf
     timed = was_slow = False
+    # Whether a probe was cancelled, or has ended with a rejection by its own circuit.
+    cancelled = rejected_inside = False
     # How it has counted. It counts once.
     counted: Kind | None = None
     # Its event loop, and the id of its task.
@@ -47,5 +65,8 @@ class Running:
 
     def lost_its_time(self, ticker: Ticker, now: float) -> bool:
         """Whether this process has taken so much of its time that a timeout says nothing."""
-        lost = self.waited + self.stalled(ticker, now)
-        return lost >= _MIN_LOST_SECONDS and lost > _LOST_SHARE * (self.waited + now - self.began)
+        whole, lost = self.waited + now - self.began, self.waited + self.stalled(ticker, now)
+        return any(
+            seconds >= _MIN_LOST_SECONDS and seconds > share * whole
+            for seconds, share in ((self.waited, _WAITED_SHARE), (lost, _LOST_SHARE))
+        )

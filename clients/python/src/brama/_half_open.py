@@ -1,0 +1,66 @@
+"""The probes of this process in one half-open period: "Probes" in docs/reference/protocol.md.
+
+All methods need the lock of the client.
+"""
+
+import threading
+from dataclasses import dataclass
+from math import inf
+
+from ._ticket import Patience, Running, Ticket
+
+# A call that begins before a probe is this old is its sibling.
+_SIBLING_SECONDS = 0.1
+
+
+@dataclass(slots=True)
+class _Probe:
+    siblings_until: float
+    thread: int
+    lost_a_sibling: bool
+    ended: bool = False
+
+
+class HalfOpen:
+    def __init__(self) -> None:
+        # A probe stays here until it has ended, or with a permit until its report is answered.
+        self.probes: dict[Ticket, _Probe] = {}
+        self.rejected_at = self.answered_at = -inf
+        # The rejection of a sibling has cancelled a probe, as in a `TaskGroup`.
+        self.siblings_wait = False
+        # A probe has made a call where its context does not reach, as in a pool of threads.
+        self._hides_calls = False
+
+    def begin(self, ticket: Ticket, patience: Patience, now: float) -> Ticket:
+        if ticket.probe:
+            self.probes[ticket] = _Probe(
+                now + _SIBLING_SECONDS, threading.get_ident(), self.rejected_at >= patience.began
+            )
+        return ticket
+
+    def admits_all(self) -> bool:
+        return self._hides_calls and not all(probe.ended for probe in self.probes.values())
+
+    def delays(self, patience: Patience) -> bool:
+        """Whether a call waits for a probe. It must not block the thread that the probe needs."""
+        return self.siblings_wait and any(
+            patience.began < probe.siblings_until and (probe.ended or probe.thread != patience.blocks)
+            for probe in self.probes.values()
+        )
+
+    def on_rejection(self, patience: Patience, now: float) -> None:
+        self.rejected_at = now
+        for probe in self.probes.values():
+            probe.lost_a_sibling |= patience.began < probe.siblings_until
+
+    def on_end(self, call: Running) -> None:
+        if probe := self.probes.get(call.ticket):
+            probe.ended = True
+            self.siblings_wait |= call.cancelled and probe.lost_a_sibling
+            self._hides_calls |= call.rejected_inside
+            if not call.ticket.permit:
+                del self.probes[call.ticket]
+
+    def on_answer(self, permit: str, now: float) -> None:
+        self.probes = {ticket: probe for ticket, probe in self.probes.items() if ticket.permit != permit}
+        self.answered_at = now

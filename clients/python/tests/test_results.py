@@ -1,0 +1,124 @@
+"""The caller gets the function's own result, also if that can be awaited."""
+
+import asyncio
+import inspect
+from collections.abc import AsyncGenerator, Generator
+from contextlib import suppress
+from functools import wraps
+from typing import Any
+
+import pytest
+import redis.asyncio
+from tortoise import Model, Tortoise, fields
+from twisted.internet import defer
+
+from brama import Client, Rejected
+from conformance.expect import until
+from support import half_open, totals
+
+
+class Order(Model):  # type: ignore[misc]
+    state = fields.TextField()
+
+
+def test_a_model_of_tortoise_keeps_its_writes(brama_client: Client) -> None:
+    circuit = brama_client.circuit("orders")
+    fetch: Any = circuit.with_fallback(lambda _: None)(lambda: Order(state="new"))
+    query = circuit.with_fallback(lambda _: [])(Order.all)
+
+    async def main() -> None:
+        await Tortoise.init(db_url="sqlite://:memory:", modules={"shop": [__name__]})
+        try:
+            await Tortoise.generate_schemas()
+            order = fetch()
+            order.state = "paid"
+            await order.save()
+            assert [order.state for order in await query()[:5]] == ["paid"]
+            circuit.open()
+            assert fetch() is None
+            assert await query() == []
+        finally:
+            await Tortoise.close_connections()
+
+    asyncio.run(main())
+    assert totals(circuit) == (2, 0, 0, 2)
+
+
+def test_a_pipeline_of_redis_is_no_command(brama_client: Client) -> None:
+    circuit, cache = brama_client.circuit("cache"), redis.asyncio.Redis()
+    guard = circuit.with_fallback(lambda *_: None)
+
+    async def main() -> None:
+        assert len(circuit.call(cache.pipeline)) == 0
+        circuit.open()
+        assert guard(cache.pipeline)() is None
+        assert await asyncio.create_task(guard(cache.get)("key")) is None
+
+    asyncio.run(main())
+
+
+def test_deferreds_of_twisted_chain_and_close_the_circuit(client: Client) -> None:
+    circuit = client.circuit("twisted")
+    guarded, values = circuit(defer.succeed), list[int]()
+    defer.succeed(1).addCallback(guarded).addCallback(values.append)
+    half_open(circuit)
+    for _ in range(20):
+        with suppress(Rejected):
+            guarded(1).addCallback(values.append)
+    assert (set(values), circuit.status().state) == ({1}, "closed")
+
+
+def test_a_call_that_waits_gets_its_own_result(client: Client) -> None:
+    circuit = client.circuit("own result")
+    fetch: Any = circuit(lambda: Order(state="new"))
+    start = circuit(wraps(asyncio.sleep)(lambda: asyncio.create_task(asyncio.sleep(0))))
+
+    async def main() -> None:
+        task: Any = start()
+        assert type(task) is asyncio.Task
+        await task
+        fetch()
+        half_open(circuit)
+        assert type(fetch()) is Order
+
+    asyncio.run(main())
+    until(lambda: circuit.state, "closed")
+
+
+def test_a_started_generator_is_returned(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+
+    def sink() -> Generator[None, int, None]:
+        while circuit:
+            yield
+
+    async def sink_async() -> AsyncGenerator[None, int]:
+        while circuit:
+            yield
+
+    async def main() -> None:
+        started = sink_async()
+        await anext(started)
+        assert circuit.call(lambda: started) is started
+        await started.aclose()
+
+    started = sink()
+    next(started)
+    assert circuit.call(lambda: started) is started
+    asyncio.run(main())
+    assert totals(circuit) == (2, 0, 0, 0)
+
+
+@pytest.mark.parametrize("results", [("plain", "coroutine"), ("coroutine", "plain")])
+def test_the_last_result_does_not_change_a_fallback(brama_client: Client, results: tuple[str, str]) -> None:
+    circuit = brama_client.circuit("pay")
+    get: Any = circuit.with_fallback(lambda *_: None)(lambda kind: 1 if kind == "plain" else asyncio.sleep(0))
+
+    async def main() -> None:
+        for result in map(get, results):
+            if inspect.iscoroutine(result):
+                await result
+        circuit.open()
+        assert get("plain") is None
+
+    asyncio.run(main())
