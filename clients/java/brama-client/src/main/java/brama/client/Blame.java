@@ -32,7 +32,8 @@ enum Blame {
           "jdk\\.internal\\.net\\.http\\.HttpRequestBuilderImpl|java\\.net\\.URI|okhttp3\\.(Headers|Request|HttpUrl).*");
   private static final Pattern OF_THE_CALLER =
       Pattern.compile(
-          ".*\\.(CallNotPermittedException|BulkheadFullException|RequestNotPermitted"
+          ".*\\.(CallNotPermittedException|Bulkhead(Full)?Exception|RequestNotPermitted"
+              + "|CircuitBreakerOpenException|failsafe\\.RateLimitExceededException"
               + "|Connection(Request|Pool)TimeoutException|PoolAcquire\\w+|RejectedExecutionException"
               + "|URISyntaxException|MalformedURLException|RejectedException|VirtualMachineError)");
   private static final Pattern CANCELLATIONS =
@@ -79,6 +80,8 @@ enum Blame {
           : code.equals("CANCELLED") ? CANCELLED : DEPENDENCY;
     } else if (error instanceof IllegalArgumentException && isFromRequestBuilder(error)) {
       return CALLER;
+    } else if (error.getCause() == null && isFromHikari(error)) {
+      return CALLER; // With a cause, the pool cannot connect.
     } else if (error instanceof InterruptedIOException && "timeout".equals(messageOf(error))) {
       return TIMEOUT; // OkHttp
     } else if (error instanceof IOException && "Canceled".equals(messageOf(error))) {
@@ -142,6 +145,11 @@ enum Blame {
     }
     Matcher code = GRPC_CODE.matcher(messageOf(error));
     return code.find() ? code.group() : null;
+  }
+
+  private static boolean isFromHikari(Throwable error) {
+    return typeOf(error).equals("SQLTransientConnectionException")
+        && messageOf(error).contains("Connection is not available");
   }
 
   private static boolean isFromRequestBuilder(Throwable error) {

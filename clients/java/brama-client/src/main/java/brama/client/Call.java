@@ -23,6 +23,14 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends the call as a failure, with the reason and the class of {@code error}. */
   Outcome fail(Throwable error);
 
+  /**
+   * Is {@link #fail(Throwable)}, but ignores an error that is about this process alone, such as
+   * that of a bulkhead. Unlike {@link #endWith}, it takes a cancellation for a failure.
+   */
+  default Outcome failUnlessLocal(Throwable error) {
+    return fail(error);
+  }
+
   /** Ends the call as this failure. */
   Outcome fail(Failure failure);
 

@@ -10,8 +10,14 @@ import org.jspecify.annotations.Nullable;
  * @param text can have secrets, so only {@link #reason} leaves the process
  * @param errorClass fits into a report; empty for none
  * @param retryAfter positive
+ * @param isTimeout whether lost time can excuse it, also if a rule gives it another class
  */
-record Cause(String type, String text, String errorClass, @Nullable Duration retryAfter) {
+record Cause(
+    String type, String text, String errorClass, @Nullable Duration retryAfter, boolean isTimeout) {
+  Cause(String type, String text, String errorClass, @Nullable Duration retryAfter) {
+    this(type, text, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT));
+  }
+
   String reason() {
     String separator = type.isEmpty() || text.isEmpty() ? "" : ": ";
     return Reasons.clean(type + separator + Reasons.firstLine(text));

@@ -103,6 +103,13 @@ public interface Circuit {
   /** Begins a report of the outcomes so far, in the background. Never blocks. */
   void reportNow();
 
+  /**
+   * Says that the program is done with this circuit. The client then forgets it as soon as no
+   * handle, call or listener is left, and not only after 1,000 newer names. Handles keep working,
+   * and the cluster keeps the circuit.
+   */
+  default void release() {}
+
   /** Returns what this process knows now. Never blocks. */
   Snapshot snapshot();
 

@@ -3,21 +3,18 @@ package brama.client;
 import static brama.client.Clock.MILLI;
 import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
-import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.time.Duration;
-import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
-/** Creates the gates of a client's circuits, and starts and stops its tasks. */
+/** Makes the handles of a client's circuits, and starts and stops its tasks. */
 final class Client implements BramaClient {
 
   private static final long STOP_TIMEOUT = 200 * MILLI;
-  private static final int MAX_NAME = 255;
 
   /** More clients than this are probably made for single requests. */
   private static final int MANY_CLIENTS = 50;
@@ -26,7 +23,6 @@ final class Client implements BramaClient {
 
   final Context context;
   private final Thread exitHook = Threads.create("exit", this::onExit);
-  private final ReentrantLock creating = new ReentrantLock();
   private final ReentrantLock closing = new ReentrantLock();
 
   /** What {@code onConnectivity} was told last. Only the timer uses it. */
@@ -44,7 +40,7 @@ final class Client implements BramaClient {
           MANY_CLIENTS + " clients are open: share one, or close those that are done");
     }
     if (!context.standalone) {
-      addFeed();
+      context.feedWithRoom();
       context.repeat("reporter", context.reporter::step);
       context.repeat("requester", context.requester::step);
       if (context.settings.flushAtExit) {
@@ -60,51 +56,19 @@ final class Client implements BramaClient {
     return new CircuitBuilder(
         name,
         options -> {
-          Gate known = context.gates.get(options.name);
-          Gate gate = known != null ? known : createGate(options.name);
-          if (known == null
+          Gates.Use use = context.gates.use(options.name);
+          Gate gate = use.gate();
+          if (!gate.declared
               || options.policy != null
               || options.followDeployment != null
               || !options.metadata.isEmpty()) {
             gate.change(() -> gate.registration.declare(options, Clock.read()));
+            gate.declared = true;
           }
-          return new Guard(gate, new Judge(context, options), options.timeout);
+          var judge = new Judge(context, options);
+          judge.use = use;
+          return new Guard(gate, judge, options.timeout);
         });
-  }
-
-  private Gate createGate(CircuitName name) {
-    for (String part : List.of(name.scope(), name.identifier())) {
-      Checks.require(
-          !name.identifier().isEmpty()
-              && Reasons.isPlain(part)
-              && part.getBytes(UTF_8).length <= MAX_NAME,
-          "the name of a circuit has 1 to 255 bytes, its scope at most 255, and neither has control characters");
-    }
-    creating.lock();
-    try {
-      Gate gate = context.gates.get(name);
-      if (gate == null) {
-        gate = new Gate(context, name);
-        Feed feed = context.isAlone() ? null : context.feeds.get(context.feeds.size() - 1);
-        feed = feed != null && feed.gates.size() == Feed.MAX_CIRCUITS ? addFeed() : feed;
-        // Calls find the gate with its feed, and its first view finds the gate.
-        gate.feed = feed;
-        context.gates.put(name, gate);
-        if (feed != null) {
-          feed.add(gate);
-        }
-      }
-      return gate;
-    } finally {
-      creating.unlock();
-    }
-  }
-
-  private Feed addFeed() {
-    Feed feed = context.settings.stream ? new Watcher(context) : new Poller(context);
-    context.feeds.add(feed);
-    context.repeat("views", feed::step);
-    return feed;
   }
 
   private void tick() {
@@ -116,6 +80,7 @@ final class Client implements BramaClient {
     long now = context.clock.tick();
     context.feeds.forEach(feed -> feed.tick(now));
     context.gates.values().forEach(gate -> gate.tick(now));
+    context.gates.forgetUnused();
     // Between the loss of a node and `unreachableAfter`, the client is neither.
     boolean connected = isConnected();
     if ((connected || context.feeds.stream().anyMatch(feed -> now >= feed.offlineAt))

@@ -22,8 +22,7 @@ final class Cluster {
   private static final long CROWDED = 100 * MILLI;
 
   private static final String OLD_NODE =
-      ", because the node is older than Brama 0.8.0: a circuit that exists keeps its policy. "
-          + "Upgrade the cluster to feature level 8";
+      ", because the node is older than Brama 0.8.0. Upgrade the cluster to feature level 8";
 
   private final Context context;
   private final ReentrantLock lock = new ReentrantLock();
@@ -60,16 +59,17 @@ final class Cluster {
       connection.use(context.nodes.preferred);
     }
     Json request = envelope(timeout);
-    var following = new HashMap<Gate, Json>();
+    var registered = new HashMap<Gate, Json>();
     Supplier<@Nullable Json> body =
         () -> {
           var circuits = new ArrayList<Json>();
           for (Gate gate : gates) {
             Json wanted = gate.get(() -> gate.registration.wanted(true, registers));
-            if (wanted.object("register").is("follow")) {
-              following.put(
-                  gate, wanted.object("register").put("process_age_ms", ThisProcess.ageMillis()));
+            Json register = wanted.object("register");
+            if (register.is("follow")) {
+              register.put("process_age_ms", ThisProcess.ageMillis());
             }
+            registered.put(gate, register);
             circuits.add(wanted);
           }
           fields.accept(request.put("circuits", circuits));
@@ -86,7 +86,7 @@ final class Cluster {
           connection.node.endpoint() + ": the answer lacks its results", ClusterException.UNKNOWN);
     } else if (response.is("has_quorum")) {
       apply(response, false);
-      onNotes(response, following);
+      onNotes(response, registered);
     } else if (results + permits == 0) {
       throw connection.noQuorum();
     }
@@ -132,20 +132,28 @@ final class Cluster {
     }
   }
 
-  private void onNotes(Json response, Map<Gate, Json> following) {
+  private void onNotes(Json response, Map<Gate, Json> registered) {
     for (Json note : response.objects("policy_notes")) {
       Gate gate = context.gates.get(note.name());
       if (gate != null) {
         note(gate, note.text("kind", ""), note.text("text", ""));
       }
     }
-    for (var sent : following.entrySet()) {
-      Gate gate = sent.getKey();
-      gate.change(() -> gate.registration.onFollowed(sent.getValue().object("policy")));
-      if (!response.has("policy_notes")) {
-        note(gate, "feature_level", "followDeployment has no effect on " + gate.name + OLD_NODE);
-      }
-    }
+    registered.forEach(
+        (gate, register) -> {
+          Json policy = register.object("policy");
+          if (register.is("follow")) {
+            gate.change(() -> gate.registration.onFollowed(policy));
+          }
+          // Newer nodes have a note for each option that their cluster lacks.
+          if (!response.has("policy_notes") && (register.is("follow") || policy.is("adaptive"))) {
+            String options =
+                !policy.is("adaptive")
+                    ? "followDeployment has"
+                    : register.is("follow") ? "adaptive and followDeployment have" : "adaptive has";
+            note(gate, "feature_level", options + " no effect on " + gate.name + OLD_NODE);
+          }
+        });
   }
 
   private void note(Gate gate, String kind, String text) {

@@ -3,7 +3,6 @@ package brama.client;
 import static brama.client.Clock.SECOND;
 
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -22,7 +21,7 @@ final class Context {
   final Threads threads = new Threads();
   final Log log = new Log(threads);
   final Clock clock = new Clock(this::onResume);
-  final Map<CircuitName, Gate> gates = new ConcurrentHashMap<>();
+  final Gates gates = new Gates(this);
   final List<Feed> feeds = new CopyOnWriteArrayList<>();
   final Set<EventStream> subscriptions = ConcurrentHashMap.newKeySet();
   final Set<Connection> connections = ConcurrentHashMap.newKeySet();
@@ -90,6 +89,19 @@ final class Context {
             }
           }
         });
+  }
+
+  /** Returns a feed that takes another gate. It starts one if necessary. */
+  Feed feedWithRoom() {
+    for (Feed feed : feeds) {
+      if (feed.gates.size() < Feed.MAX_CIRCUITS) {
+        return feed;
+      }
+    }
+    Feed feed = settings.stream ? new Watcher(this) : new Poller(this);
+    feeds.add(feed);
+    repeat("views", feed::step);
+    return feed;
   }
 
   void changeAll(Consumer<Gate> action) {

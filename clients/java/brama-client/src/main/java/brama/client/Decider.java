@@ -14,7 +14,6 @@ import org.jspecify.annotations.Nullable;
 /** Admits or rejects calls: "Decide" and "Probes" in protocol.md. Needs the gate's lock. */
 final class Decider {
   private static final long RETRY_SOON = 100 * MILLI;
-  private static final long LOCAL_PROBE_TIMEOUT = 30 * SECOND;
 
   /** A permit waits so long for the next call, or calls that cannot wait would never get one. */
   private static final long KEEP_PERMIT = SECOND;
@@ -32,7 +31,13 @@ final class Decider {
 
     @Nullable CompletableFuture<Boolean> change;
 
+    /** When its wait for the cluster has begun. That begins anew after a wait for a probe. */
+    long waitsSince;
+
+    boolean waitsForProbe;
+
     Ask(Judge judge, long askedAt, long deadline) {
+      this.waitsSince = askedAt;
       this.judge = judge;
       this.askedAt = askedAt;
       this.deadline = deadline;
@@ -46,8 +51,6 @@ final class Decider {
 
   private final Gate gate;
   private @Nullable Permit permit;
-  private @Nullable Ticket lastProbe;
-  private volatile boolean wideProbes;
 
   Decider(Gate gate) {
     this.gate = gate;
@@ -60,12 +63,11 @@ final class Decider {
   /** Returns null if the caller waits. */
   @Nullable Admission decide(Ask ask, long now) {
     View view = gate.view;
-    if (Ticket.isInsideProbe(gate)
-        || (wideProbes
-            && lastProbe != null
-            && lastProbe.isRunning()
-            && now < lastProbe.began + LOCAL_PROBE_TIMEOUT)) {
+    if (gate.probes.includeCaller(now)) {
       return start(ask, Origin.TOTALS, now);
+    } else if (ask.waitsForProbe) {
+      ask.waitsForProbe = false;
+      ask.waitsSince = now;
     }
     long waitUntil = endOfWait(ask, ask.deadline / 10);
     Feed feed = gate.feed;
@@ -93,19 +95,6 @@ final class Decider {
     return start(ask, gate.origin(), now);
   }
 
-  /**
-   * The circuit has rejected a call inside its own probe, which a pool or a future has moved to
-   * another thread. No probe could ever succeed, so each call now passes while one runs here.
-   */
-  void widenProbes() {
-    wideProbes = true;
-    gate.context.log.warnOnce(
-        "a probe of "
-            + gate.name
-            + " calls the same circuit on another thread, so this process "
-            + "admits all calls while it runs a probe. Guard only the outer call");
-  }
-
   /** Takes the answer to a request. {@code origin} is null without a permit. */
   void onAnswer(@Nullable Origin origin, String id, long nextAskAt, long now) {
     returnOldPermit(NEVER);
@@ -127,8 +116,8 @@ final class Decider {
 
   private long endOfWait(Ask ask, long limit) {
     Context context = gate.context;
-    return ask.askedAt
-        + (context.nodes.unreachable ? 0 : Math.min(limit, context.settings.acquireTimeout));
+    long most = context.nodes.unreachable ? 0 : context.settings.acquireTimeout;
+    return Math.min(ask.askedAt + limit, ask.waitsSince + most);
   }
 
   private @Nullable Admission await(Ask ask, long until) {
@@ -142,9 +131,10 @@ final class Decider {
     if (permit != null) {
       Ticket ticket = start(ask, permit.origin, now);
       ticket.permit = permit.id;
-      ticket.probe = !permit.id.isEmpty();
       permit = null;
-      lastProbe = ticket.probe ? ticket : lastProbe;
+      if (!ticket.permit.isEmpty()) {
+        gate.probes.add(ticket, ask.askedAt);
+      }
       return ticket;
     }
     long waitUntil = endOfWait(ask, ask.deadline / 4);
@@ -155,10 +145,21 @@ final class Decider {
         return await(ask, waitUntil);
       }
     }
-    return reject(gate.view.state, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
+    return rejectHalfOpen(ask, gate.view.reason, Math.max(askAt, now + RETRY_SOON), now);
   }
 
-  private Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
+  private @Nullable Admission rejectHalfOpen(
+      Ask ask, @Nullable String reason, long retryAt, long now) {
+    long until = ask.askedAt + Math.min(Probes.TIMEOUT, ask.deadline / 4);
+    if (now < until && gate.probes.detain(ask.askedAt)) {
+      ask.waitsForProbe = true;
+      return await(ask, until);
+    }
+    gate.probes.onRejected(ask.askedAt, now);
+    return reject(State.HALF_OPEN, reason, retryAt, now);
+  }
+
+  private @Nullable Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
     Context context = gate.context;
     Unreachable choice =
         gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;
@@ -167,18 +168,15 @@ final class Decider {
           State.OPEN, "the cluster does not decide about this circuit now", now + SECOND, now);
     } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
       return start(ask, gate.origin(), now);
-    } else if (breaker.state == State.OPEN || breaker.probe != null) {
-      return reject(
-          breaker.state,
-          breaker.reason,
-          breaker.probe == null ? breaker.retryAt : now + RETRY_SOON,
-          now);
+    } else if (breaker.state == State.OPEN) {
+      return reject(State.OPEN, breaker.reason, breaker.retryAt, now);
+    } else if (breaker.probe != null) {
+      return rejectHalfOpen(ask, breaker.reason, now + RETRY_SOON, now);
     }
     Ticket ticket = start(ask, Origin.TOTALS, now);
-    ticket.probe = true;
     breaker.probe = ticket;
-    breaker.retryAt = now + LOCAL_PROBE_TIMEOUT;
-    lastProbe = ticket;
+    breaker.retryAt = now + Probes.TIMEOUT;
+    gate.probes.add(ticket, ask.askedAt);
     return ticket;
   }
 

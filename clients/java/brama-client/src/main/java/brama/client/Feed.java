@@ -4,16 +4,21 @@ import static brama.client.Clock.NEVER;
 import static java.util.Objects.requireNonNullElse;
 
 import java.lang.System.Logger.Level;
-import java.util.List;
-import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** Keeps the views of up to {@link #MAX_CIRCUITS} circuits current, and knows when it does not. */
 abstract class Feed {
   static final int MAX_CIRCUITS = 1000;
 
   final Context context;
-  final List<Gate> gates = new CopyOnWriteArrayList<>();
+  final Set<Gate> gates = ConcurrentHashMap.newKeySet();
+
+  /** Counts the gates that have come and gone. */
+  final AtomicLong changes = new AtomicLong();
+
   final Signal work = new Signal();
 
   /** When the circuits begin to decide offline. Never while a node answers. */
@@ -42,8 +47,14 @@ abstract class Feed {
   abstract void resume();
 
   final void add(Gate gate) {
-    gate.feed = this;
     gates.add(gate);
+    changes.incrementAndGet();
+    work.raise();
+  }
+
+  final void remove(Gate gate) {
+    gates.remove(gate);
+    changes.incrementAndGet();
     work.raise();
   }
 

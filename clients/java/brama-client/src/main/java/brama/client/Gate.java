@@ -4,6 +4,7 @@ import static brama.client.Clock.NEVER;
 
 import brama.client.View.Admit;
 import brama.client.View.Reporting;
+import java.lang.System.Logger.Level;
 import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -41,11 +42,15 @@ final class Gate {
   final RunningCalls running = new RunningCalls();
   final Registration registration = new Registration(this);
   final Decider decider = new Decider(this);
+  final Probes probes = new Probes(this);
   final Recorder recorder = new Recorder(this);
   final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
   /** Null for a client without a cluster. */
   volatile @Nullable Feed feed;
+
+  /** Whether the program has had a handle. */
+  volatile boolean declared;
 
   volatile View view = new View(Json.EMPTY, Json.EMPTY, 0);
   volatile Reporting report = Reporting.of(Json.EMPTY);
@@ -210,6 +215,15 @@ final class Gate {
       recorder.forgetCalls();
       era = new Era(origin, now, origin().generation() < 0 ? Origin.NO_VIEW : Origin.TOTALS);
     }
+    if (next.mode != view.mode && next.mode != Mode.NORMAL && !context.standalone) {
+      context.log.write(
+          Level.WARNING,
+          "the circuit "
+              + name
+              + " is in the mode "
+              + next.mode
+              + " for all processes. `brama mode` ends that");
+    }
     view = next;
     decider.returnOldPermit(now);
   }
@@ -220,6 +234,9 @@ final class Gate {
   }
 
   void onReported() {
+    if (probes.onReported()) {
+      decider.askAt = 0; // The place of the probe is free.
+    }
     if (hold != null && hold.sent) {
       endHold();
     }

@@ -135,7 +135,11 @@ final class Guard implements Circuit {
         result,
         (value, error) -> {
           if (error != null) {
-            ticket.endWith(error);
+            // Of the caller's errors, only a timeout is about the dependency.
+            if (ticket.isRunning() && Blame.of(error) == Blame.TIMEOUT) {
+              ticket.endWith(error);
+            }
+            ticket.cancel();
             if (running instanceof CompletableFuture<?> future) {
               future.toCompletableFuture().cancel(true);
             }
@@ -171,6 +175,22 @@ final class Guard implements Circuit {
           action.accept(value, error);
           return true;
         });
+  }
+
+  @Override
+  public Call acquire() {
+    Admission admission = admit();
+    if (admission instanceof Rejection rejection) {
+      if (rejection.state() == State.HALF_OPEN) {
+        gate.change(gate.probes::onThrown);
+      }
+      throw new RejectedException(rejection);
+    }
+    var ticket = (Ticket) admission;
+    if (ticket.probe) {
+      ticket.acquirer = Thread.currentThread();
+    }
+    return ticket;
   }
 
   @Override
@@ -278,6 +298,11 @@ final class Guard implements Circuit {
     if (!context.isAlone()) {
       context.reporter.hurry(gate, false, true);
     }
+  }
+
+  @Override
+  public void release() {
+    context.gates.release(gate.name);
   }
 
   @Override

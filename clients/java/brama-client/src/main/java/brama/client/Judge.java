@@ -7,6 +7,7 @@ import static java.util.Objects.requireNonNullElse;
 
 import java.time.Duration;
 import java.util.Objects;
+import java.util.Set;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
@@ -14,6 +15,10 @@ import org.jspecify.annotations.Nullable;
 /** Turns results and errors into outcomes, by the options of a circuit and of its client. */
 final class Judge {
   final Context context;
+
+  /** Keeps the gate from being forgotten. Each handle and each call has a judge. */
+  Gates.@Nullable Use use;
+
   private final CircuitName name;
   private final long dropLimit;
   private final @Nullable Predicate<Throwable> ignore;
@@ -55,8 +60,8 @@ final class Judge {
     if (blame == Blame.CANCELLED) {
       return ticket.cancel();
     } else if (blame == Blame.CALLER) {
-      if (ticket.isProbe() && Blame.find(error, this::isOwnRejection) != null) {
-        ticket.gate.decider.widenProbes();
+      if (isRejectedInside(ticket, error)) {
+        ticket.gate.probes.widen();
       }
       return ticket.ignore();
     } else if (holds("ignore", ignore, error)) {
@@ -64,7 +69,7 @@ final class Judge {
     }
     return holds("accept", accept, error)
         ? ticket.succeed()
-        : ticket.end(Outcome.FAILURE, describe(error, blame));
+        : ticket.end(Outcome.FAILURE, describe(error, blame, ticket.gate.view.classes.keySet()));
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */
@@ -76,16 +81,36 @@ final class Judge {
     return describe(new Failure(text + limit / MILLI + " ms", Failure.TIMEOUT, null));
   }
 
-  Cause describe(Throwable error, Blame blame) {
-    String text = choose("reason", reason, error);
+  /** {@code ruled} has the classes for which the circuit has a rule. */
+  Cause describe(Throwable error, Blame blame, Set<String> ruled) {
+    String type = Blame.typeOf(error);
+    int status = HttpErrors.statusOf(error);
     String chosen = choose("classify", classify, error);
-    String usual = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
-    String errorClass = chosen == null ? usual : Reasons.className(chosen);
-    if (text != null) {
-      return new Cause("", text, errorClass, null);
+    String errorClass;
+    if (chosen != null) {
+      errorClass = Reasons.className(chosen);
+    } else if (ruled.contains(type)) {
+      errorClass = type;
+    } else if (status != 0 && ruled.contains(String.valueOf(status))) {
+      errorClass = String.valueOf(status);
+    } else {
+      errorClass = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
     }
-    String message = context.settings.typeOnlyReasons ? "" : Blame.messageOf(error);
-    return new Cause(Blame.typeOf(error), message, errorClass, null);
+    boolean isTimeout = chosen == null ? blame == Blame.TIMEOUT : chosen.equals(Failure.TIMEOUT);
+    String text = choose("reason", reason, error);
+    return text != null
+        ? new Cause("", text, errorClass, null, isTimeout)
+        : new Cause(type, textOf(error, status), errorClass, null, isTimeout);
+  }
+
+  /** Libraries put the body of a response into the message, and wrappers repeat that. */
+  private String textOf(Throwable error, int status) {
+    if (context.settings.typeOnlyReasons) {
+      return "";
+    } else if (status != 0) {
+      return "HTTP status " + status;
+    }
+    return HttpErrors.isFromParser(error) ? "" : Blame.messageOf(error);
   }
 
   Cause describe(Failure failure) {
@@ -101,6 +126,11 @@ final class Judge {
     if (hook != null) {
       context.log.run("onCall", () -> hook.onCall(name, outcome, Duration.ofNanos(duration)));
     }
+  }
+
+  /** Returns whether a probe ends with a rejection by its own circuit. */
+  boolean isRejectedInside(Ticket ticket, Throwable error) {
+    return ticket.isProbe() && Blame.find(error, this::isOwnRejection) != null;
   }
 
   private boolean isOwnRejection(Throwable error) {

@@ -13,6 +13,9 @@ import org.jspecify.annotations.Nullable;
 final class Log {
   private static final long REPEAT_AFTER = 10 * SECOND;
 
+  /** Subjects can have the names of circuits, of which a program can use any number. */
+  private static final int MAX_SUBJECTS = 10_000;
+
   private final Map<String, Long> quietUntil = new ConcurrentHashMap<>();
   private final Threads threads;
 
@@ -25,6 +28,9 @@ final class Log {
   }
 
   void write(Level level, String text) {
+    if (quietUntil.size() > MAX_SUBJECTS) {
+      quietUntil.clear();
+    }
     threads.tell(() -> now(level, text));
   }
 

@@ -13,7 +13,11 @@ final class OfflineBreaker {
   /** When the open period ends, or the probe is given up. */
   long retryAt = NEVER;
 
+  /** The probe that has the place. */
   @Nullable Ticket probe;
+
+  /** Stands for the time since the last change of the state. */
+  Object period = new Object();
 
   void open(@Nullable String why, long until) {
     enter(State.OPEN, why, until);
@@ -24,9 +28,16 @@ final class OfflineBreaker {
   }
 
   void advance(long now) {
-    if (now >= retryAt) {
+    if (now >= retryAt && state == State.HALF_OPEN) {
+      freePlace();
+    } else if (now >= retryAt) {
       enter(State.HALF_OPEN, reason, NEVER);
     }
+  }
+
+  void freePlace() {
+    probe = null;
+    retryAt = NEVER;
   }
 
   private void enter(State next, @Nullable String why, long until) {
@@ -34,6 +45,7 @@ final class OfflineBreaker {
     reason = why;
     retryAt = until;
     probe = null;
+    period = new Object();
     window.clear();
   }
 }

@@ -99,6 +99,10 @@ final class Outcomes {
     return totals.getLast();
   }
 
+  boolean isEmpty() {
+    return items.isEmpty() && totals.isEmpty();
+  }
+
   Tally sumOfOld() {
     var sum = new Tally();
     totals.forEach(item -> sum.addAll(item.summary));

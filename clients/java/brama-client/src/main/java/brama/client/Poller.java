@@ -4,8 +4,6 @@ import static brama.client.Clock.MILLI;
 import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 
-import java.util.List;
-
 /** Gets views when calls need them: "Without a stream" in protocol.md. */
 final class Poller extends Feed {
   /** Calls wait for new views if theirs are older. */
@@ -57,7 +55,7 @@ final class Poller extends Feed {
     long began = context.clock.now();
     try {
       // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
-      context.cluster.views(connection, List.copyOf(gates), false, NEVER);
+      context.cluster.views(connection, gates.stream().limit(MAX_CIRCUITS).toList(), false, NEVER);
       // The answer is old if the process has stood still since.
       if (began >= context.clock.resumedAt) {
         askedAt = Math.max(began, Clock.read() - REFRESH_AGE / 2);

@@ -105,6 +105,9 @@ final class Recorder {
       @Nullable Cause failure,
       double draw,
       long now) {
+    if (ticket.probe) {
+      gate.probes.onEnd(ticket, !ticket.permit.isEmpty() && !countedSlow);
+    }
     boolean spoilt = ticket.probe && wasInterrupted(ticket);
     boolean wasSlow = countedSlow || (!spoilt && ticket.isSlow(now));
     if (wasSlow && !countedSlow) {
@@ -118,7 +121,7 @@ final class Recorder {
         || outcome == Outcome.IGNORED
         || (failure != null && ignores(ticket, failure, now))) {
       if (breaker != null && isLocalProbe) {
-        breaker.probe = null;
+        breaker.freePlace();
       }
       if (!wasSlow) {
         record(call, Kind.IGNORED, null, now);
@@ -130,7 +133,8 @@ final class Recorder {
     }
     if (breaker != null && isLocalProbe && failure != null) {
       breaker.open(failure.reason(), now + gate.view.offline.open());
-    } else if (breaker != null && isLocalProbe) {
+    } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
+      // A success counts even if the probe has lost its place.
       breaker.close();
       runs.clear();
       gate.suspended = false;
@@ -153,6 +157,7 @@ final class Recorder {
     if (gate.hold != null) {
       gate.hold.sent = true;
     }
+    gate.probes.onSent();
     return outcomes.take(gate.report, gate.view.generation, regular);
   }
 
@@ -185,11 +190,13 @@ final class Recorder {
     View.ClassRule rule = gate.view.classes.get(failure.errorClass());
     if (rule != null && rule.ignored()) {
       return true;
-    } else if (!Failure.TIMEOUT.equals(failure.errorClass())) {
+    } else if (!failure.isTimeout()) {
       return false;
     }
     long lost = ticket.waited + gate.context.clock.stalledSince(ticket.began);
-    return lost >= LEAST_LOST_TIME && lost > (ticket.waited + ticket.duration(now)) / 10;
+    long whole = ticket.waited + ticket.duration(now);
+    return (ticket.waited >= LEAST_LOST_TIME && ticket.waited > whole / 10)
+        || (lost >= LEAST_LOST_TIME && lost > whole / 2);
   }
 
   private void countSlow(Ticket ticket, long now) {

@@ -113,13 +113,18 @@ final class Reporter {
   /** Removes all outcomes that wait, and returns their number. */
   long giveUp() {
     long count = sending.getAndSet(0);
-    for (Gate gate : context.gates.values()) {
-      List<Taken> taken;
-      do {
-        taken = gate.get(() -> gate.recorder.take(true, Clock.read()));
-        count += taken.stream().mapToLong(Taken::size).sum();
-      } while (!taken.isEmpty());
-    }
+    return count + context.gates.values().stream().mapToLong(this::forget).sum();
+  }
+
+  /** Is {@link #giveUp} for one gate. */
+  long forget(Gate gate) {
+    locked(() -> due.remove(gate));
+    long count = 0;
+    List<Taken> taken;
+    do {
+      taken = gate.get(() -> gate.recorder.take(true, Clock.read()));
+      count += taken.stream().mapToLong(Taken::size).sum();
+    } while (!taken.isEmpty());
     return count;
   }
 

@@ -34,6 +34,10 @@ final class Requester {
     work.raise();
   }
 
+  void forget(Gate gate) {
+    registrations.remove(gate);
+  }
+
   void wake() {
     work.raise();
   }

@@ -32,6 +32,12 @@ final class Ticket implements Call {
   boolean probe;
   long waited;
 
+  // Only probes use these.
+  @Nullable Object period;
+  volatile @Nullable Thread acquirer;
+  volatile boolean sawRejection;
+  boolean cancelled;
+
   /** Its place among the {@link RunningCalls}. */
   int slot = RunningCalls.NONE;
 
@@ -111,7 +117,14 @@ final class Ticket implements Call {
   @Override
   public Outcome fail(Throwable error) {
     Throwable cause = Blame.unwrap(error);
-    return end(Outcome.FAILURE, judge.describe(cause, Blame.of(cause)));
+    return judge.isRejectedInside(this, cause)
+        ? endWith(cause)
+        : end(Outcome.FAILURE, judge.describe(cause, Blame.of(cause), gate.view.classes.keySet()));
+  }
+
+  @Override
+  public Outcome failUnlessLocal(Throwable error) {
+    return Blame.of(error) == Blame.CALLER ? endWith(error) : fail(error);
   }
 
   @Override
@@ -131,13 +144,20 @@ final class Ticket implements Call {
 
   @Override
   public Outcome cancel() {
-    Cause failure = isRunning() ? judge.dropped(duration(Clock.read())) : null;
+    if (!isRunning()) {
+      return Outcome.IGNORED;
+    } else if (sawRejection && Thread.currentThread().equals(acquirer)) {
+      gate.probes.widen(); // The rejection of an inner call has left the `try` of this one.
+    }
+    cancelled = true;
+    Cause failure = judge.dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
   @Override
   public void forget() {
     if (probe) {
+      cancelled = true;
       ignore();
     } else if (PHASE.getAndSet(this, ENDED) != ENDED) {
       gate.running.remove(this);
@@ -182,6 +202,12 @@ final class Ticket implements Call {
       return outcome;
     }
     long now = clock.now();
-    return gate.get(now, () -> gate.recorder.end(this, was == SLOW, outcome, failure, draw, now));
+    try {
+      return gate.get(now, () -> gate.recorder.end(this, was == SLOW, outcome, failure, draw, now));
+    } finally {
+      if (probe) {
+        gate.refresh(); // Its siblings can be waiting.
+      }
+    }
   }
 }

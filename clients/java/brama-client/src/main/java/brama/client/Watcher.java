@@ -5,7 +5,6 @@ import static brama.client.Clock.NEVER;
 import static brama.client.Clock.SECOND;
 
 import brama.client.Nodes.Node;
-import java.util.List;
 import java.util.Objects;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
@@ -69,7 +68,7 @@ final class Watcher extends Feed {
       current = null;
       leave(error, watch == null ? 0 : Clock.between(0.5, 2, spread));
     } else if (watch != null) {
-      long extend = watch.circuits.size() < gates.size() ? extendAt : NEVER;
+      long extend = watch.version != changes.get() ? extendAt : NEVER;
       long back = spread > 0 && !route.node.equals(home) ? returnAt : NEVER;
       if (now < Math.min(extend, back)) {
         work.await(Math.min(extend, back));
@@ -115,7 +114,7 @@ final class Watcher extends Feed {
     }
     route.use(node);
     context.nodes.streaming = node;
-    extendAt = now + watch.circuits.size() * TIME_PER_CIRCUIT;
+    extendAt = now + watch.size * TIME_PER_CIRCUIT;
     returnAt = now + Clock.between(5, 30, SECOND);
     onCurrent(node);
     return null;
@@ -123,7 +122,8 @@ final class Watcher extends Feed {
 
   /** One stream, which a thread of its own reads. */
   private final class Watch {
-    final List<Gate> circuits = List.copyOf(gates);
+    final long version = changes.get();
+    final int size = gates.size();
     final Connection connection;
     volatile boolean complete;
     volatile @Nullable ClusterException error;
@@ -152,7 +152,8 @@ final class Watcher extends Feed {
 
     private Json request() {
       var wanted =
-          circuits.stream()
+          gates.stream()
+              .limit(MAX_CIRCUITS)
               .map(gate -> gate.get(() -> gate.registration.wanted(gate.streamed, false)));
       return context.cluster.envelope(context.attemptTimeout()).put("circuits", wanted.toList());
     }

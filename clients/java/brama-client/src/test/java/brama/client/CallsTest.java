@@ -133,6 +133,102 @@ final class CallsTest {
     assertEquals(State.OPEN, circuit.snapshot().state());
   }
 
+  /** Has the getter of Spring's and of the AWS SDK's errors. */
+  @SuppressWarnings("serial")
+  public static class Missing extends RuntimeException {
+    public int getStatusCode() {
+      return 404;
+    }
+  }
+
+  @Test
+  void aRuleMatchesByTypeAndThenByStatus(BramaClient client) {
+    Policy policy = ONE_FAILURE.ignoreClass("404").ignoreClass("SocketTimeoutException");
+    Circuit circuit = client.circuitBuilder("a").policy(policy).build();
+    raise(circuit, new Missing());
+    raise(circuit, new SocketTimeoutException());
+    assertEquals(State.CLOSED, circuit.snapshot().state());
+    client.circuitBuilder("a").policy(policy.classAttempts("CallsTest$Missing", 1)).build();
+    raise(circuit, new Missing());
+    assertEquals("CallsTest$Missing: HTTP status 404", circuit.snapshot().reason());
+  }
+
+  @Test
+  void anErrorThatTheCallerPutsIntoItsFutureIsIgnored() {
+    try (BramaClient client = standalone().build()) {
+      client
+          .circuit("a")
+          .callAsync(CompletableFuture::new)
+          .completeExceptionally(new IOException());
+      assertEquals(List.of(Outcome.IGNORED), outcomes);
+    }
+  }
+
+  @Test
+  void aStallExcusesATimeoutOnlyIfItTookMostOfTheCall() {
+    // The client is not started, so only this test makes its clock tick.
+    var client = new Client(new Settings(standalone()));
+    Policy policy = Policy.empty().classAttempts("TimeoutException", 9);
+    Circuit circuit = client.circuitBuilder("a").policy(policy).build();
+    client.context.clock.tickedAt = Clock.read() - 1000 * Clock.SECOND;
+    client.context.clock.tick();
+    assertEquals(
+        Outcome.FAILURE, circuit.pastCall(Duration.ofSeconds(4000)).fail(new TimeoutException()));
+    assertEquals(
+        Outcome.IGNORED, circuit.pastCall(Duration.ofSeconds(1200)).fail(new TimeoutException()));
+  }
+
+  @Test
+  void aProbeThatHasLostItsPlaceStillCloses(BramaClient client) throws Exception {
+    Circuit circuit = halfOpen(client.circuit("a"));
+    Call slow = circuit.acquire();
+    Gate gate = ((Client) client).context.gates.get(circuit.name());
+    gate.change(() -> gate.breaker.retryAt = 0);
+    assertTrue(circuit.acquire().isProbe());
+    slow.succeed();
+    assertEquals(State.CLOSED, circuit.snapshot().state());
+  }
+
+  @Test
+  void siblingsWaitForAProbeThatTheyWouldCancel(BramaClient client) throws Exception {
+    Siblings.close(halfOpen(client.circuit("a")));
+  }
+
+  @Test
+  void nestedBlocksOfAcquireClose(BramaClient client) throws Exception {
+    Circuit circuit = halfOpen(client.circuit("a"));
+    Runnable nested =
+        () -> {
+          try (Call outer = circuit.acquire()) {
+            circuit.run(() -> {});
+            outer.succeed();
+          }
+        };
+    assertThrows(RejectedException.class, nested::run);
+    nested.run();
+    assertEquals(State.CLOSED, circuit.snapshot().state());
+  }
+
+  @Test
+  void namesThatTheProgramDropsAreForgotten(BramaClient client) throws Exception {
+    Circuit held = client.circuit("held");
+    client.circuit("heard").onChange((before, after) -> {});
+    held.open(null, Duration.ofHours(1)).join();
+    for (int name = 0; name < 100_000; name++) {
+      client.circuit("name " + name).run(() -> {});
+      if (name == 97_000) {
+        client.circuit("open").open(null, Duration.ofHours(1)).join();
+      }
+    }
+    Waiting.until(
+        () -> {
+          System.gc();
+          return ((Client) client).context.gates.values().size() == 1004;
+        });
+    assertEquals(State.OPEN, client.circuit("open").snapshot().state());
+    assertEquals(held.snapshot().state(), client.circuit("held").snapshot().state());
+  }
+
   @Test
   void brokenCodeOfOthersFailsNoGuard() {
     @SuppressWarnings("serial")

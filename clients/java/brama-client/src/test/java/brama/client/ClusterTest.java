@@ -215,6 +215,59 @@ final class ClusterTest {
   }
 
   @Test
+  void parallelCallsGetTheirPermitsOrWaitForTheProbe() throws Exception {
+    try (BramaClient client = patient().build()) {
+      Policy three = Policy.empty().halfOpenMaxProbes(3).halfOpenSuccesses(3);
+      Circuit circuit = halfOpen(client.circuitBuilder("parallel").policy(three).build());
+      for (var admission : Stream.generate(circuit::admitAsync).limit(3).toList()) {
+        assertTrue(assertInstanceOf(Call.class, admission.get()).isProbe());
+      }
+      Policy one = Policy.empty().halfOpenSuccesses(2);
+      Siblings.close(halfOpen(client.circuitBuilder("siblings").policy(one).build()));
+    }
+  }
+
+  @Test
+  void aReleasedCircuitIsForgottenAfterItsReport() throws Exception {
+    try (BramaClient client = patient().build()) {
+      client.circuit("released").run(() -> {});
+      client.circuit("released").release();
+      Waiting.until(
+          () -> {
+            System.gc();
+            return ((Client) client).context.gates.values().isEmpty();
+          });
+      assertEquals(1, client.circuit("released").status().join().successes());
+    }
+  }
+
+  @Test
+  void anOptionThatAnOldNodeDropsCausesAWarning() throws Exception {
+    var node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    node.createContext(
+        "/",
+        exchange -> {
+          exchange.getRequestBody().readAllBytes();
+          exchange.sendResponseHeaders(200, 0);
+          exchange.getResponseBody().write("{\"has_quorum\": true}".getBytes(UTF_8));
+          exchange.close();
+        });
+    node.start();
+    var warning = new CompletableFuture<String>();
+    Logger logger = Logger.getLogger("brama");
+    logger.setFilter(
+        line -> !(line.getMessage().contains("level 8") && warning.complete(line.getMessage())));
+    String old = "127.0.0.1:" + node.getAddress().getPort();
+    try (BramaClient client = patient().endpoints(old).stream(false).build()) {
+      client.circuitBuilder("old").policy(Policy.empty().adaptive(true)).build();
+      assertTrue(warning.get().startsWith("adaptive has no effect on old"));
+    } finally {
+      logger.setFilter(null);
+      node.stop(0);
+    }
+  }
+
+  @Test
   void aPastCallCountsForTheStateInWhichItBegan() throws Exception {
     try (BramaClient client = patient().build()) {
       Policy policy =

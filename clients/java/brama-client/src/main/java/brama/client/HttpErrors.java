@@ -1,0 +1,55 @@
+package brama.client;
+
+import java.lang.reflect.Method;
+import java.util.List;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/** Finds the status in the errors of HTTP libraries, by the usual names of their getters. */
+final class HttpErrors {
+  private static final ClassValue<List<Method>> GETTERS =
+      new ClassValue<>() {
+        @Override
+        protected List<Method> computeValue(Class<?> type) {
+          // The errors of databases have a code too.
+          boolean isHttp = type.getSimpleName().matches(".*(Http|Api|Response|Status).*");
+          String names =
+              "(getS|s)tatus(Code)?|(getR|r)esponse" + (isHttp ? "|(getC|c)ode|value" : "");
+          return Stream.of(type.getMethods())
+              .filter(getter -> getter.getParameterCount() == 0 && getter.getName().matches(names))
+              .filter(Method::trySetAccessible)
+              .toList();
+        }
+      };
+
+  private HttpErrors() {}
+
+  /** Returns the first status among the error and its causes, or 0. */
+  static int statusOf(Throwable error) {
+    return statusIn(Blame.find(error, each -> statusIn(each, 3) != 0), 3);
+  }
+
+  /** Returns whether the message can quote a body, although the error has no status. */
+  static boolean isFromParser(Throwable error) {
+    return Blame.find(error, each -> each.getClass().getName().contains(".jackson.")) != null;
+  }
+
+  private static int statusIn(@Nullable Object value, int depth) {
+    if (value instanceof Integer status) {
+      return status >= 100 && status <= 599 ? status : 0;
+    } else if (value == null || depth == 0) {
+      return 0;
+    }
+    for (Method getter : GETTERS.get(value.getClass())) {
+      try {
+        int status = statusIn(getter.invoke(value), depth - 1);
+        if (status != 0) {
+          return status;
+        }
+      } catch (ReflectiveOperationException broken) {
+        // Another getter can have it.
+      }
+    }
+    return 0;
+  }
+}
