@@ -14,10 +14,10 @@ import reactor.core.scheduler.Schedulers;
 /**
  * Lets a call of Reactor wait for the cluster without blocking.
  *
- * <p>{@code CircuitBreakerOperator} wants its answer at once. On an event loop, it therefore
- * rejects a call that needs a permit, and admits the first call before it knows the fleet's state.
- * These methods wrap a publisher that has this operator, and subscribe to it when the answer is
- * there. After such a wait, the subscription continues on {@link Schedulers#parallel()}.
+ * <p>{@code CircuitBreakerOperator} wants its answer at once. On an event loop, it therefore probes
+ * without a permit, and admits the first call before it knows the fleet's state. These methods wrap
+ * a publisher that has this operator, and subscribe to it when the answer is there. After such a
+ * wait, the subscription continues on {@link Schedulers#parallel()}.
  */
 public final class AsyncAdmission {
   private AsyncAdmission() {}
@@ -46,7 +46,7 @@ public final class AsyncAdmission {
     Consumer<Decision> giveUp =
         decision -> {
           if (!taken.getAndSet(true)) {
-            decision.abandon();
+            breaker.abandon(decision);
           }
         };
     return Mono.fromFuture(future, true)

@@ -22,6 +22,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 
 /**
@@ -37,6 +38,7 @@ public final class BramaCircuitBreakerRegistry
   private final BramaClient client;
   private final String scope;
   private final Function<String, Sharing> sharing;
+  private final Predicate<String> sharesTransition;
   private final Set<String> warnings = ConcurrentHashMap.newKeySet();
 
   private BramaCircuitBreakerRegistry(Builder builder) {
@@ -44,6 +46,7 @@ public final class BramaCircuitBreakerRegistry
     client = builder.client;
     scope = builder.scope;
     sharing = builder.sharing;
+    sharesTransition = builder.sharesTransition;
     configurations.putAll(builder.configs);
     getEventPublisher()
         .onEntryRemoved(event -> detach(event.getRemovedEntry()))
@@ -63,6 +66,7 @@ public final class BramaCircuitBreakerRegistry
     private Map<String, String> tags = Map.of();
     private String scope = "";
     private Function<String, Sharing> sharing = name -> Sharing.SHARED;
+    private Predicate<String> sharesTransition = name -> true;
 
     private Builder(BramaClient client) {
       this.client = requireNonNull(client);
@@ -100,6 +104,15 @@ public final class BramaCircuitBreakerRegistry
     /** Chooses by the name of a breaker how it is shared. The default is {@link Sharing#SHARED}. */
     public Builder sharing(Function<String, Sharing> sharing) {
       this.sharing = requireNonNull(sharing);
+      return this;
+    }
+
+    /**
+     * Chooses, at each {@code transitionTo..} and {@code reset} and by the name of the breaker,
+     * whether it changes the fleet or only this process. By default, all change the fleet.
+     */
+    public Builder shareTransitions(Predicate<String> shares) {
+      sharesTransition = requireNonNull(shares);
       return this;
     }
 
@@ -192,7 +205,8 @@ public final class BramaCircuitBreakerRegistry
       LOG.log(Level.WARNING, "CircuitBreaker '" + name + "' stays local: " + refusal.getMessage());
       return CircuitBreaker.of(name, config, tags);
     }
-    return new SharedBreaker(config, tags, client, circuit, choice == Sharing.SHARED);
+    return new SharedBreaker(
+        config, tags, client, circuit, choice == Sharing.SHARED, sharesTransition);
   }
 
   /** The start of one process must not change the state of the fleet. */
@@ -226,11 +240,7 @@ public final class BramaCircuitBreakerRegistry
       detach(old);
     }
     if (old instanceof SharedBreaker && !(next instanceof SharedBreaker)) {
-      String problem =
-          "CircuitBreaker '" + old.getName() + "' is replaced by one that stays local.";
-      if (warnings.add(problem)) {
-        LOG.log(Level.WARNING, problem);
-      }
+      warnOnce(old.getName(), "it is replaced by one that stays local");
     }
   }
 

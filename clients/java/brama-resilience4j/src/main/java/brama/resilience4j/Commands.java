@@ -16,12 +16,14 @@ import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The manual transitions of a breaker. They go to the cluster. In Resilience4j they cannot fail, so
- * one that the cluster refuses or does not answer holds for this process.
+ * The manual transitions of a breaker. They go to the cluster, unless the program keeps them local.
+ * In Resilience4j they cannot fail, so one that the cluster refuses or does not answer holds for
+ * this process.
  */
 final class Commands {
   private static final String REASON = "a transition of Resilience4j";
@@ -30,9 +32,11 @@ final class Commands {
   private final Circuit circuit;
   private final Tracker tracker;
   private final Events events;
+  private final Predicate<String> shares;
   private final AtomicInteger pending = new AtomicInteger();
 
-  Commands(Circuit circuit, Tracker tracker, Events events) {
+  Commands(Circuit circuit, Tracker tracker, Events events, Predicate<String> shares) {
+    this.shares = shares;
     this.circuit = circuit;
     this.tracker = tracker;
     this.events = events;
@@ -90,6 +94,10 @@ final class Commands {
     String name = circuit.name().identifier();
     // This throws for the transitions that Resilience4j forbids.
     StateTransition.transitionBetween(name, tracker.current().state(), target);
+    if (!shares.test(name)) {
+      tracker.keepLocal(target, local);
+      return CompletableFuture.completedFuture(target);
+    }
     boolean away = tracker.isAway();
     if (away) {
       tracker.override(target, local);

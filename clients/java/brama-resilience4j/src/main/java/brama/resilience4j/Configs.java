@@ -3,6 +3,7 @@ package brama.resilience4j;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import java.time.Clock;
+import java.time.Duration;
 import java.util.function.Supplier;
 
 /** Reads and derives configurations, in all versions of Resilience4j from 2.2 on. */
@@ -22,6 +23,12 @@ final class Configs {
             .transitionOnResult(DEFAULTS.getTransitionOnResult());
     return (initialState(config) == State.CLOSED ? rules : rules.initialState(State.CLOSED))
         .build();
+  }
+
+  /** Returns how long the breaker stays open for the first time. */
+  static Duration firstWait(CircuitBreakerConfig config) {
+    return Policies.bounded(
+        Duration.ofMillis(config.getWaitIntervalFunctionInOpenState().apply(1)));
   }
 
   static Clock clock(CircuitBreakerConfig config) {

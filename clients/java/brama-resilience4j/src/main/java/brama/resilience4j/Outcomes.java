@@ -3,6 +3,8 @@ package brama.resilience4j;
 import brama.client.Call;
 import brama.client.Circuit;
 import brama.client.Failure;
+import brama.client.Outcome;
+import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
@@ -23,6 +25,8 @@ import org.jspecify.annotations.Nullable;
  * stand-in and the client. Each method takes the client's call, or null if the caller has none.
  */
 final class Outcomes {
+  private static final int MAX_CAUSES = 16;
+
   private final String name;
   private final CircuitBreakerConfig config;
   private final Circuit circuit;
@@ -30,8 +34,17 @@ final class Outcomes {
   private final Events events;
   private final Probes probes;
 
+  /** The longest hold. Null if the thresholds of the configuration are not the circuit's. */
+  private final @Nullable Duration longestHold;
+
   Outcomes(
-      CircuitBreakerConfig config, Circuit circuit, Tracker tracker, Events events, Probes probes) {
+      CircuitBreakerConfig config,
+      Circuit circuit,
+      Tracker tracker,
+      Events events,
+      Probes probes,
+      @Nullable Duration longestHold) {
+    this.longestHold = longestHold;
     this.name = circuit.name().identifier();
     this.config = config;
     this.circuit = circuit;
@@ -53,6 +66,9 @@ final class Outcomes {
   void error(@Nullable Call call, Duration took, Throwable thrown) {
     boolean wrapped = thrown instanceof CompletionException || thrown instanceof ExecutionException;
     Throwable error = wrapped && thrown.getCause() != null ? thrown.getCause() : thrown;
+    if (tracker.current().state() == State.HALF_OPEN && isOwnRejection(error)) {
+      probes.widen();
+    }
     if (!config.getIgnoreExceptionPredicate().test(error)) {
       boolean failed = config.getRecordExceptionPredicate().test(error);
       end(call, took, failed ? error : null, pauseAfter(Either.right(error)));
@@ -62,7 +78,9 @@ final class Outcomes {
     if (phase.standIn() != null) {
       phase.standIn().releasePermission();
     }
-    find(call, took).ignore();
+    Call ignored = find(call, took);
+    ignored.ignore();
+    probes.end(ignored, false);
     if (phase.isObserved() && events.hasConsumers()) {
       events.publish(new CircuitBreakerOnIgnoredErrorEvent(name, took, error));
     }
@@ -70,7 +88,7 @@ final class Outcomes {
 
   private void end(
       @Nullable Call given, Duration took, @Nullable Throwable failure, @Nullable Duration pause) {
-    Call call = find(given, took);
+    Call call = find(given, took).took(took);
     Phase phase = tracker.current();
     if (phase.isObserved() && events.hasConsumers()) {
       events.publish(
@@ -79,26 +97,46 @@ final class Outcomes {
               : new CircuitBreakerOnErrorEvent(name, took, failure));
     }
     // The client is before the meter, so that a report that the meter causes has this call.
+    Outcome outcome;
     if (pause != null && phase.state() == State.CLOSED) {
-      call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
+      outcome = call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
     } else if (failure == null) {
-      call.succeed();
+      outcome = call.succeed();
     } else if (failure instanceof ResultRecordedAsFailureException) {
       // Its message has the result, which is not for the whole fleet.
-      call.fail(Failure.of("recordResult counts the result as a failure"));
+      outcome = call.fail(Failure.of("recordResult counts the result as a failure"));
     } else {
-      call.fail(failure);
+      outcome = call.failUnlessLocal(failure);
     }
     if (phase.isObserved()) {
       phase.meter().count(failure != null, took.toNanos());
     }
+    boolean counts = outcome != Outcome.IGNORED;
     CircuitBreaker standIn = phase.standIn();
+    if (probes.end(call, counts)
+        || (counts
+            && standIn == null
+            && phase.state() == State.CLOSED
+            && longestHold != null
+            && phase.meter().holdAfter(failure != null, took.toNanos(), longestHold))) {
+      tracker.askForVerdict();
+    }
     if (standIn != null) {
       Meter.count(standIn, failure != null, took.toNanos());
       if (pause != null && standIn.getState() == State.CLOSED) {
         standIn.transitionToOpenStateFor(pause);
       }
     }
+  }
+
+  private boolean isOwnRejection(Throwable error) {
+    Throwable cause = error;
+    for (int depth = 0; cause != null && depth < MAX_CAUSES; depth++, cause = cause.getCause()) {
+      if (cause instanceof CallNotPermittedException rejection) {
+        return name.equals(rejection.getCausingCircuitBreakerName());
+      }
+    }
+    return false;
   }
 
   private Call find(@Nullable Call given, Duration took) {

@@ -1,87 +1,210 @@
 package brama.resilience4j;
 
-import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
-import java.util.Deque;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.ConcurrentLinkedDeque;
-import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The running probes whose callers have no object for them. Resilience4j tells only the duration of
- * a call that ends. That gives its start, and a call that began before all probes is none of them.
+ * The calls that this process makes while the breaker is half-open. As in Resilience4j, each takes
+ * one of the permitted places, and only a call that does not count gives its place back.
+ *
+ * <p>Most callers have no object for their call, and tell only its duration at the end. That gives
+ * its start, and a call that began before all probes is none of them.
  */
 final class Probes {
   /** The cluster's default probe_timeout. A caller that throws an Error never ends its call. */
   private static final long LIFETIME = SECONDS.toNanos(30);
 
-  /** A little less than the time for which the client keeps a permit for the next call. */
-  private static final long RARE = MILLISECONDS.toNanos(900);
+  private static final class Probe {
+    final long admitted = System.nanoTime();
+    final Call call;
 
-  /** Has no call if it runs without a permit. */
-  private record Probe(long admitted, @Nullable Call call) {}
+    /** It is taken for a call inside another probe, and has no place. */
+    final boolean nested;
 
-  private final Deque<Probe> running = new ConcurrentLinkedDeque<>();
-  private final AtomicReference<@Nullable Long> lastRequest = new AtomicReference<>();
+    /** Its caller has the call, and ends that itself. */
+    boolean owned = true;
 
-  void add(@Nullable Call call) {
+    Probe(Call call, boolean nested) {
+      this.call = call;
+      this.nested = nested;
+    }
+  }
+
+  private final int places;
+  private final long pause;
+
+  /** The lifetime of a probe without a permit, which keeps no other process waiting. */
+  private final long patience;
+
+  private final List<Probe> running = new ArrayList<>();
+
+  /** Lets the calls of a closed breaker pass without the lock. */
+  private volatile boolean inUse;
+
+  private int taken;
+  private long takenAt;
+  private boolean hasRejected;
+  private boolean wide;
+
+  /** {@code wait} is the time for which the breaker stays open. */
+  Probes(CircuitBreakerConfig config, Duration wait) {
+    places = config.getPermittedNumberOfCallsInHalfOpenState();
+    pause = wait.toNanos();
+    patience =
+        Math.max(LIFETIME, Policies.bounded(config.getSlowCallDurationThreshold()).toNanos());
+  }
+
+  synchronized void add(Call call) {
+    running.add(new Probe(call, false));
+    inUse = true;
+    taken++;
+    takenAt = System.nanoTime();
+  }
+
+  synchronized boolean isIdle() {
     expire();
-    running.add(new Probe(System.nanoTime(), call));
+    return running.isEmpty();
+  }
+
+  /** Returns whether a call is rejected because probes without permits leave no place. */
+  synchronized boolean isFull() {
+    boolean full = taken >= places && running.stream().anyMatch(probe -> !probe.call.isProbe());
+    hasRejected |= full;
+    return full;
   }
 
   /**
-   * Notes a call of a half-open circuit that cannot wait, and returns whether it may go without a
-   * permit. Each such call fetches a permit for the next one. If calls are rare, that is returned
-   * before the next one comes, and the circuit would stay half-open forever.
+   * Returns a probe without a permit, or null if Resilience4j would reject the call. After its last
+   * probe, that would have closed, or else waited. If the fleet has no verdict by then, another
+   * round begins.
    */
-  boolean admitsRareCall(int most) {
-    long now = System.nanoTime();
-    Long last = lastRequest.getAndSet(now);
-    expire();
-    return last != null && now - last >= RARE && running.size() < most;
-  }
-
-  /** Takes the last probe that was admitted by {@code start}, a value of {@code nanoTime}. */
-  @Nullable Call take(long start) {
-    if (running.isEmpty()) {
+  synchronized @Nullable Call admit(boolean failing, Supplier<Call> call) {
+    // Parallel calls can need more places than are left, and a rejected one cancels the others.
+    if (isIdle() && (taken >= places || hasRejected) && (!failing || age(takenAt) >= pause)) {
+      taken = 0;
+      hasRejected = false;
+    }
+    if (taken >= places) {
+      hasRejected = true;
       return null;
     }
-    for (var probes = running.descendingIterator(); probes.hasNext(); ) {
-      Probe probe = probes.next();
-      if (start - probe.admitted() >= 0 && running.remove(probe)) {
-        return probe.call();
+    Call probe = call.get();
+    add(probe);
+    return probe;
+  }
+
+  /** The breaker has rejected a call inside its own probe, so it must admit such calls. */
+  synchronized void widen() {
+    wide = true;
+  }
+
+  /** Returns a call if it can be inside a probe, after {@link #widen}. */
+  synchronized @Nullable Call admitNested(Supplier<Call> call) {
+    if (isIdle() || !wide || running.stream().allMatch(probe -> probe.nested)) {
+      return null;
+    }
+    Call inner = call.get();
+    running.add(new Probe(inner, true));
+    return inner;
+  }
+
+  /** Keeps a call whose caller does not. Returns false if it is no probe. */
+  boolean adopt(Call call) {
+    if (!inUse) {
+      return false;
+    }
+    synchronized (this) {
+      Probe probe = find(call);
+      if (probe != null) {
+        probe.owned = false;
+      }
+      return probe != null;
+    }
+  }
+
+  /** Takes the last adopted probe that was admitted by {@code start}, a {@code nanoTime}. */
+  @Nullable Call take(long start) {
+    if (!inUse) {
+      return null;
+    }
+    synchronized (this) {
+      for (int index = running.size() - 1; index >= 0; index--) {
+        Probe probe = running.get(index);
+        if (!probe.owned && start - probe.admitted >= 0) {
+          probe.owned = true;
+          return probe.call;
+        }
+      }
+      return null;
+    }
+  }
+
+  /** Notes the end of a call, and returns whether it was a probe. */
+  boolean end(Call call, boolean hasCounted) {
+    if (!inUse) {
+      return false;
+    }
+    synchronized (this) {
+      Probe probe = find(call);
+      if (probe != null) {
+        running.remove(probe);
+        taken = Math.max(hasCounted || probe.nested ? taken : taken - 1, 0);
+      }
+      return probe != null;
+    }
+  }
+
+  /** Gives up a call that is not made, or has no outcome. */
+  void abandon(Call call) {
+    call.forget();
+    end(call, false);
+  }
+
+  /** Gives up the oldest adopted probe. Its outcome, if one follows, counts without a permit. */
+  void release() {
+    if (inUse) {
+      synchronized (this) {
+        running.stream()
+            .filter(probe -> !probe.owned)
+            .findFirst()
+            .ifPresent(probe -> abandon(probe.call));
       }
     }
-    return null;
   }
 
-  /** Returns the permit of the oldest probe. Its outcome, if one follows, counts without it. */
-  void release() {
-    giveUp(running.poll());
-  }
-
-  /** Gives all probes up, at the end of the half-open state. */
-  void clear() {
-    lastRequest.set(null);
-    while (!running.isEmpty()) {
-      release();
-    }
+  /** Begins anew, at the end of the half-open state. */
+  synchronized void clear() {
+    running.stream().filter(probe -> !probe.owned).forEach(probe -> probe.call.forget());
+    running.clear();
+    taken = 0;
+    hasRejected = false;
+    wide = false;
+    inUse = false;
   }
 
   private void expire() {
     for (Probe probe : List.copyOf(running)) {
-      if (System.nanoTime() - probe.admitted() > LIFETIME && running.remove(probe)) {
-        giveUp(probe);
+      if (age(probe.admitted) > (probe.call.isProbe() ? LIFETIME : patience)) {
+        end(probe.call, false);
+        if (!probe.owned) {
+          probe.call.forget();
+        }
       }
     }
   }
 
-  private static void giveUp(@Nullable Probe probe) {
-    if (probe != null && probe.call() != null) {
-      probe.call().forget();
-    }
+  private @Nullable Probe find(Call call) {
+    return running.stream().filter(probe -> probe.call.equals(call)).findFirst().orElse(null);
+  }
+
+  private static long age(long time) {
+    return System.nanoTime() - time;
   }
 }

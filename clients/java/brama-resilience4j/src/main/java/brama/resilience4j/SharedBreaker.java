@@ -20,6 +20,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
@@ -35,33 +36,48 @@ final class SharedBreaker implements CircuitBreaker {
   private final Map<String, String> tags;
   private final Clock clock;
   private final Events events = new Events();
-  private final Probes probes = new Probes();
+  private final Circuit circuit;
+  private final Probes probes;
   private final Tracker tracker;
   private final Gate gate;
   private final Outcomes outcomes;
   private final Commands commands;
   private final Subscription changes;
 
-  /** {@code standsInOffline}: whether {@code config}, and not the client, decides offline. */
+  /**
+   * Makes a breaker that follows {@code circuit}.
+   *
+   * @param ownRules whether {@code config} has the rules of the circuit, also offline
+   * @param sharesTransition says by the name whether a transition of this moment goes to the fleet
+   */
   SharedBreaker(
       CircuitBreakerConfig config,
       Map<String, String> tags,
       BramaClient client,
       Circuit circuit,
-      boolean standsInOffline) {
+      boolean ownRules,
+      Predicate<String> sharesTransition) {
     this.name = circuit.name().identifier();
     this.config = config;
     this.tags = tags;
     clock = Configs.clock(config);
-    tracker = new Tracker(config, client, circuit, standsInOffline, events, probes);
-    gate = new Gate(circuit, tracker, probes, config.getPermittedNumberOfCallsInHalfOpenState());
-    outcomes = new Outcomes(config, circuit, tracker, events, probes);
-    commands = new Commands(circuit, tracker, events);
+    this.circuit = circuit;
+    Duration wait = Configs.firstWait(config);
+    probes = new Probes(config, wait);
+    tracker = new Tracker(config, client, circuit, ownRules, events, probes);
+    gate = new Gate(circuit, tracker, probes);
+    outcomes = new Outcomes(config, circuit, tracker, events, probes, ownRules ? wait : null);
+    commands = new Commands(circuit, tracker, events, sharesTransition);
     changes = circuit.onChange((before, now) -> tracker.current());
   }
 
   void detach() {
     changes.close();
+    circuit.release();
+  }
+
+  void abandon(Decision decision) {
+    gate.abandon(decision);
   }
 
   CompletableFuture<Decision> decideAsync() {
@@ -74,10 +90,14 @@ final class SharedBreaker implements CircuitBreaker {
     Prepared outer = PREPARED.get();
     PREPARED.set(prepared);
     try {
-      work.run();
+      decision.run(
+          () -> {
+            work.run();
+            return true;
+          });
     } finally {
       if (prepared.equals(PREPARED.get())) {
-        decision.abandon();
+        abandon(decision);
       }
       PREPARED.set(outer);
     }
@@ -97,10 +117,8 @@ final class SharedBreaker implements CircuitBreaker {
       return false;
     }
     Call call = decision.call();
-    if (call != null && call.isProbe()) {
-      probes.add(call);
-    } else {
-      decision.abandon(); // Its end brings the duration, from which the client makes a new call.
+    if (call != null && !probes.adopt(call)) {
+      call.forget(); // Its end brings the duration, from which the client makes a new call.
     }
     return true;
   }
@@ -145,14 +163,14 @@ final class SharedBreaker implements CircuitBreaker {
     }
     long start = getCurrentTimestamp();
     try {
-      T result = supplier.get();
+      T result = decision.run(supplier::get);
       outcomes.result(decision.call(), since(start), result);
       return result;
     } catch (Exception error) {
       outcomes.error(decision.call(), since(start), error);
       throw error;
     } finally {
-      decision.abandon(); // As in Resilience4j, an Error is no outcome.
+      abandon(decision); // As in Resilience4j, an Error is no outcome.
     }
   }
 
@@ -179,7 +197,9 @@ final class SharedBreaker implements CircuitBreaker {
     long start = getCurrentTimestamp();
     CompletionStage<T> work;
     try {
-      work = requireNonNull(supplier.get(), "the supplier has returned no CompletionStage");
+      work =
+          requireNonNull(
+              decision.run(supplier::get), "the supplier has returned no CompletionStage");
     } catch (Throwable error) {
       work = CompletableFuture.failedFuture(error);
     }
@@ -193,7 +213,7 @@ final class SharedBreaker implements CircuitBreaker {
                   outcomes.error(decision.call(), since(start), error);
                 }
               } finally {
-                decision.abandon();
+                abandon(decision);
                 if (error == null) {
                   promise.complete(result);
                 } else {
@@ -276,7 +296,7 @@ final class SharedBreaker implements CircuitBreaker {
 
   @Override
   public State getState() {
-    return tracker.current().state();
+    return tracker.afterVerdict().state();
   }
 
   @Override

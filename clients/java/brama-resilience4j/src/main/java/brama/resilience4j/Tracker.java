@@ -12,7 +12,9 @@ import io.github.resilience4j.circuitbreaker.CircuitBreaker.StateTransition;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import io.github.resilience4j.circuitbreaker.event.CircuitBreakerEvent;
 import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnStateTransitionEvent;
+import java.time.Duration;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
@@ -25,6 +27,10 @@ import org.jspecify.annotations.Nullable;
  * calls would lose the protection that it had before it shared its breakers.
  */
 final class Tracker {
+  private record Report(long began) {}
+
+  private static final Duration VERDICT_TIMEOUT = Duration.ofMillis(500);
+
   /** Counts the commands that open the circuit only to make it half-open. */
   final AtomicInteger halfOpening = new AtomicInteger();
 
@@ -38,6 +44,10 @@ final class Tracker {
   private final ReentrantLock lock = new ReentrantLock();
   private volatile Phase phase;
   private volatile boolean awaitsFirstView = true;
+  private volatile boolean hasCalls;
+
+  /** The last report that can change the state, until somebody has waited for it. */
+  private final AtomicReference<@Nullable Report> report = new AtomicReference<>();
 
   /** The circuit at the last command that only this process obeys. Guarded by the lock. */
   private @Nullable Snapshot overridden;
@@ -72,6 +82,31 @@ final class Tracker {
     return update(() -> {});
   }
 
+  /** Reports calls after which a breaker of this process could have another state. */
+  void askForVerdict() {
+    report.set(new Report(System.nanoTime()));
+    circuit.reportNow();
+  }
+
+  /** Is {@link #current}, but lets a thread that may wait see the effect of such a report. */
+  Phase afterVerdict() {
+    Report last = report.get();
+    if (last != null && !EventLoops.isCurrent() && !events.isInConsumer()) {
+      Duration left = VERDICT_TIMEOUT.minusNanos(System.nanoTime() - last.began());
+      if (!left.isNegative() && circuit.snapshot().shared()) {
+        client.flush(left);
+      }
+      report.compareAndSet(last, null);
+    }
+    return current();
+  }
+
+  void noteCall() {
+    if (!hasCalls) {
+      hasCalls = true;
+    }
+  }
+
   /** Returns whether a call should go to the client, which waits a moment for the fleet's state. */
   boolean awaitsFirstView() {
     return awaitsFirstView;
@@ -96,6 +131,19 @@ final class Tracker {
           overridden = null;
           renew(target, phase.standIn());
         });
+  }
+
+  /** Is {@link #override}, except that a new breaker is closed already, and follows the fleet. */
+  void keepLocal(State target, Consumer<CircuitBreaker> command) {
+    if (target != State.CLOSED || hasCalls) {
+      override(target, command);
+    } else {
+      update(
+          () -> {
+            overridden = null;
+            phase = new Phase(phase.state(), phase.meter(), null);
+          });
+    }
   }
 
   /** Applies a command to this process alone. */
@@ -141,6 +189,13 @@ final class Tracker {
       firstViewIsDue();
     }
     CircuitBreaker standIn = phase.standIn();
+    // The first view is no change of the fleet, so it does not end an opening.
+    if (standIn != null
+        && overridden != null
+        && overridden.generation() == 0
+        && standIn.getState() != State.CLOSED) {
+      overridden = snapshot;
+    }
     if (standIn != null && overridden != null && hasEnded(overridden, standIn, snapshot)) {
       overridden = null;
     }
