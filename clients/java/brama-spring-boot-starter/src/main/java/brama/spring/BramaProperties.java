@@ -29,6 +29,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param reasons what the fleet learns about an exception
  * @param stream whether a stream brings the states; false for proxies that buffer
  * @param standalone true keeps all breakers local, as if there were no endpoints
+ * @param transitions which transitions by hand change the fleet
  */
 @ConfigurationProperties(prefix = "brama", ignoreUnknownFields = false)
 public record BramaProperties(
@@ -48,7 +49,18 @@ public record BramaProperties(
     @Nullable Duration unreachableAfter,
     @Nullable Reasons reasons,
     @Nullable Boolean stream,
-    @Nullable Boolean standalone) {
+    @Nullable Boolean standalone,
+    @DefaultValue("after-start") Transitions transitions) {
+
+  /** Which calls of {@code transitionTo..} and {@code reset} change the fleet. */
+  public enum Transitions {
+    /** All but those while Spring creates its beans. */
+    AFTER_START,
+    /** None. */
+    LOCAL,
+    /** All. */
+    SHARED
+  }
 
   /** What the reason of a failure has. */
   public enum Reasons {

@@ -13,6 +13,8 @@ import io.github.resilience4j.core.registry.RegistryEventConsumer;
 import io.github.resilience4j.spring6.circuitbreaker.configure.CircuitBreakerConfigurationProperties;
 import io.github.resilience4j.spring6.circuitbreaker.configure.ReactorCircuitBreakerAspectExt;
 import io.github.resilience4j.timelimiter.TimeLimiterRegistry;
+import io.micrometer.core.instrument.Gauge;
+import io.micrometer.core.instrument.binder.MeterBinder;
 import java.util.stream.Stream;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.ListableBeanFactory;
@@ -31,6 +33,7 @@ import org.springframework.cloud.circuitbreaker.resilience4j.ReactiveResilience4
 import org.springframework.cloud.circuitbreaker.resilience4j.Resilience4JConfigurationProperties;
 import org.springframework.cloud.client.circuitbreaker.Customizer;
 import org.springframework.cloud.client.circuitbreaker.ReactiveCircuitBreakerFactory;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Condition;
 import org.springframework.context.annotation.ConditionContext;
@@ -87,11 +90,17 @@ public class BramaResilience4jAutoConfiguration {
   @ConditionalOnBean(BramaClient.class)
   static class Registry {
     @Bean
+    TransitionRule bramaTransitionRule(ApplicationContext context, BramaProperties properties) {
+      return new TransitionRule(context, properties.transitions());
+    }
+
+    @Bean
     @Lazy
     Registries bramaRegistries(
         BramaClient client,
         BramaProperties properties,
         Environment environment,
+        TransitionRule transitions,
         CircuitBreakerConfigurationProperties breakers,
         @Qualifier("compositeCircuitBreakerCustomizer")
             CompositeCustomizer<CircuitBreakerConfigCustomizer> customizer,
@@ -100,7 +109,7 @@ public class BramaResilience4jAutoConfiguration {
       String application = environment.getProperty("spring.application.name", "");
       String scope = requireNonNullElse(properties.scope(), application);
       return new Registries(
-          client, properties, scope, breakers, customizer, eventBuffers, consumer);
+          client, properties, scope, transitions, breakers, customizer, eventBuffers, consumer);
     }
 
     @Bean
@@ -171,6 +180,20 @@ public class BramaResilience4jAutoConfiguration {
       var factory = new AsyncFactory(breakers, limiters, bulkheads.getIfAvailable(), properties);
       customizers.orderedStream().forEach(customizer -> customizer.customize(factory));
       return factory;
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnBean(BramaClient.class)
+  @ConditionalOnClass(name = "io.micrometer.core.instrument.binder.MeterBinder")
+  static class Metrics {
+    /** It asks for the client late, because a customizer of the client can need the meters. */
+    @Bean
+    MeterBinder bramaConnected(ObjectProvider<BramaClient> client) {
+      return meters ->
+          Gauge.builder("brama.connected", () -> client.getObject().health().connected() ? 1 : 0)
+              .description("1 while a node with a quorum keeps the circuits current, else 0")
+              .register(meters);
     }
   }
 

@@ -27,6 +27,7 @@ final class Registries {
   private final BramaClient client;
   private final BramaProperties properties;
   private final String scope;
+  private final TransitionRule transitions;
   private final CircuitBreakerConfigurationProperties breakers;
   private final CompositeCustomizer<CircuitBreakerConfigCustomizer> customizer;
   private final EventConsumerRegistry<CircuitBreakerEvent> eventBuffers;
@@ -37,6 +38,7 @@ final class Registries {
       BramaClient client,
       BramaProperties properties,
       String scope,
+      TransitionRule transitions,
       CircuitBreakerConfigurationProperties breakers,
       CompositeCustomizer<CircuitBreakerConfigCustomizer> customizer,
       EventConsumerRegistry<CircuitBreakerEvent> eventBuffers,
@@ -44,6 +46,7 @@ final class Registries {
     this.client = client;
     this.properties = properties;
     this.scope = scope;
+    this.transitions = transitions;
     this.breakers = breakers;
     this.customizer = customizer;
     this.eventBuffers = eventBuffers;
@@ -64,6 +67,7 @@ final class Registries {
         BramaCircuitBreakerRegistry.builder(client)
             .scope(scope)
             .sharing(this::sharingOf)
+            .shareTransitions(transitions)
             .tags(model.getTags())
             .eventConsumer(consumer);
     for (String name : breakers.getConfigs().keySet()) {

@@ -7,9 +7,11 @@ import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.FORCED_
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.HALF_OPEN;
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.METRICS_ONLY;
 import static io.github.resilience4j.circuitbreaker.CircuitBreaker.State.OPEN;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MINUTES;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -20,11 +22,26 @@ import brama.client.Mode;
 import brama.integration.Link.Condition;
 import brama.resilience4j.AsyncAdmission;
 import brama.resilience4j.BramaCircuitBreakerRegistry;
+import brama.resilience4j.Sharing;
+import com.sun.net.httpserver.HttpServer;
+import feign.Feign;
+import feign.RequestLine;
+import io.github.resilience4j.bulkhead.Bulkhead;
+import io.github.resilience4j.bulkhead.BulkheadConfig;
+import io.github.resilience4j.bulkhead.BulkheadFullException;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig.SlidingWindowType;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig.TransitionCheckResult;
 import io.github.resilience4j.circuitbreaker.IllegalStateTransitionException;
+import io.github.resilience4j.core.functions.CheckedSupplier;
+import io.github.resilience4j.ratelimiter.RateLimiter;
+import io.github.resilience4j.ratelimiter.RequestNotPermitted;
 import io.github.resilience4j.reactor.circuitbreaker.operator.CircuitBreakerOperator;
+import java.lang.ref.WeakReference;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -33,10 +50,14 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestInfo;
+import org.springframework.web.client.RestClient;
+import org.springframework.web.client.RestTemplate;
+import org.springframework.web.reactive.function.client.WebClient;
 import reactor.core.publisher.Mono;
 import reactor.core.scheduler.Schedulers;
 
@@ -131,6 +152,154 @@ class AdapterTest {
   }
 
   @Test
+  void anEventLoopMakesOnlyThePermittedProbesAndTheyCount() throws Exception {
+    start(config -> config.permittedNumberOfCallsInHalfOpenState(3));
+    halfOpen();
+    var admitted = Stream.generate(breaker::tryAcquirePermission).limit(9).filter(yes -> yes);
+    assertEquals(3, onEventLoop(admitted::count));
+    breaker.onError(0, NANOSECONDS, FAILURE);
+    assertFalse(onEventLoop(breaker::tryAcquirePermission));
+    breaker.onError(0, NANOSECONDS, FAILURE);
+    await(OPEN, other::getState);
+  }
+
+  @Test
+  void parallelCallsOnAnEventLoopClose() throws Exception {
+    // All five probes must succeed, so the third pair finds only one place.
+    start(
+        config ->
+            config
+                .slidingWindowSize(10)
+                .failureRateThreshold(10)
+                .permittedNumberOfCallsInHalfOpenState(5));
+    for (Sharing sharing : List.of(Sharing.SHARED, Sharing.ADAPTIVE, Sharing.NO_POLICY)) {
+      var config = breaker.getCircuitBreakerConfig();
+      name += sharing;
+      breaker = join(client, config, sharing);
+      other = join(otherClient, config, sharing);
+      halfOpen();
+      Mono<Long> call =
+          Mono.delay(Duration.ofMillis(20)).transformDeferred(CircuitBreakerOperator.of(breaker));
+      repeatUntilClosed(Mono.zip(call, call));
+    }
+  }
+
+  @Test
+  void nestedCallsCloseWithASingleProbe() throws Exception {
+    start(config -> config);
+    halfOpen();
+    assertEquals("ok", checked(() -> checked(() -> "ok")));
+    await(CLOSED, breaker::getState);
+    await(CLOSED, other::getState);
+    halfOpen();
+    var operator = CircuitBreakerOperator.<String>of(breaker);
+    repeatUntilClosed(Mono.just("ok").transformDeferred(operator).transformDeferred(operator));
+    halfOpen();
+    repeatUntilClosed(
+        Mono.fromSupplier(breaker.decorateSupplier(breaker.decorateSupplier(() -> "ok")))
+            .subscribeOn(Schedulers.boundedElastic()));
+  }
+
+  @Test
+  void theLimitersOfOneProcessDoNotCountForTheFleet() throws Exception {
+    start(config -> config);
+    var bulkhead = Bulkhead.of("full", BulkheadConfig.custom().maxConcurrentCalls(0).build());
+    var limiter = RateLimiter.ofDefaults("empty");
+    for (int call = 0; call < 4; call++) {
+      assertThrows(
+          BulkheadFullException.class,
+          () -> breaker.executeRunnable(() -> bulkhead.executeRunnable(() -> {})));
+      breaker.onError(0, NANOSECONDS, RequestNotPermitted.createRequestNotPermitted(limiter));
+    }
+    // A time limit around the breaker shows as an interrupt.
+    breaker.onError(0, NANOSECONDS, new InterruptedException());
+    assertTrue(client.flush());
+    assertEquals(1, Cluster.status(SCOPE, name).failures());
+    assertEquals(4, breaker.getMetrics().getNumberOfFailedCalls());
+  }
+
+  @Test
+  void aProcessStopsAtItsOwnThreshold() throws Exception {
+    start(config -> config.slidingWindow(60, 5, SlidingWindowType.TIME_BASED));
+    long began = System.nanoTime();
+    for (int call = 0; call < 5; call++) {
+      breaker.onError(0, NANOSECONDS, FAILURE);
+    }
+    // Only a stall can outlast the hold.
+    assertTrue(!breaker.tryAcquirePermission() || System.nanoTime() - began > 900_000_000);
+    await(
+        OPEN,
+        () -> {
+          if (breaker.tryAcquirePermission()) {
+            breaker.onError(0, NANOSECONDS, FAILURE);
+          }
+          return other.getState();
+        });
+  }
+
+  @Test
+  void noBodyOfAResponseBecomesAReason() throws Exception {
+    start(config -> config.slidingWindowSize(100));
+    var server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
+    server.createContext(
+        "/",
+        exchange -> {
+          exchange.getResponseHeaders().add("Content-Type", "application/json");
+          exchange.sendResponseHeaders(Integer.parseInt(exchange.getRequestURI().getQuery()), 0);
+          exchange.getResponseBody().write("{\"iban\": \"DE89 3704\"}".getBytes(UTF_8));
+          exchange.close();
+        });
+    server.start();
+    var circuit = client.circuitBuilder(name).scope(SCOPE).build();
+    try {
+      for (int status : List.of(404, 503, 599)) {
+        String url = "http://127.0.0.1:" + server.getAddress().getPort() + "/?" + status;
+        List<Runnable> requests =
+            List.of(
+                () -> Feign.builder().target(Account.class, url).read(URI.create(url)),
+                () -> RestClient.create().get().uri(url).retrieve().body(String.class),
+                () -> new RestTemplate().getForObject(url, String.class),
+                () -> WebClient.create(url).get().retrieve().bodyToMono(String.class).block());
+        for (Runnable request : requests) {
+          var error = assertThrows(RuntimeException.class, () -> breaker.executeRunnable(request));
+          assertReasonIsStatus(status);
+          circuit.acquire().endWith(new IllegalStateException(error));
+          assertReasonIsStatus(status);
+        }
+      }
+    } finally {
+      server.stop(0);
+    }
+  }
+
+  interface Account {
+    @RequestLine("GET")
+    String read(URI uri);
+  }
+
+  private void assertReasonIsStatus(int status) throws Exception {
+    assertTrue(client.flush());
+    String data = Cluster.status(SCOPE, name).data().toString();
+    assertTrue(data.contains(": HTTP status " + status) && !data.contains("DE89"), data);
+  }
+
+  @Test
+  void aRemovedBreakerFreesItsCircuit() throws Exception {
+    var registry = BramaCircuitBreakerRegistry.builder(client).scope(SCOPE).build();
+    registry.circuitBreaker(name).executeRunnable(() -> {});
+    // All handles of a circuit have the name that the client keeps.
+    var kept = new WeakReference<>(client.circuitBuilder(name).scope(SCOPE).build().name());
+    registry.remove(name);
+    await(
+        true,
+        () -> {
+          System.gc();
+          Thread.sleep(500);
+          return kept.refersTo(null);
+        });
+  }
+
+  @Test
   void aCallThatLeavesWhileItWaitsReturnsItsPermit() throws Exception {
     start(config -> config);
     halfOpen();
@@ -153,7 +322,8 @@ class AdapterTest {
             () -> {
               var registry = BramaCircuitBreakerRegistry.builder(client).scope(SCOPE).build();
               assertEquals("ok", registry.circuitBreaker("unknown").executeSupplier(() -> "ok"));
-              assertFalse(breaker.tryAcquirePermission());
+              assertTrue(breaker.tryAcquirePermission());
+              breaker.releasePermission();
               var operator = CircuitBreakerOperator.<String>of(breaker);
               Mono<String> call = Mono.just("ok").transformDeferred(operator);
               var waiting = AsyncAdmission.of(breaker, call).toFuture();
@@ -280,14 +450,16 @@ class AdapterTest {
                     .permittedNumberOfCallsInHalfOpenState(1)
                     .waitDurationInOpenState(Duration.ofHours(1)))
             .build();
-    breaker = join(client, config);
-    other = join(otherClient, config);
+    breaker = join(client, config, Sharing.SHARED);
+    other = join(otherClient, config, Sharing.SHARED);
   }
 
-  private CircuitBreaker join(BramaClient process, CircuitBreakerConfig config) throws Exception {
+  private CircuitBreaker join(BramaClient process, CircuitBreakerConfig config, Sharing sharing)
+      throws Exception {
     CircuitBreaker joined =
         BramaCircuitBreakerRegistry.builder(process)
             .scope(SCOPE)
+            .sharing(any -> sharing)
             .build()
             .circuitBreaker(name, config);
     var circuit = process.circuitBuilder(name).scope(SCOPE).build();
@@ -300,6 +472,20 @@ class AdapterTest {
     Cluster.circuit(SCOPE, name).open(null, Duration.ofMillis(1)).get();
     await(HALF_OPEN, breaker::getState);
     await(HALF_OPEN, other::getState);
+  }
+
+  private void repeatUntilClosed(Mono<?> request) throws Exception {
+    await(
+        CLOSED,
+        () -> {
+          request.subscribeOn(Schedulers.single()).onErrorComplete().block();
+          return breaker.getState();
+        });
+    await(CLOSED, other::getState);
+  }
+
+  private String checked(CheckedSupplier<String> work) {
+    return assertDoesNotThrow(() -> breaker.executeCheckedSupplier(work));
   }
 
   private Duration retryAfter() {

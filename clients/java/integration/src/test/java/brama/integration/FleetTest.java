@@ -138,6 +138,7 @@ class FleetTest {
       if (HAS_HEALTH) {
         awaitPart("CIRCUIT_OPEN", () -> instance.get("/actuator/health"));
       }
+      awaitPart("brama_connected 1", () -> instance.get("/actuator/prometheus"));
       awaitPart("\"state\":\"OPEN\"", () -> instance.get("/actuator/circuitbreakers"));
       awaitPart("STATE_TRANSITION", () -> instance.get("/actuator/circuitbreakerevents/bank"));
       awaitPart("name=\"bank\",state=\"open\"} 1", () -> instance.get("/actuator/prometheus"));
@@ -160,6 +161,7 @@ class FleetTest {
     }
     await(OPEN, webFlux.breaker("Stockcount")::getState);
     await("rejected", () -> mvc.get("/feign"));
+    awaitPart("HTTP status 500", () -> Cluster.status(SCOPE, "Stockcount").data().toString());
   }
 
   @Test
@@ -196,7 +198,7 @@ class FleetTest {
         calls.add(Http.getAsync(webFlux.port(), "/" + style + "/waiting/ok"));
         calls.add(Http.getAsync(webFlux.port(), "/" + style + "/new-" + style + "/ok"));
       }
-      assertEquals("rejected", webFlux.get("/blocking/waiting/ok"));
+      assertEquals("failed", webFlux.get("/blocking/waiting/mistake"));
       assertEquals("ok", webFlux.get("/blocking/new/ok"));
       assertEquals("ok", webFlux.get("/future/new-future/ok"));
       assertTrue(webFlux.get("/thread").startsWith("reactor-http-"));

@@ -7,6 +7,8 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import brama.client.BramaClient;
+import brama.client.Mode;
+import brama.client.State;
 import brama.client.Status;
 import brama.integration.Link.Condition;
 import brama.spring.BramaClientCustomizer;
@@ -14,16 +16,20 @@ import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerRegistry;
 import io.github.resilience4j.circuitbreaker.internal.CircuitBreakerStateMachine;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.DisposableBean;
+import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
 import org.springframework.cloud.context.scope.refresh.RefreshScope;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Lazy;
 import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.core.NestedExceptionUtils;
 import org.springframework.core.env.MapPropertySource;
@@ -128,6 +134,69 @@ class LifecycleTest {
       LastWords.BREAKER.set(shop.breaker("bank"));
     }
     assertEquals(1, Cluster.status("deployed", "bank").successes());
+  }
+
+  /** Makes transitions while Spring creates its beans. */
+  @Configuration(proxyBeanMethods = false)
+  @EnableAutoConfiguration
+  static class Commanding {
+    @Bean
+    SmartInitializingSingleton first(CircuitBreakerRegistry registry) {
+      registry.circuitBreaker("forced").transitionToClosedState();
+      registry.circuitBreaker("opened").transitionToOpenState();
+      return () -> registry.circuitBreaker("bank").transitionToMetricsOnlyState();
+    }
+
+    @Bean
+    @Lazy
+    String late(CircuitBreakerRegistry registry) {
+      registry.circuitBreaker("lazy").transitionToDisabledState();
+      return "";
+    }
+  }
+
+  @Test
+  void theStartOfAProcessDoesNotCommandTheFleet() throws Exception {
+    Cluster.circuit("start", "forced").setMode(Mode.FORCED_OPEN, null, null).get();
+    try (var logs = new Logs();
+        var shop = Instance.withoutWeb(Commanding.class, ENDPOINTS, "brama.scope=start", LAZY)) {
+      shop.context().getBean("late");
+      assertEquals(4, logs.count("while Spring creates its beans"));
+      await(1L, () -> logs.count("start / forced is in the mode FORCED_OPEN"));
+      await(true, () -> shop.circuit("start", "opened").snapshot().shared());
+      assertEquals(
+          "[FORCED_OPEN, OPEN, METRICS_ONLY, DISABLED]",
+          Stream.of("forced", "opened", "bank", "lazy")
+              .map(name -> shop.breaker(name).getState())
+              .toList()
+              .toString());
+      assertEquals(State.CLOSED, Cluster.status("start", "opened").state());
+      assertEquals(Mode.NORMAL, modeOf("start", "bank"));
+      assertEquals(Mode.NORMAL, modeOf("start", "lazy"));
+      shop.breaker("bank").transitionToForcedOpenState();
+      assertEquals(Mode.FORCED_OPEN, modeOf("start", "bank"));
+    }
+  }
+
+  @Test
+  void onePropertyMakesAllTransitionsLocalOrShared() throws Exception {
+    for (String choice : List.of("local", "shared")) {
+      String[] properties = {
+        ENDPOINTS, "brama.scope=" + choice, "brama.transitions=" + choice, LAZY
+      };
+      try (var shop = Instance.withoutWeb(Commanding.class, properties)) {
+        shop.breaker("later").transitionToMetricsOnlyState();
+        for (String name : List.of("bank", "later")) {
+          assertEquals(CircuitBreaker.State.METRICS_ONLY, shop.breaker(name).getState());
+          assertEquals(
+              choice.equals("local") ? Mode.NORMAL : Mode.METRICS_ONLY, modeOf(choice, name));
+        }
+      }
+    }
+  }
+
+  private static Mode modeOf(String scope, String name) throws Exception {
+    return Cluster.circuit(scope, name).register().get().mode();
   }
 
   @Test
