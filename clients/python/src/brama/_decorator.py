@@ -3,7 +3,7 @@
 import inspect
 import re
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial, wraps
 from opcode import opname
@@ -92,7 +92,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
     """The caller can await a `def`. Then it must wait and fall back as an `async def` does."""
     is_rpc = bool(_UNARY_RPC.fullmatch(f"{type(function).__module__}.{type(function).__name__}"))
     is_declared = is_rpc or _declares_awaitable(function)
-    # The type of all its results so far. `object` if they differ.
+    # The type of all its results so far. `Awaitable` or `object` if they differ.
     returned: type | None = None
 
     async def call_after_wait(attempt: Attempt, args: Any, kwargs: Any) -> Any:
@@ -153,7 +153,9 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
     def noted(result: Any) -> Any:
         nonlocal returned
         kind = result.__class__ if type(result) is Followed else type(result)
-        returned = kind if returned in (None, kind) else object
+        if returned not in (None, kind):
+            kind = Awaitable if hasattr(kind, "__await__") and hasattr(returned, "__await__") else object
+        returned = kind
         return result
 
     def is_awaited() -> bool:
