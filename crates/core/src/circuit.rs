@@ -87,7 +87,7 @@ pub(crate) enum State {
         opened_at: ClusterTime,
         reason: Option<Arc<str>>,
         successes: u32,
-        /// Boxed, because it would add 64 bytes to every circuit, and few circuits are half-open.
+        /// Boxed, because it would add 88 bytes to every circuit, and few circuits are half-open.
         probes: Box<Probes>,
     },
 }
@@ -120,6 +120,10 @@ pub(crate) struct Probes {
     /// When `half_open_timeout` ends the state.
     #[serde(with = "crate::feature_level::since_3")]
     pub(crate) end_at: Option<ClusterTime>,
+    /// Expired permits whose probes are not reported yet, and when each expired. The oldest is
+    /// first.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub(crate) overdue: Vec<(PermitId, ClusterTime)>,
 }
 
 /// A registered circuit.

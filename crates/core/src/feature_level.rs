@@ -94,8 +94,13 @@ impl FeatureLevel {
     /// - Policies have [layers](crate::layers), follow [deployments](crate::deployment), and can be
     ///   kept in [files](crate::entries).
     pub const EIGHTH: Self = Self(8);
+    /// Differences to the eighth level:
+    ///
+    /// - The success of a probe counts also [after its permit has
+    ///   expired](crate::circuit::probe_rules).
+    pub const NINTH: Self = Self(9);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::EIGHTH;
+    pub const NEWEST: Self = Self::NINTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -118,6 +123,7 @@ impl FeatureLevel {
             Self::SIXTH => "Brama 0.6.0 or later",
             Self::SEVENTH => "Brama 0.7.0 or later",
             Self::EIGHTH => "Brama 0.8.0 or later",
+            Self::NINTH => "Brama 0.9.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -185,6 +191,8 @@ features! {
     accepts_session_overflow: EIGHTH,
     /// A value that is set by hand hides that of a file or of the code, and does not replace it.
     has_layers: EIGHTH,
+    /// The success of a probe counts also after its permit has expired.
+    counts_overdue_probes: NINTH,
 }
 
 impl Default for FeatureLevel {
@@ -323,6 +331,7 @@ since!(since_4, since_4_or_left_out, super::FeatureLevel::FOURTH);
 since!(since_5, since_5_or_left_out, super::FeatureLevel::FIFTH);
 since!(since_7, since_7_or_left_out, super::FeatureLevel::SEVENTH);
 since!(since_8, since_8_or_left_out, super::FeatureLevel::EIGHTH);
+since!(since_9, since_9_or_left_out, super::FeatureLevel::NINTH);
 
 #[cfg(test)]
 mod tests {

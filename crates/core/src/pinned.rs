@@ -8,6 +8,7 @@
 mod eighth;
 mod layers;
 mod limits;
+mod ninth;
 mod seventh;
 mod webhooks;
 
@@ -55,7 +56,7 @@ use crate::tables::bulk_queue::{BulkQueue, PendingBulk};
 use crate::tables::policy_interner::PolicyInterner;
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 8] = [
+const LEVELS: [(FeatureLevel, &str); 9] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -64,6 +65,7 @@ const LEVELS: [(FeatureLevel, &str); 8] = [
     (FeatureLevel::SIXTH, include_str!("pinned/level_6")),
     (FeatureLevel::SEVENTH, include_str!("pinned/level_7")),
     (FeatureLevel::EIGHTH, include_str!("pinned/level_8")),
+    (FeatureLevel::NINTH, include_str!("pinned/level_9")),
 ];
 
 #[test]
@@ -205,6 +207,11 @@ fn lines(level: FeatureLevel) -> String {
         let (batch, snapshot) = webhooks::encodings(level);
         add("batch", batch, &());
         add("snapshot", snapshot, &());
+    }
+    if level >= FeatureLevel::NINTH {
+        for circuit in ninth::circuits() {
+            add("circuit", record(level, &circuit), &circuit);
+        }
     }
     lines
 }

@@ -98,7 +98,7 @@ pub struct Policy {
     pub half_open_max_probes: Option<u32>,
     /// The number of successful probes that close the circuit.
     pub half_open_successes: Option<u32>,
-    /// The time after which the permit of a probe expires, in milliseconds.
+    /// The time after which a probe frees its place for the next one, in milliseconds.
     pub probe_timeout_ms: Option<u64>,
     /// The calls over which rates and counts are computed.
     #[serde(with = "crate::feature_level::since_3")]

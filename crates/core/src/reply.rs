@@ -105,8 +105,8 @@ pub enum ItemReply {
     NotFound,
     /// The outcomes were counted.
     Counted {
-        /// The outcomes were added to the totals only: they were from another generation, or the
-        /// permit had expired.
+        /// The outcomes were added to the totals only: they were from another generation, or from a
+        /// probe that failed after its permit had expired.
         late: bool,
         /// The state after the item.
         state: StateName,

@@ -15,7 +15,6 @@ use super::rules::{RuleEffect, run_limit};
 use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
 use crate::event::Cause;
-use crate::ids::PermitId;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
 use crate::report::Summary;
@@ -113,8 +112,9 @@ impl Circuit {
         }
         let probe = item.permit.filter(|_| reporter.decides);
         let probe_ms = probe.and_then(|permit| self.probe_ms(permit, rules));
+        let counts = |permit| self.end_probe(permit, summary.successes > 0);
         let mut effect = ReportEffect {
-            late: other_generation || !item.permit.is_none_or(|permit| self.release_permit(permit)),
+            late: other_generation || !item.permit.is_none_or(counts),
             transitions: [None, None],
             rules: None,
         };
@@ -209,14 +209,6 @@ impl Circuit {
         }
         if summary.failures > 0 {
             self.last_failure_at = now.into();
-        }
-    }
-
-    /// Removes a permit. False if it is not in use.
-    pub(crate) fn release_permit(&mut self, permit: PermitId) -> bool {
-        match &mut self.state {
-            State::HalfOpen { probes, .. } => probes.permits.remove(&permit).is_some(),
-            _ => false,
         }
     }
 

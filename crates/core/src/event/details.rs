@@ -32,8 +32,8 @@ pub struct EventDetails {
     /// What else the report item said. In the same event as `summary`.
     pub report: Option<Box<ReportDetails>>,
     /// `Success`, `Failure` and `CallsReported`: the outcomes did not count, because the calls were
-    /// admitted in another generation or their permit had expired. Not set while the circuit is
-    /// open, because no outcome counts then.
+    /// admitted in another generation or failed after their permit had expired. Not set while the
+    /// circuit is open, because no outcome counts then.
     pub late: bool,
     /// With `rule`: the number of reporters of the failures that it counts. 0 unless
     /// `min_reporters` is more than 1.

@@ -204,7 +204,7 @@ impl Machine {
     fn grant_permit(&mut self, id: CircuitId, permit: PermitId, expires_at: ClusterTime) {
         self.change(id, |circuit, events| {
             if let State::HalfOpen { probes, .. } = &mut circuit.state {
-                probes.permits.insert(permit, expires_at);
+                probes.grant(permit, expires_at);
             }
             let event = Event {
                 permit: Some(permit),

@@ -179,8 +179,11 @@ impl Machine {
             return;
         }
         self.expired_deadlines.push(deadline);
+        let level = self.state.feature_level;
         self.change(id, |circuit, events| {
-            circuit.release_permit(permit);
+            if let State::HalfOpen { probes, .. } = &mut circuit.state {
+                probes.expire(permit, level);
+            }
             let event = Event {
                 permit: Some(permit),
                 ..circuit.event(EventKind::ProbeExpired, Cause::Expiry)

@@ -94,6 +94,7 @@ scripts! {
     open
     open_circuit
     operators_options
+    overdue_probes
     probe_timeout
     profiles
     progressive_backoff

@@ -66,6 +66,9 @@ fn sample_machine_with(level: FeatureLevel, random: u64, change: impl Fn(Command
     if level >= FeatureLevel::EIGHTH {
         commands.extend(commands_of_a_fleet());
     }
+    if level >= FeatureLevel::NINTH {
+        commands.extend(overdue_probes());
+    }
     let mut machine = Machine::new();
     if level > FeatureLevel::FIRST {
         apply(&mut machine, START, vec![Command::RaiseFeatureLevel { level }]);
@@ -258,6 +261,38 @@ fn commands_of_a_fleet() -> Vec<Command> {
     ]
 }
 
+/// What the ninth level added: two probes are overdue, and the success of one counts.
+fn overdue_probes() -> Vec<Command> {
+    let policy = Policy {
+        expiry: Some(Expiry::Ms(400)),
+        probe_timeout_ms: Some(400),
+        half_open_successes: Some(2),
+        ..Policy::default()
+    };
+    let success = ReportItem {
+        permit: Some(PermitId(1)),
+        ..item("long", "S")
+    };
+    // A deadline passes after each of these.
+    let wait = || close("b");
+    vec![
+        register("long", policy),
+        open("long"),
+        wait(),
+        acquire("long", 1),
+        wait(),
+        acquire("long", 2),
+        wait(),
+        session_report(24, 1, vec![success]),
+    ]
+}
+
+#[test]
+fn the_sample_of_the_ninth_level_counts_an_overdue_probe() {
+    let status = sample_machine(FeatureLevel::NINTH).status(&name("long")).unwrap();
+    assert_eq!((status.probe_successes, status.probes_in_flight), (1, 0));
+}
+
 #[test]
 fn the_sample_of_the_eighth_level_uses_its_rules() {
     let machine = sample_machine(FeatureLevel::EIGHTH);
@@ -334,6 +369,12 @@ fn the_hashes_of_a_feature_level_never_change() {
             9,
             4_596_319_544_887_020_511,
             10_440_047_876_202_942_765,
+        ),
+        (
+            FeatureLevel::NINTH,
+            10,
+            9_162_541_411_758_572_623,
+            17_031_340_739_755_297_507,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

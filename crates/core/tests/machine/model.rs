@@ -74,9 +74,9 @@ proptest! {
     }
 }
 
-/// A cluster behaves as at its earlier level until it is upgraded. Each case takes one of two.
+/// A cluster behaves as at its earlier level until it is upgraded. Each case takes one of three.
 fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), TestCaseError> {
-    let earlier = [FeatureLevel::SIXTH, FeatureLevel::SEVENTH][operations.len() % 2];
+    let earlier = [FeatureLevel::SIXTH, FeatureLevel::SEVENTH, FeatureLevel::EIGHTH][operations.len() % 3];
     for level in [earlier, FeatureLevel::NEWEST] {
         let mut pair = Pair::new(level);
         operations.iter().try_for_each(|operation| pair.step(operation))?;
@@ -150,7 +150,7 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
 }
 
 /// What the model says when it applies a rule for fleets.
-const FLEET_RULES: [&str; 33] = [
+const FLEET_RULES: [&str; 35] = [
     "a client stops because others are busy",
     "a client stops because others succeed",
     "a client waits after its doubtful probe",
@@ -169,6 +169,7 @@ const FLEET_RULES: [&str; 33] = [
     "a success ends a wait",
     "a success in a pause ends no stop",
     "an ordinary success ends a stop",
+    "an overdue probe does not count",
     "a failed probe shows that a client is still suspended",
     "a wait ends because no other client is busy",
     "a wait ends without a success",
@@ -179,6 +180,7 @@ const FLEET_RULES: [&str; 33] = [
     "successes before a failure end no wait",
     "the failures of a stopped client do not count",
     "the run of a class stops a client",
+    "the success of an overdue probe counts",
     "the third doubtful probe counts",
     "the unpicked failures of a stop count",
     "the window begins again after a grace period",

@@ -200,8 +200,8 @@ fn opossum_a_late_success_does_not_close_a_half_open_circuit() {
     assert_eq!(driver.status("a").state, StateName::HalfOpen);
 }
 
-/// With `timeout: false`, a probe that hangs keeps the circuit half-open for ever. When it answers
-/// after all, it is late.
+/// With `timeout: false`, a probe that hangs keeps the circuit half-open for ever. When it succeeds
+/// after all, that counts.
 #[test]
 fn opossum_a_hanging_probe_does_not_keep_the_circuit_half_open() {
     let (mut driver, _) = half_opened(policy());
@@ -213,8 +213,8 @@ fn opossum_a_hanging_probe_does_not_keep_the_circuit_half_open() {
         generation: Some(hanging.generation),
         ..item("a", "S")
     });
-    assert!(matches!(reply, ItemReply::Counted { late: true, .. }));
-    assert_eq!(driver.status("a").state, StateName::HalfOpen);
+    assert!(matches!(reply, ItemReply::Counted { late: false, .. }));
+    assert_eq!(driver.status("a").state, StateName::Closed);
 }
 
 /// A half-open circuit lets all calls in: 64 of 64 with a limit of 10.

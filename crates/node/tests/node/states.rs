@@ -224,7 +224,7 @@ async fn a_permit_without_a_report_expires() {
     .await;
     assert_ne!(next.permit_id, lost.permit_id);
     assert_eq!(next.generation, lost.generation, "neither success nor failure");
-    // A report of the expired probe is late.
+    // The failure of the expired probe is late.
     let answer = probe(&cluster, 0, &name, &lost, false).await;
     assert_eq!(
         (answer.result(), answer.state()),

@@ -181,7 +181,8 @@ pub struct Policy {
     /// The number of successful probes that close the circuit. 1 to 1,000,000. Built-in: 1.
     #[prost(uint32, optional, tag = "8")]
     pub half_open_successes: ::core::option::Option<u32>,
-    /// The time after which the permit of a probe expires. 1 ms to 30 days. Built-in: 30,000 ms.
+    /// The time after which the permit of a probe expires, which frees its place for the next probe.
+    /// 1 ms to 30 days. Built-in: 30,000 ms.
     #[prost(uint64, optional, tag = "9")]
     pub probe_timeout_ms: ::core::option::Option<u64>,
     /// The calls over which rates and counts are computed. Built-in: 10,000 ms.
@@ -434,7 +435,7 @@ pub struct PolicyNote {
     /// * "kept": the circuit keeps other values, because the registration does not follow deployments
     /// * "other_service": the policy follows the deployments of another service
     /// * "newer_process": a newer process of the service has declared other values
-    /// * "feature_level": the cluster needs feature level 8 to follow deployments
+    /// * "feature_level": the cluster needs a higher feature level for an option, or for deployments
     /// * "refused": the policy follows the deployment, but is invalid
     /// * "hidden": the values are stored, but a file or an operator has set others
     #[prost(string, tag = "2")]
@@ -1587,7 +1588,7 @@ pub enum ItemResult {
     /// The outcomes were counted.
     Applied = 1,
     /// The outcomes were added to the totals only: they were from another generation, or the permit
-    /// had expired.
+    /// had expired. From feature level 9 on, a success counts also after its permit has expired.
     Late = 2,
     /// The circuit does not exist.
     NotFound = 3,
@@ -3060,8 +3061,8 @@ pub struct Event {
     #[prost(message, optional, tag = "20")]
     pub sample: ::core::option::Option<Sample>,
     /// success, failure and calls_reported: the outcomes did not count, because the calls were
-    /// admitted in another generation or their permit had expired. Not set while the circuit is open,
-    /// because no outcome counts then.
+    /// admitted in another generation or their permit had expired (see ITEM_RESULT_LATE). Not set
+    /// while the circuit is open, because no outcome counts then.
     #[prost(bool, tag = "21")]
     pub late: bool,
     /// With `rule`: the number of sessions that reported the failures. In circuit_opened, 0 unless

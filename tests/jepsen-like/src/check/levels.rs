@@ -12,10 +12,12 @@ pub(super) enum FeatureLevel {
     Third,
     /// Also the fifth and the sixth.
     Fourth,
-    /// Also the eighth, which new clusters have. The workload does not use its rules: its clients
-    /// do not decide by views, and no circuit has both `min_reporters` and a rate.
-    #[default]
+    /// Also the eighth. The checked circuits do not use its rules: their clients do not decide by
+    /// views, and none has both `min_reporters` and a rate.
     Seventh,
+    /// New clusters have it.
+    #[default]
+    Ninth,
 }
 
 /// The levels of a run, each with the revision at which it began.
@@ -62,7 +64,8 @@ impl FeatureLevel {
             2 => Self::Second,
             3 => Self::Third,
             4..=6 => Self::Fourth,
-            _ => Self::Seventh,
+            7 | 8 => Self::Seventh,
+            _ => Self::Ninth,
         }
     }
 }
@@ -87,7 +90,8 @@ mod tests {
             let levels = Levels::of(&sample.evidence());
             (levels.at(1), levels.at(2))
         };
-        assert_eq!(levels(None), (FeatureLevel::Seventh, FeatureLevel::Seventh));
+        assert_eq!(levels(None), (FeatureLevel::Ninth, FeatureLevel::Ninth));
+        assert_eq!(levels(Some(9)), (FeatureLevel::Seventh, FeatureLevel::Ninth));
         assert_eq!(levels(Some(8)), (FeatureLevel::Seventh, FeatureLevel::Seventh));
         assert_eq!(levels(Some(7)), (FeatureLevel::Fourth, FeatureLevel::Seventh));
         assert_eq!(levels(Some(2)), (FeatureLevel::First, FeatureLevel::Second));

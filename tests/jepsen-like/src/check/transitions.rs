@@ -72,7 +72,9 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
         for seen in events {
             let event = &*seen.event;
             let changed_ends = |ramp: &Ramp| match levels.at(event.revision) {
-                FeatureLevel::Seventh => ramp.changed_ends(evidence, &policies, index, event.revision),
+                FeatureLevel::Seventh | FeatureLevel::Ninth => {
+                    ramp.changed_ends(evidence, &policies, index, event.revision)
+                }
                 _ => Vec::new(),
             };
             if let Some(problem) = problem(circuit.as_ref(), event, changed_ends) {

@@ -269,7 +269,9 @@ impl Client {
         if response.permit_id.is_empty() || self.rng.random_bool(forgets) {
             return;
         }
-        let thinking = Duration::from_millis(self.rng.random_range(0..200));
+        // Some are reported after that.
+        let longest_ms = if self.rng.random_bool(0.2) { 800 } else { 200 };
+        let thinking = Duration::from_millis(self.rng.random_range(0..longest_ms));
         tokio::time::sleep(thinking).await;
         let mut outcome = if self.rng.random_bool(0.6) { "S" } else { "F" };
         let mut details = Details::default();

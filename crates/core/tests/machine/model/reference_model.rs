@@ -9,6 +9,7 @@ mod probes;
 mod rules;
 mod worst_clients;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use brama_core::bulk::BulkStatus;
@@ -36,6 +37,7 @@ pub(crate) struct ReferenceModel {
     /// Otherwise the cluster has feature level 6.
     has_level_7: bool,
     pub(crate) has_level_8: bool,
+    has_level_9: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -82,6 +84,8 @@ pub(crate) struct Circuit {
     fraction: u64,
     active_at: ClusterTime,
     pub(crate) permits: Vec<(PermitId, ClusterTime)>,
+    /// All probes of this half-open state that are not reported, also those without a place.
+    running: BTreeMap<PermitId, ClusterTime>,
     /// Consecutive failures before those in `run`: a circuit that is closed manually keeps them.
     kept_failures: u32,
     run: Vec<RunFailure>,
@@ -136,6 +140,7 @@ impl ReferenceModel {
         Self {
             has_level_7: level >= FeatureLevel::SEVENTH,
             has_level_8: level >= FeatureLevel::EIGHTH,
+            has_level_9: level >= FeatureLevel::NINTH,
             defaults,
             ..Self::default()
         }
@@ -287,6 +292,7 @@ impl ReferenceModel {
             fraction: 0,
             active_at: self.now,
             permits: Vec::new(),
+            running: BTreeMap::new(),
             kept_failures: 0,
             run: Vec::new(),
             items: Vec::new(),
@@ -417,6 +423,7 @@ impl ReferenceModel {
                 } else if granted.is_none() && circuit.permits.len() < policy.half_open_max_probes as usize {
                     let until = now.plus_ms(policy.probe_timeout_ms);
                     circuit.permits.push((permit, until));
+                    circuit.running.insert(permit, until);
                     granted = Some((permit, until));
                     self.record(at, EventKind::ProbeGranted, Cause::Request, |event| {
                         event.permit = Some(permit);

@@ -362,7 +362,9 @@ pub(super) fn show_state(state: &State) -> String {
             Some(ms) => format!("open since {began} us or later, for {ms} ms"),
             None => "open until a manual operation".to_owned(),
         },
-        Phase::HalfOpen { successes, permits } => {
+        Phase::HalfOpen {
+            successes, permits, ..
+        } => {
             format!(
                 "half_open with {} permits and {successes} successes",
                 permits.len()

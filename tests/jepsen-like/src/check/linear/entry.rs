@@ -235,6 +235,8 @@ impl Input {
     pub(super) fn looks_at_permits(&self) -> bool {
         match self {
             Self::Acquire { .. } | Self::Read | Self::Register { .. } | Self::SetMode { .. } => true,
+            // The level at which a permit expires decides whether its success still counts.
+            Self::RaiseLevel(_) => true,
             Self::Report(items) => items.iter().any(|item| item.permit.is_some()),
             _ => false,
         }

@@ -11,6 +11,7 @@
 //!   only if it has failures or openings to forget.
 //! - The outcomes of an item count one by one. Outcomes after a transition count in the new state,
 //!   unless the item names a generation.
+//! - An expired permit frees its place. The first outcome of its probe counts if it is a success.
 //!
 //! The circuit opens only by `max_attempts`, and has no option that needs feature level 3.
 //!
@@ -24,7 +25,8 @@
 //!
 //! **Feature levels.** At the first level a failed probe does not change `failure_count`, and an
 //! opening keeps its end when its policy changes. Below the third level, events name no rules.
-//! Below the seventh, a replaced mode does not return.
+//! Below the seventh, a replaced mode does not return. Below the ninth, no outcome of an expired
+//! permit counts.
 //!
 //! **Time.** No operation moves the clock. The event of the end of a mode says where it is in the
 //! log; the model checks that it is not early. The end of an opening and the expiry of a permit are
@@ -37,6 +39,8 @@
 //! for the revision of the log, so an answer with an older revision does not fit. The revisions of
 //! unanswered operations and of timers are unknown. They do not change the limit, so their order
 //! relative to other operations only matters if an answer shows it.
+
+use std::collections::BTreeSet;
 
 use brama_proto::v1;
 
@@ -120,6 +124,8 @@ pub(super) enum Phase {
         successes: u32,
         /// Sorted by permit, each with the time before which it does not expire.
         permits: Vec<(u128, Micros)>,
+        /// The expired permits whose success would still count.
+        overdue: BTreeSet<u128>,
     },
 }
 
@@ -227,6 +233,7 @@ impl State {
         circuit.phase = Phase::HalfOpen {
             successes: 0,
             permits: Vec::new(),
+            overdue: BTreeSet::new(),
         };
         Some(next)
     }
@@ -257,11 +264,12 @@ impl State {
     fn expire(&mut self, permit: u128, until: Micros) {
         self.now = self.now.max(until);
         if let Some(Circuit {
-            phase: Phase::HalfOpen { permits, .. },
+            phase: Phase::HalfOpen { permits, overdue, .. },
             ..
         }) = &mut self.circuit
         {
             permits.retain(|(id, _)| *id != permit);
+            overdue.extend((self.level >= FeatureLevel::Ninth).then_some(permit));
         }
     }
 
@@ -417,10 +425,11 @@ impl State {
         };
         let has_mode = self.mode() != Mode::Normal;
         let granted = match self.circuit.as_mut().map(|circuit| &mut circuit.phase) {
-            Some(Phase::HalfOpen { permits, .. }) if !has_mode => {
+            Some(Phase::HalfOpen { permits, overdue, .. }) if !has_mode => {
                 let is_out = permits.iter().any(|(id, _)| *id == permit);
                 let is_new = !is_out && permits.len() < rules.probes as usize;
                 if is_new {
+                    overdue.remove(&permit);
                     permits.push((permit, at.low + at_least(rules.probe_timeout_ms)));
                     permits.sort_unstable();
                 }

@@ -50,6 +50,7 @@ pub(crate) fn fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
         1 => Just(CLIENTS.map(|client| report(client, true, plain(vec![Success, Failure]))).collect()),
         3 => sick_client(),
         3 => probes(),
+        1 => long_probes(),
         1 => dead_dependency(),
         2 => recovery(),
         6 => select(vec![30, 200, 440, 700, 1490]).prop_map(|ms| vec![Operation::Advance(ms)]),
@@ -212,6 +213,27 @@ fn probes() -> impl Strategy<Value = Vec<Operation>> {
     );
     (vec(3_u128..7, 0..3), vec(one.prop_map(probe), 1..4))
         .prop_map(|(waiting, probes)| [half_open(&waiting), probes.concat()].concat())
+}
+
+/// Probes outlast their permits. Then they are reported, some twice, and some without a permit.
+fn long_probes() -> impl Strategy<Value = Vec<Operation>> {
+    let ends = vec((1_u128..4, select(vec![Failure, Success])), 1..4);
+    (select(vec![500, 33_000, 200_000]), ends).prop_map(|(ms, ends)| {
+        let mut all = vec![Operation::Open("a", None, None), Operation::FireNext];
+        for client in 1..3 {
+            all.extend([
+                Operation::Acquire("a", PermitId(client), Some(client)),
+                Operation::FireNext,
+            ]);
+        }
+        all.push(Operation::Advance(ms));
+        // Of a whole probe, only its report.
+        all.extend(
+            ends.into_iter()
+                .filter_map(|(client, outcome)| probe((client, 0, outcome)).pop()),
+        );
+        all
+    })
 }
 
 /// Three clients become doubtful by their probes, and then all probe.

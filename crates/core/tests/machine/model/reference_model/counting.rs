@@ -267,9 +267,7 @@ impl ReferenceModel {
             .generation
             .is_some_and(|generation| generation != before.generation);
         if let Some(permit) = call.permit.filter(|_| !late) {
-            let in_use = circuit.permits.len();
-            circuit.permits.retain(|(id, _)| *id != permit);
-            late = circuit.permits.len() == in_use;
+            late = !self.ends_probe(at, permit, call.outcomes);
         }
         // The events of the outcomes come before those of the transitions, but their content
         // depends on them. So the transitions are moved behind them at the end.
@@ -475,6 +473,7 @@ impl Circuit {
         self.status.probe_failures = 0;
         self.status.half_open_until = None;
         self.permits.clear();
+        self.running.clear();
     }
 
     fn count_totals(&mut self, call: &Call, ignores_failures: bool, now: brama_core::ClusterTime) {

@@ -1,8 +1,9 @@
-//! How the reference model treats the probes of doubtful clients.
+//! How the reference model treats long probes, and those of doubtful clients.
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::ids::PermitId;
+use brama_core::report::Outcome;
 
 use super::counting::open_period;
 use super::{Circuit, ReferenceModel};
@@ -50,12 +51,34 @@ impl ReferenceModel {
         true
     }
 
-    /// How long a permit has been in use, by its deadline and the current `probe_timeout`.
+    /// Ends the probe with this permit. Returns whether its outcome counts.
+    pub(super) fn ends_probe(&mut self, at: usize, permit: PermitId, outcomes: &[Outcome]) -> bool {
+        let circuit = &mut self.circuits[at];
+        let has_place = circuit.permits.iter().any(|(id, _)| *id == permit);
+        circuit.permits.retain(|(id, _)| *id != permit);
+        if circuit.running.remove(&permit).is_none() || has_place {
+            return has_place;
+        }
+        let counts = self.has_level_9 && outcomes == [Outcome::Success];
+        self.reached.push(if counts {
+            "the success of an overdue probe counts"
+        } else {
+            "an overdue probe does not count"
+        });
+        counts
+    }
+
+    /// How long a probe has taken, by its deadline and the current `probe_timeout`. Without a
+    /// place, it counts as at most two minutes.
     pub(super) fn probe_ms(&self, at: usize, permit: PermitId) -> Option<u64> {
         let circuit = &self.circuits[at];
-        let (_, until) = circuit.permits.iter().find(|(id, _)| *id == permit)?;
+        let until = *circuit.running.get(&permit)?;
         let timeout = self.policy_at(at).probe_timeout_ms;
-        let used = timeout.saturating_sub(self.now.ms_until(*until));
+        let used = if circuit.permits.contains(&(permit, until)) {
+            timeout.saturating_sub(self.now.ms_until(until))
+        } else {
+            (timeout + until.ms_until(self.now)).min(timeout.max(120_000))
+        };
         Some(used.min(circuit.status.changed_at.ms_until(self.now)))
     }
 }

@@ -71,7 +71,7 @@ impl State {
     }
 
     fn count(mut self, item: &Item, is_other_generation: bool, said: Said<'_>, at: Moment) -> Option<Self> {
-        let late = is_other_generation || !self.return_permit(item.permit);
+        let late = is_other_generation || !self.return_permit(item);
         let circuit = self.circuit.as_mut()?;
         let outcomes = item.outcomes.iter();
         let failures = outcomes.filter(|outcome| **outcome == Outcome::Failure).count();
@@ -160,15 +160,16 @@ impl State {
         Some(Change::Opened { rule, lasts })
     }
 
-    /// Returns a permit. False if the item names a permit that is not valid.
-    fn return_permit(&mut self, permit: Option<u128>) -> bool {
-        let Some(permit) = permit else { return true };
-        let Some(Phase::HalfOpen { permits, .. }) = self.circuit.as_mut().map(|circuit| &mut circuit.phase)
+    /// Returns the permit of an item. False if the outcome does not count with this permit.
+    fn return_permit(&mut self, item: &Item) -> bool {
+        let Some(permit) = item.permit else { return true };
+        let Some(Phase::HalfOpen { permits, overdue, .. }) =
+            self.circuit.as_mut().map(|circuit| &mut circuit.phase)
         else {
             return false;
         };
         let before = permits.len();
         permits.retain(|(id, _)| *id != permit);
-        permits.len() < before
+        permits.len() < before || (overdue.remove(&permit) && item.outcomes == [Outcome::Success])
     }
 }
