@@ -11,7 +11,8 @@
 //!   creator first compares its `cluster.members` with the list of each member. The other members
 //!   compare theirs with that of the creator, and log why they wait.
 //! - If another member already belongs to a cluster, then this node was a member too and has lost
-//!   its data. The node fails then, because under its old id it could vote twice.
+//!   its data. The node fails then, because under its old id it could vote twice. While that member
+//!   knows only the id of its cluster, the node waits: it can be a first member of a restored one.
 //! - No empty cluster is created while one of the nodes has found backups or has a restored state:
 //!   see [`super::introductions`].
 //!
@@ -29,6 +30,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brama_core::FeatureLevel;
 use brama_core::command::ClusterId;
 use brama_proto::internal as pb;
 use tokio_stream::wrappers::ReceiverStream;
@@ -259,6 +261,14 @@ impl Bootstrap {
         }
         if self.peers.cluster() == Some(cluster) {
             return Ok(());
+        }
+        // The first request of a restored node gives a member the id, and only its snapshot the
+        // members. Brama 0.6 names no data directories at all.
+        if peer.incarnations.is_empty() && peer.newest_feature_level >= FeatureLevel::SEVENTH {
+            return Err(Problem::Waiting(format!(
+                "waiting for member {id} to get the state of cluster {cluster}. If no node has that state, stop node {id}, \
+                 move its data directory away, and start it again"
+            )));
         }
         let evidence = format!("member {id} already belongs to cluster {cluster}");
         self.node.fail(lost_data_advice(self.node.id(), &evidence));

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use brama_core::policy::Policy;
-use brama_raft::{DataDirError, Replica, StartError};
+use brama_raft::{DataDirError, Origin, Replica, StartError};
 
-use crate::common::{Cluster, fails, free_port, register, soon};
+use crate::common::{Cluster, fails, free_port, register, soon, until, when_ready};
 
 /// Several heartbeats.
 const A_WHILE: Duration = Duration::from_secs(1);
@@ -123,5 +123,41 @@ async fn the_second_of_two_nodes_with_one_data_directory_ends() {
     second.stop(soon()).await;
     all_go_on(&cluster).await;
     write(&cluster, 2, 3..5).await;
+    cluster.stop().await;
+}
+
+/// Node 3 has the state, as after a restore. Node 2 knows only the id of that cluster, as between
+/// its first vote and its first snapshot.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_creator_waits_for_a_member_that_has_only_the_id_of_a_cluster() {
+    let mut cluster = Cluster::prepare(3);
+    let address = |i| cluster.options(i, cluster.origin()).peer_address;
+    let [first, second, third] = [0, 1, 2].map(address);
+    let listing = |members| Origin::Bootstrap {
+        members,
+        first: Box::default(),
+    };
+    let alone = listing(vec![(3, third.clone())]);
+    cluster.up_with(2, |options| options.origin = alone).await;
+    until("node 3 leads", || cluster.replica(2).has_quorum()).await;
+    write(&cluster, 2, 0..3).await;
+    // Node 3 cannot add a node that does not answer at the address that it names.
+    let unused = free_port();
+    let join = |options: &mut brama_raft::Options| {
+        options.origin = Origin::Join { seeds: vec![third] };
+        options.peer_address = unused.address().to_string();
+    };
+    cluster.up_with(1, join).await;
+    let identity = cluster.data_dir(1).join("identity.json");
+    let has_id = || std::fs::read_to_string(&identity).unwrap().contains("cluster_id");
+    until("node 2 has the id", has_id).await;
+
+    let both = listing(vec![(1, first.clone()), (2, second)]);
+    cluster.up_with(0, |options| options.origin = both).await;
+    all_go_on(&cluster).await;
+    let added = when_ready(|| cluster.add_learner(2, 1, &first, "127.0.0.1:7401"));
+    added.await.unwrap();
+    let has_state = || cluster.replica(0).read(|machine| machine.circuit_count()) == 3;
+    until("node 1 has the state", has_state).await;
     cluster.stop().await;
 }
