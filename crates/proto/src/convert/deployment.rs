@@ -5,8 +5,9 @@ use brama_core::deployment::{Declare, Process, Standing};
 use brama_core::layers::{Field, LayerKind, Settings, Target};
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::cut;
-use brama_core::policy::Policy;
-use brama_core::{CircuitName, ClusterTime, Machine, Name};
+use brama_core::policy::spec::{OPTIONS, OptionSpec};
+use brama_core::policy::{EffectivePolicy, Policy};
+use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Name};
 
 use super::{clear_command, escaped, field_text, origin};
 use crate::v1;
@@ -45,7 +46,8 @@ pub fn policy_note(
         return None;
     }
     let effective = Settings::from(machine.circuit_config(name)?.1.to_policy());
-    let refusal = why_kept(machine, name, process);
+    let refusal =
+        why_left_out(machine.feature_level(), declared).or_else(|| why_kept(machine, name, process));
     let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
     let declared = Settings::from(declared.clone());
     let differs = |field: &Field| {
@@ -108,6 +110,41 @@ pub fn policy_note(
         options,
         text: sentences.join(". "),
     })
+}
+
+/// The policy without the options that a cluster of this level lacks.
+pub fn policy_at_level(level: FeatureLevel, policy: &Policy) -> Policy {
+    let mut supported = Policy::new();
+    for option in OPTIONS.iter().filter(|option| option.level <= level) {
+        if let Some(value) = option.value(policy) {
+            option.set(&mut supported, value);
+        }
+    }
+    supported
+}
+
+/// Of the options that differ from their built-in values, one with the highest feature level.
+pub fn newest_option(policy: &Policy) -> Option<&'static OptionSpec> {
+    let built_in = EffectivePolicy::default().to_policy();
+    let is_used = |option: &&OptionSpec| {
+        option
+            .value(policy)
+            .is_some_and(|value| Some(value) != option.value(&built_in))
+    };
+    OPTIONS.iter().filter(is_used).max_by_key(|option| option.level)
+}
+
+/// The kind of a note and its advice, if the cluster's level lacks an option that the policy uses.
+fn why_left_out(level: FeatureLevel, declared: &Policy) -> Option<(&'static str, String)> {
+    let option = newest_option(declared).filter(|option| option.level > level)?;
+    let (name, needed) = (option.name, option.level);
+    let advice = format!(
+        "The option {name} needs feature level {needed}, and the cluster has {level}: run `brama cluster upgrade` \
+         when all nodes run {}. Then set it with `brama configure`, or restart this program with \
+         `follow_deployment`",
+        needed.release()
+    );
+    Some(("feature_level", advice))
 }
 
 /// The kind of a note and its advice, if the registration does not replace the registered policy.

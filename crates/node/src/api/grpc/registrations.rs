@@ -7,7 +7,7 @@ use tonic_types::StatusExt as _;
 
 use brama_core::deployment::Process;
 use brama_core::policy::Policy;
-use brama_core::{ClusterTime, Command, Machine, Refusal};
+use brama_core::{ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{VOCABULARY, convert, v1};
 
 use super::fleet::Circuits;
@@ -29,19 +29,21 @@ struct Registration {
 }
 
 impl Registration {
-    /// `sent_at`: when the request arrived.
+    /// `sent_at`: when the request arrived. The command leaves out the options that `level` lacks,
+    /// so that the circuit is shared anyway. A note tells the client.
     fn new(
         wanted: &Wanted,
         register: v1::CircuitRegistration,
         client: &v1::ClientInfo,
         sent_at: ClusterTime,
+        level: FeatureLevel,
     ) -> Self {
         let has_policy = register.policy.is_some();
         let deployment = v1::Deployment {
             service: client.service.clone(),
             process_age_ms: register.process_age_ms,
         };
-        let command = convert::register(v1::RegisterRequest {
+        let mut command = convert::register(v1::RegisterRequest {
             name: Some((&wanted.name).into()),
             policy: register.policy,
             metadata: register.metadata,
@@ -52,8 +54,11 @@ impl Registration {
             deployment: None,
         });
         Self {
-            declared: match &command {
-                Ok(Command::Register(register)) if has_policy => Some(register.policy.clone()),
+            declared: match &mut command {
+                Ok(Command::Register(register)) if has_policy => {
+                    let supported = convert::policy_at_level(level, &register.policy);
+                    Some(std::mem::replace(&mut register.policy, supported))
+                }
                 _ => None,
             },
             process: (register.follow && has_policy)
@@ -96,7 +101,7 @@ impl Api {
             // This node may not know yet that somebody has unregistered a circuit, or declared it.
             self.replica.linearize(deadline).await.map_err(errors::read)?;
         }
-        let (now, has_layers) = (self.replica.now(), self.has_layers());
+        let (now, level) = (self.replica.now(), self.replica.read(Machine::feature_level));
         let waited = u64::try_from(arrived.elapsed().as_micros()).unwrap_or(u64::MAX);
         let sent_at = ClusterTime::from_micros(now.as_micros().saturating_sub(waited));
         let unnamed = v1::ClientInfo::default();
@@ -116,15 +121,17 @@ impl Api {
                 command,
                 declared,
                 process,
-            } = Registration::new(&wanted, register, client, sent_at);
-            let follows = process.clone().filter(|_| has_layers);
+            } = Registration::new(&wanted, register, client, sent_at, level);
+            let follows = process.clone().filter(|_| level.has_layers());
             let is_due = is_missing(&wanted)
                 || (self.has_circuit(&wanted.name)
                     && follows.as_ref().is_some_and(|process| {
-                        // An invalid policy is refused before the log.
-                        declared.as_ref().is_none_or(|policy| {
-                            self.replica
-                                .read(|machine| machine.needs_declaration(&wanted.name, policy, process, now))
+                        let Ok(Command::Register(register)) = &command else {
+                            // An invalid policy is refused before the log.
+                            return true;
+                        };
+                        self.replica.read(|machine| {
+                            machine.needs_declaration(&wanted.name, &register.policy, process, now)
                         })
                     }));
             compared.extend(declared.map(|declared| (wanted.name.clone(), declared, process)));
