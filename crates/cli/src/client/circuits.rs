@@ -204,7 +204,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
     let is_stored = response.note.as_ref().is_none_or(|note| note.kind == "hidden");
     let done = match (response.created, args.if_exists) {
         (true, _) => "registered",
-        (false, None) if is_stored && follows(&args.connection, args.name.name()).await => {
+        (false, None) if is_stored && !args.connection.has_ignored() => {
             "already exists, policy follows the deployment"
         }
         (false, Some(IfExists::Update)) => "already exists, policy and metadata updated",
@@ -212,22 +212,6 @@ pub(crate) async fn register(args: Register) -> CommandResult {
     };
     let prefix = format!("{} {done}: ", format::circuit_name(circuit.name.as_ref()));
     print_circuit(&prefix, circuit, response.header.as_ref())
-}
-
-/// Whether the policy of a circuit follows deployments. Nodes before 0.8 ignore that wish.
-async fn follows(connection: &Connection, name: v1::CircuitName) -> bool {
-    let request = v1::GetConfigRequest {
-        name: Some(name),
-        consistency: None,
-    };
-    let is_ignored = connection
-        .call(request)
-        .await
-        .is_ok_and(|response| response.origins.is_empty());
-    if is_ignored {
-        eprint_line("warning: --follow-deployment has no effect: it needs Brama 0.8 on all nodes");
-    }
-    !is_ignored
 }
 
 pub(crate) async fn unregister(args: Unregister) -> CommandResult {

@@ -6,6 +6,8 @@
 //!   with a majority, and sends the change to that one. After an error it sends the change again if
 //!   that is idempotent, or if the error says that nothing was applied. Otherwise the command ends
 //!   with "outcome unknown", and the user decides.
+//!
+//! No request goes to a node that would [ignore a part of it](super::features).
 
 use std::cell::Cell;
 use std::error::Error;
@@ -24,6 +26,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::args;
 use super::errors;
+use super::features::{self, Feature};
 use super::secure_connection::SecurityArgs;
 use crate::exit::CommandError;
 
@@ -66,6 +69,9 @@ pub(crate) struct Connection {
     /// The index of the endpoint to try first: the one that responded last.
     #[arg(skip)]
     preferred: Cell<usize>,
+    /// Whether the node of the last change has ignored a feature, with a warning.
+    #[arg(skip)]
+    has_ignored: Cell<bool>,
 }
 
 /// An endpoint, and why it gave no response.
@@ -99,19 +105,29 @@ impl NodeError {
 
 impl Connection {
     /// Sends a request and returns the first response.
-    pub(crate) async fn call<Q: Rpc>(&self, message: Q) -> Result<Q::Response, CommandError> {
+    pub(crate) async fn call<Q: Rpc + 'static>(&self, message: Q) -> Result<Q::Response, CommandError> {
         self.call_as(message.idempotency(), message).await
     }
 
     /// As [`Connection::call`], for a command that handles the errors of a repetition itself.
-    pub(crate) async fn call_as<Q: Rpc>(
+    pub(crate) async fn call_as<Q: Rpc + 'static>(
         &self,
         idempotency: Idempotency,
         message: Q,
     ) -> Result<Q::Response, CommandError> {
         let deadline = Instant::now() + self.timeout;
+        let features = features::of(&message);
         if idempotency != Idempotency::ReadOnly {
-            return self.send_change(idempotency, message, deadline).await;
+            return self.send_change(idempotency, message, &features, deadline).await;
+        }
+        if !features.is_empty() {
+            let ask = async |endpoint: &str| match self.connect_and_ask_status(endpoint, deadline).await {
+                Ok((_, status)) => Attempt::Success(status),
+                Err(error) => Attempt::Retryable(error),
+            };
+            if let Some(status) = self.first_success(deadline, false, ask).await? {
+                features::check(&features, &status)?;
+            }
         }
         let attempt = async |endpoint: &str| {
             let channel = match self.connect(endpoint).await {
@@ -128,17 +144,22 @@ impl Connection {
         self.first_success(deadline, false, attempt).await
     }
 
+    /// Whether the node of the last change has ignored a part of it, with a warning.
+    pub(super) fn has_ignored(&self) -> bool {
+        self.has_ignored.get()
+    }
+
     /// Sends a change to a node that is in contact with a majority.
     async fn send_change<Q: Rpc>(
         &self,
         idempotency: Idempotency,
         message: Q,
+        features: &[Feature],
         deadline: Instant,
     ) -> Result<Q::Response, CommandError> {
-        let find_quorum = async |endpoint: &str| match self.connect_and_check_quorum(endpoint, deadline).await
-        {
-            Ok((channel, true)) => Attempt::Success(channel),
-            Ok((_, false)) => Attempt::Retryable(NodeError::Status(errors::no_leader())),
+        let find_quorum = async |endpoint: &str| match self.connect_and_ask_status(endpoint, deadline).await {
+            Ok((channel, status)) if has_quorum(status.as_ref()) => Attempt::Success((channel, status)),
+            Ok(_) => Attempt::Retryable(NodeError::Status(errors::no_leader())),
             Err(error) => Attempt::Retryable(error),
         };
         let mut attempts = 0;
@@ -146,10 +167,15 @@ impl Connection {
         let mut unknown: Option<Status> = None;
         loop {
             let found = self.first_success(deadline, false, find_quorum).await;
-            let channel = found.map_err(|error| match &unknown {
+            let (channel, status) = found.map_err(|error| match &unknown {
                 Some(status) => errors::to_command_error(status, idempotency),
                 None => error,
             })?;
+            if let Some(status) = &status {
+                features::check(features, status)?;
+                let is_ignored = |feature: &Feature| !feature.is_known_to(status);
+                self.has_ignored.set(features.iter().any(is_ignored));
+            }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout = match idempotency {
                 Idempotency::NotIdempotent => remaining,
@@ -202,7 +228,7 @@ impl Connection {
     {
         let deadline = Instant::now() + self.timeout;
         let attempt = async |endpoint: &str| {
-            let (channel, has_quorum) = match self.connect_and_check_quorum(endpoint, deadline).await {
+            let (channel, status) = match self.connect_and_ask_status(endpoint, deadline).await {
                 Ok(connected) => connected,
                 Err(error) => return Attempt::Retryable(error),
             };
@@ -213,7 +239,7 @@ impl Connection {
                 Ok((first.ok_or_else(ended)?, stream))
             };
             match opened.await {
-                Ok(opened) if has_quorum => Attempt::Success(opened),
+                Ok(opened) if has_quorum(status.as_ref()) => Attempt::Success(opened),
                 Ok(opened) => Attempt::Fallback(opened),
                 Err(status) => Attempt::failed(status),
             }
@@ -374,22 +400,22 @@ impl Connection {
             .ok()?
     }
 
-    /// Connects to a node and asks whether it is in contact with a majority. If the node responds
-    /// with an error that cannot be retried, the answer is yes: a proxy may block this request.
-    async fn connect_and_check_quorum(
+    /// Connects to a node and asks for its status. There is none after an error that cannot be
+    /// retried: a proxy may block this request.
+    async fn connect_and_ask_status(
         &self,
         endpoint: &str,
         deadline: Instant,
-    ) -> Result<(Channel, bool), NodeError> {
+    ) -> Result<(Channel, Option<v1::ClusterStatusResponse>), NodeError> {
         let channel = self.connect(endpoint).await.map_err(NodeError::Unreachable)?;
         let mut request = Request::new(v1::ClusterStatusRequest {});
         request.set_timeout(deadline.saturating_duration_since(Instant::now()));
         match Rpc::send(channel.clone(), request, MAX_MESSAGE_BYTES).await {
-            Ok(status) => Ok((channel, status.get_ref().has_quorum)),
+            Ok(status) => Ok((channel, Some(status.into_inner()))),
             Err(status) if errors::is_retryable(&status, Idempotency::ReadOnly) => {
                 Err(NodeError::Status(status))
             }
-            Err(_) => Ok((channel, true)),
+            Err(_) => Ok((channel, None)),
         }
     }
 
@@ -433,6 +459,11 @@ impl<T> Attempt<T> {
             Self::Final(status)
         }
     }
+}
+
+/// Whether a node is in contact with a majority. Without a status, it may be.
+fn has_quorum(status: Option<&v1::ClusterStatusResponse>) -> bool {
+    status.is_none_or(|status| status.has_quorum)
 }
 
 fn timed_out() -> Status {

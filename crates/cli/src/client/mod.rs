@@ -12,6 +12,7 @@ mod connection;
 mod errors;
 mod event_line;
 mod events;
+mod features;
 mod fleet;
 mod format;
 mod history;

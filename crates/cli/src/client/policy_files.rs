@@ -83,7 +83,7 @@ pub(crate) async fn export(args: Export) -> CommandResult {
         with_code: args.with_code,
         ..Default::default()
     };
-    let mut export = args.connection.call(request.clone()).await.map_err(of_old_node)?;
+    let mut export = args.connection.call(request.clone()).await?;
     while !export.next_page_token.is_empty() {
         request.page_token.clone_from(&export.next_page_token);
         policy_file::add_page(&mut export, args.connection.call(request.clone()).await?);
@@ -208,7 +208,7 @@ async fn located(
 ) -> CommandError {
     let message = error.message.as_deref().unwrap_or_default();
     let Some(mut found) = files.locate(message, skipped, &[]) else {
-        return of_old_node(error);
+        return error;
     };
     if found.key.as_deref() == Some("base")
         && let Ok(stored) = connection.call(v1::ListProfilesRequest::default()).await
@@ -219,16 +219,5 @@ async fn located(
     CommandError {
         message: Some(found.to_string()),
         ..error
-    }
-}
-
-/// Explains that a node lacks the method.
-fn of_old_node(error: CommandError) -> CommandError {
-    match &error.message {
-        Some(message) if message.ends_with("(Unimplemented)") => {
-            CommandError::new(ExitCode::General, "the node does not know policy files")
-                .with_hint("they need Brama 0.8 on all nodes, and `brama cluster upgrade`")
-        }
-        _ => error,
     }
 }

@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use brama_core::FeatureLevel;
 use brama_node::config::{self, Sources};
 use brama_node::token::OWNER_FILE;
 use brama_proto::convert::system_time;
@@ -126,9 +125,6 @@ async fn create(args: Create) -> CommandResult {
     if let Some(path) = &args.out {
         check_writable(path)?;
     }
-    if args.max_circuits.is_some() || args.max_streams.is_some() {
-        check_knows_limits(&connection).await?;
-    }
     let name = args.name.unwrap_or_else(|| "admin".to_owned());
     let request = v1::CreateTokenRequest {
         name: name.clone(),
@@ -157,22 +153,6 @@ async fn create(args: Create) -> CommandResult {
         writeln!(std::io::stdout(), "{}", response.secret)?;
     }
     Ok(())
-}
-
-/// A node of an earlier release ignores the limits in a request, and creates a token without them.
-async fn check_knows_limits(connection: &Connection) -> CommandResult {
-    let level = connection.call(v1::ClusterStatusRequest {}).await?.feature_level;
-    let needed = FeatureLevel::EIGHTH;
-    if level >= needed.number() {
-        return Ok(());
-    }
-    let text =
-        format!("--max-circuits and --max-streams need feature level {needed}, and the cluster has {level}");
-    let hint = format!(
-        "run `brama cluster upgrade` when all nodes run {}",
-        needed.release()
-    );
-    Err(CommandError::usage(text).with_hint(hint))
 }
 
 /// Checks that a file can be written, before the only copy of a secret depends on it. An existing

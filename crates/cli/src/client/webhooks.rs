@@ -176,23 +176,7 @@ async fn add(args: Add) -> CommandResult {
     if !args.connection.json {
         eprint_line("added; its messages are signed with this secret, which is shown only now:");
     }
-    print_done(&args.connection, &response, &response.secret)?;
-    match args.min_duration {
-        Some(1..) => check_min_duration(&args.connection, &args.name).await,
-        _ => Ok(()),
-    }
-}
-
-/// A node of 0.7.0 ignores the field.
-async fn check_min_duration(connection: &Connection, name: &str) -> CommandResult {
-    let listed = connection.call(v1::ListWebhooksRequest::default()).await?;
-    let is_ignored = |webhook: &v1::Webhook| webhook.name == name && webhook.min_duration_ms.is_none();
-    if listed.webhooks.iter().any(is_ignored) {
-        let problem = "the webhook was added without --min-duration, which this node does not know: remove it, \
-                       and add it again after `brama cluster upgrade`";
-        return Err(CommandError::new(ExitCode::General, problem));
-    }
-    Ok(())
+    print_done(&args.connection, &response, &response.secret)
 }
 
 /// The argument, or for `-` the next line of standard input.

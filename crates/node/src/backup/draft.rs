@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
 
-use super::{Backup, BackupError};
+use super::{BackupError, Verified};
 
 /// The end of the name of a draft. It begins with the name of the backup.
 pub(super) const SUFFIX: &str = ".partial";
@@ -49,10 +49,10 @@ impl Draft {
     ///
     /// # Errors
     /// If the backup is incomplete, or cannot be stored. An earlier file with the name stays then.
-    pub fn publish(self) -> Result<Backup, BackupError> {
+    pub fn publish(self) -> Result<Verified, BackupError> {
         let failed = BackupError::io("write", &self.target);
         self.file.as_file().sync_all().map_err(&failed)?;
-        let backup = Backup::read(self.file.path(), &mut |_| {}).map_err(|mut error| {
+        let backup = Verified::read(self.file.path(), &mut |_| {}).map_err(|mut error| {
             // The draft is gone when somebody reads the message.
             if let BackupError::NoBackup { path }
             | BackupError::Damaged { path, .. }

@@ -220,6 +220,51 @@ impl Backup {
     }
 }
 
+/// A backup whose checksums are right.
+#[derive(Debug)]
+pub enum Verified {
+    /// This version has read all of it.
+    Known(Box<Backup>),
+    /// Its state is from a newer version, so only that version can restore it.
+    Newer {
+        /// Where and when it was made.
+        origin: Origin,
+        /// The size of the file.
+        bytes: u64,
+    },
+}
+
+impl Verified {
+    /// As [`Backup::read`] for a file, but of a newer state it checks only the records.
+    ///
+    /// # Errors
+    /// If the file is no backup, is damaged, cannot be read, or has records of a newer format.
+    pub fn read(path: &Path, progress: &mut dyn FnMut(f64)) -> Result<Self, BackupError> {
+        match Backup::read(path, progress) {
+            Err(BackupError::Newer { .. }) => {}
+            read => return read.map(|backup| Self::Known(Box::new(backup))),
+        }
+        let file = File::open(path).map_err(BackupError::io("open", path))?;
+        let mut no_progress = |_| {};
+        let mut reader = Reader::new(BufReader::new(file), &mut no_progress);
+        let origin = reader.origin(path)?;
+        let skipped = reader.skip_to_end();
+        skipped.map_err(|error| BackupError::reading(path, error.into()))?;
+        Ok(Self::Newer {
+            origin,
+            bytes: reader.position,
+        })
+    }
+
+    /// Where and when it was made.
+    pub fn origin(&self) -> &Origin {
+        match self {
+            Self::Known(backup) => &backup.origin,
+            Self::Newer { origin, .. } => origin,
+        }
+    }
+}
+
 /// Reads records. As a [`Read`], it returns the bytes of the state.
 struct Reader<'a, R> {
     input: R,
@@ -279,9 +324,21 @@ impl<'a, R: Read> Reader<'a, R> {
             HISTORY => Part::decode(self.content.get_ref())
                 .map(Some)
                 .ok_or_else(|| damage("its history is unreadable")),
-            END if self.input.read(&mut [0])? == 0 => Ok(None),
-            END => Err(damage("more bytes follow its end")),
+            END => self.check_end().map(|()| None),
             _ => Err(self.misplaced()),
+        }
+    }
+
+    /// Checks all further records, whatever they contain.
+    fn skip_to_end(&mut self) -> io::Result<()> {
+        while self.next()? != END {}
+        self.check_end()
+    }
+
+    fn check_end(&mut self) -> io::Result<()> {
+        match self.input.read(&mut [0])? {
+            0 => Ok(()),
+            _ => Err(damage("more bytes follow its end")),
         }
     }
 

@@ -23,7 +23,7 @@ pub use self::draft::Draft;
 pub use self::error::BackupError;
 pub(crate) use self::folder::found_without_data;
 pub use self::folder::{Chosen, backups_in, newest_sound};
-pub use self::format::{Backup, Origin, STANDARD_INPUT};
+pub use self::format::{Backup, Origin, STANDARD_INPUT, Verified};
 pub use self::restore::{
     NewCluster, begin_empty, recover, restore, restore_copy, running_members, serving_majority,
 };

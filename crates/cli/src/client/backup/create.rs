@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use brama_node::backup::{Backup, Draft, Origin};
+use brama_node::backup::{Draft, Origin, Verified};
 use brama_proto::rpc::Idempotency;
 use brama_proto::v1;
 use brama_proto::v1::backups_client::BackupsClient;
@@ -20,6 +20,7 @@ use crate::client::connection::Connection;
 use crate::client::errors;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::serve::Signals;
+use crate::unicode;
 
 /// How long a busy node may take for the next part of a backup.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -87,9 +88,24 @@ pub(crate) async fn create(args: Create) -> CommandResult {
         .publish()
         .map_err(|error| failed(error).with_hint(unchanged))?;
     if args.from.is_some() {
-        warn_without_majority(&backup.origin);
+        warn_without_majority(backup.origin());
     }
-    Summary::of_backup(&args.file, &backup).print(args.connection.json)
+    let summary = match &backup {
+        Verified::Known(backup) => Summary::of_backup(&args.file, backup),
+        Verified::Newer { origin, bytes } => {
+            warn_of_newer(origin);
+            Summary::of_origin(&args.file, origin, *bytes)
+        }
+    };
+    summary.print(args.connection.json)
+}
+
+fn warn_of_newer(origin: &Origin) {
+    eprint_line(&format!(
+        "warning: the backup is from Brama {}, which is newer than this program. Its checksums are right, but its \
+         content was not verified. Use the `brama` of the nodes to verify or restore it",
+        unicode::escape_text(&origin.version)
+    ));
 }
 
 /// Verifies a file, and writes it to standard output.
@@ -99,12 +115,14 @@ fn copy_out(from: &Path, out: &mut impl Write) -> CommandResult {
             "give a file to write, or a file or folder to read",
         ));
     }
-    let backup = Backup::read(from, &mut progress_bar("verifying")).map_err(failed)?;
-    eprint_line(&format!(
-        "note: copying {}, with the state of {}",
-        from.display(),
-        time_text(backup.time())
-    ));
+    match Verified::read(from, &mut progress_bar("verifying")).map_err(failed)? {
+        Verified::Known(backup) => eprint_line(&format!(
+            "note: copying {}, with the state of {}",
+            from.display(),
+            time_text(backup.time())
+        )),
+        Verified::Newer { origin, .. } => warn_of_newer(&origin),
+    }
     let copied = File::open(from)
         .and_then(|mut file| io::copy(&mut file, out))
         .and_then(|_| out.flush());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use brama_core::query::ListQuery;
 use brama_core::snapshot::Frozen;
 use brama_core::{ClusterTime, Machine};
-use brama_node::backup::{Backup, StoppedNode, is_data_dir};
+use brama_node::backup::{Backup, Origin, StoppedNode, is_data_dir};
 use brama_proto::{convert, v1};
 use clap::Args;
 use serde_json::{Map, Value, json};
@@ -39,15 +39,20 @@ pub(crate) struct Inspect {
 pub(super) struct Summary(Vec<(&'static str, Value)>);
 
 impl Summary {
-    pub(super) fn of_backup(path: &Path, backup: &Backup) -> Self {
-        let origin = &backup.origin;
-        let mut fields = vec![
+    /// Of a backup whose state is not read.
+    pub(super) fn of_origin(path: &Path, origin: &Origin, bytes: u64) -> Self {
+        Self(vec![
             ("backup", json!(path.display().to_string())),
-            ("bytes", json!(backup.bytes)),
+            ("bytes", json!(bytes)),
             ("cluster_name", json!(origin.cluster_name)),
             ("node_id", json!(origin.node_id)),
             ("version", json!(origin.version)),
-        ];
+        ])
+    }
+
+    pub(super) fn of_backup(path: &Path, backup: &Backup) -> Self {
+        let origin = &backup.origin;
+        let Self(mut fields) = Self::of_origin(path, origin, backup.bytes);
         fields.extend(of_state(&backup.state, backup.time()));
         fields.push(("had_majority", json!(origin.had_majority)));
         if !origin.members.is_empty() {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::security::site::Site;
 use crate::support::compare::differences;
-use crate::support::eventually;
+use crate::support::{eventually, http};
 
 #[test]
 fn a_failed_backup_or_restore_leaves_everything_as_it_was() {
@@ -166,5 +166,79 @@ fn the_data_of_earlier_releases_is_recovered() {
         site.sh("brama cluster upgrade; brama register new; brama unregister new");
         compare(site.sh("brama list --json").json_lines(), &lasting);
         eventually(|| (site.try_sh("brama backup the.backup --history").code == 0).then_some(()));
+    }
+}
+
+/// The backup as a later release would write it: with a higher feature level, and right checksums.
+fn with_newer_level(backup: &[u8]) -> Vec<u8> {
+    let (magic, mut rest) = backup.split_at(8);
+    let (mut newer, mut checksum) = (magic.to_vec(), 0);
+    while !rest.is_empty() {
+        let length = 5 + u32::from_be_bytes(rest[1..5].try_into().unwrap()) as usize;
+        let mut record = rest[..length].to_vec();
+        if record[5..].starts_with(b"BRAMASTA") {
+            // The last byte of the level.
+            record[5 + 15] += 1;
+        }
+        checksum = xxhash_rust::xxh3::xxh3_64_with_seed(&record, checksum);
+        newer.extend(record.into_iter().chain(checksum.to_be_bytes()));
+        rest = &rest[length + 8..];
+    }
+    newer
+}
+
+#[test]
+fn a_backup_of_a_newer_level_is_kept_if_its_checksums_are_right() {
+    let mut site = Site::init(1);
+    site.start(&[1]);
+    site.sh("brama backup own");
+    let mut newer = with_newer_level(&std::fs::read(site.path("own")).unwrap());
+    std::fs::write(site.path("newer"), &newer).unwrap();
+    site.says("brama backup kept --from newer", 0, "Its checksums are right");
+    site.sh("cmp kept newer; brama backup - --from newer | cmp - newer");
+    site.says("brama inspect kept", 1, "from a newer version");
+
+    site.sh("head -c -1 newer > cut; cat newer own > longer");
+    *newer.last_mut().unwrap() ^= 1;
+    std::fs::write(site.path("changed"), newer).unwrap();
+    for (file, problem) in [
+        ("cut", "it is truncated"),
+        ("longer", "more bytes follow"),
+        ("changed", "wrong checksum"),
+    ] {
+        site.says(&format!("brama backup kept --from {file}"), 1, problem);
+    }
+    site.sh("cmp kept newer");
+}
+
+#[test]
+fn a_cluster_of_an_old_backup_registers_a_circuit_without_a_newer_option_and_says_so() {
+    let mut site = Site::init(1);
+    site.remove_security(1);
+    let backup = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/conformance/level-7.backup"
+    );
+    site.sh(&format!("brama restore {backup} --config node1.toml"));
+    site.serve(1);
+    site.wait_for_log("node1", "ready: the state is recovered");
+    let sync = r#"{"circuits": [{"name": {"identifier": "pay"},
+        "register": {"policy": {"adaptive": true, "max_attempts": 7}}}]}"#;
+    // The circuit is missing, and then it exists.
+    for _ in 0..2 {
+        let answer: Value = eventually(|| {
+            let (status, body) = http::request(&site.address(1), "POST", "/v1/client/sync", sync);
+            (status == 200).then(|| serde_json::from_str(&body).unwrap())
+        });
+        assert_eq!(answer["views"][0]["offline"]["failures"], 7, "{answer}");
+        let [note] = &answer["policy_notes"].as_array().unwrap()[..] else {
+            panic!("not one note: {answer}");
+        };
+        assert_eq!(note["kind"], "feature_level");
+        let text = note["text"].as_str().unwrap();
+        assert!(
+            text.contains("adaptive needs feature level 8, and the cluster has 7"),
+            "{text}"
+        );
     }
 }
