@@ -57,6 +57,18 @@ def test_a_pipeline_of_redis_is_no_command(brama_client: Client) -> None:
     asyncio.run(main())
 
 
+def test_the_fallback_of_a_future_is_a_future(brama_client: Client) -> None:
+    circuit = brama_client.circuit("disk")
+    read: Any = circuit.with_fallback(lambda _: None)(lambda: asyncio.ensure_future(asyncio.sleep(0, "text")))
+
+    async def main() -> None:
+        assert await read() == "text"
+        circuit.open()
+        assert list(await asyncio.gather(read(), asyncio.wait_for(read(), 30))) == [None, None]
+
+    asyncio.run(main())
+
+
 def test_deferreds_of_twisted_chain_and_close_the_circuit(client: Client) -> None:
     circuit = client.circuit("twisted")
     guarded, values = circuit(defer.succeed), list[int]()

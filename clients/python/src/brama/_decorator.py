@@ -14,7 +14,7 @@ from ._attempt import Attempt
 from ._errors import Rejected
 from ._gate import Gate
 from ._later import FINISHED, Deferred, Followed, follow, resolved, run_async
-from ._loops import in_task
+from ._loops import asyncio_loop, in_task
 from ._rules import Rules
 from ._runtime import Runtime
 
@@ -146,6 +146,9 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             if fallback is None:
                 raise
             value = fallback(rejected, *args, **kwargs)
+            if hasattr(returned, "_asyncio_future_blocking") and (loop := asyncio_loop()):
+                # The caller expects a future of asyncio. This attribute marks them.
+                return loop.create_task(resolved(value))
             awaited = is_awaited() or (is_declared and not returned and in_task()) or is_rpc
             return Deferred(partial(_ready, value)) if awaited and not inspect.isawaitable(value) else value
         return noted(run(attempt, function, args, kwargs))
