@@ -30,15 +30,17 @@ use brama_core::query::CircuitStatus;
 use brama_core::{CircuitName, Name};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::builder::ClientBuilder;
-use crate::call_error::{CallError, NotMade};
+use crate::cache::connectivity::Health;
+use crate::calls::admission::Decision;
 use crate::calls::permit::Permit;
 use crate::calls::running::Running;
-use crate::connectivity::Health;
-use crate::error::Error;
+use crate::client::builder::ClientBuilder;
+use crate::client::{self, circuit};
 use crate::outcome::classified::Classified;
-use crate::requests::{Register, Registered};
-use crate::sync::report_task::ReportStats;
+use crate::session::report_task::ReportStats;
+use crate::types::call_error::{CallError, NotMade};
+use crate::types::error::Error;
+use crate::types::requests::{Register, Registered};
 
 /// How long the last reports may take without [`Client::close`], and then the runtime's thread to
 /// stop.
@@ -47,21 +49,21 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(500);
 /// A [`Client`](crate::Client) with methods that block. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Client {
-    client: crate::Client,
+    client: client::Client,
     runtime: Arc<OwnedRuntime>,
 }
 
 /// A [`Circuit`](crate::Circuit) with methods that block.
 #[derive(Clone, Debug)]
 pub struct Circuit {
-    circuit: crate::Circuit,
+    circuit: circuit::Circuit,
     runtime: Arc<OwnedRuntime>,
 }
 
 /// A runtime that reports the last outcomes of its client when it is dropped. Then it stops its
 /// tasks, and does not wait for them.
 #[derive(Debug)]
-struct OwnedRuntime(Option<Runtime>, Option<crate::Client>);
+struct OwnedRuntime(Option<Runtime>, Option<client::Client>);
 
 impl Drop for OwnedRuntime {
     fn drop(&mut self) {
@@ -87,7 +89,7 @@ impl OwnedRuntime {
         Ok(Self(Some(runtime), None))
     }
 
-    fn with_client(mut self, client: crate::Client) -> Client {
+    fn with_client(mut self, client: client::Client) -> Client {
         self.1 = Some(client.clone());
         let runtime = Arc::new(self);
         Client { client, runtime }
@@ -138,7 +140,7 @@ impl Client {
     }
 
     #[cfg(feature = "macros")]
-    pub(crate) fn client(&self) -> &crate::Client {
+    pub(crate) fn client(&self) -> &client::Client {
         &self.client
     }
 
@@ -223,9 +225,9 @@ impl Circuit {
     /// As the async method.
     pub fn try_acquire(&self) -> Result<Permit<'_>, NotMade> {
         match self.circuit.decide() {
-            crate::Decision::Pass(permit) => Ok(permit),
-            crate::Decision::Reject(rejection) => Err(rejection.into()),
-            crate::Decision::Ask => self.runtime.block_on(self.circuit.try_acquire()),
+            Decision::Pass(permit) => Ok(permit),
+            Decision::Reject(rejection) => Err(rejection.into()),
+            Decision::Ask => self.runtime.block_on(self.circuit.try_acquire()),
         }
     }
 

@@ -42,43 +42,38 @@
 //! - The client uses one node, and continues with the next one when it fails. Requests that may
 //!   have been applied are retried only if applying them twice changes nothing.
 
-pub mod blocking;
-mod builder;
+// The layers, from the bottom. A module imports only those before it; a test checks that.
+mod outcome;
+
+mod types;
+
+#[doc(hidden)]
+pub mod logic;
+
+mod process;
+
 mod cache;
-mod call_error;
-mod caller;
-mod calls;
-mod circuit;
-mod client;
-mod connectivity;
-mod control;
-mod cursor;
-mod error;
+
+mod transport;
+
 mod events;
+mod session;
+
+mod client;
+
+mod calls;
+mod control;
+
+pub mod blocking;
+
+#[cfg(feature = "macros")]
+mod global;
+
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod hooks;
-#[cfg(feature = "metrics")]
-mod metrics;
-mod origins;
-mod outcome;
-mod policy_differences;
-mod policy_notes;
-mod process_age;
-mod random;
-mod registration;
-mod reports;
-mod requests;
-mod selection;
-mod stalls;
-mod standalone;
-mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod time;
-mod transport;
-mod variables;
 
 pub use brama_core::bulk::BulkAction;
 pub use brama_core::circuit::StateName;
@@ -102,35 +97,36 @@ pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::shedding::{Shedding, SheddingCause};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};
 
-pub use crate::builder::ClientBuilder;
-pub use crate::call_error::{CallError, NotMade, Rejection};
+pub use crate::cache::connectivity::{Health, HealthEvent, Mode};
 pub use crate::calls::admission::{Decision, TryAcquire};
 #[cfg(feature = "tower")]
 pub use crate::calls::classified::HttpStatusAndHeaders;
-#[cfg(feature = "macros")]
-pub use crate::calls::global::{Installed, install, installed};
 #[cfg(feature = "tower")]
 pub use crate::calls::layer::{
     CircuitLayer, Classify, ErrorIsFailure, GrpcStatus, Guarded, GuardedFuture, HttpStatus, HttpStatusBy,
 };
 pub use crate::calls::permit::{OwnedPermit, Permit};
 pub use crate::calls::within::{Elapsed, WithinError};
-pub use crate::circuit::Circuit;
 pub use crate::client::Client;
-pub use crate::connectivity::{Health, HealthEvent, Mode, OnUnreachable};
+pub use crate::client::builder::ClientBuilder;
+pub use crate::client::circuit::Circuit;
 pub use crate::control::bulk::{Bulk, BulkResult, Preview};
-pub use crate::cursor::Cursor;
-pub use crate::error::Error;
 pub use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
 pub use crate::events::watch::{Watch, WatchItem};
-pub use crate::hooks::CallOutcome;
-pub use crate::origins::{LayerValue, OptionOrigin};
+#[cfg(feature = "macros")]
+pub use crate::global::{Installed, install, installed};
+pub use crate::logic::OnUnreachable;
 pub use crate::outcome::classified::Classified;
+pub use crate::outcome::ending::CallOutcome;
 pub use crate::outcome::failure::{Failure, Reasons};
-pub use crate::reports::item::Item;
-pub use crate::reports::session::{ReportError, Reporter};
-pub use crate::requests::{Config, Configure, Consistency, List, Page, Register, Registered};
-pub use crate::sync::report_task::ReportStats;
+pub use crate::session::report_task::ReportStats;
+pub use crate::session::reporter::{ReportError, Reporter};
+pub use crate::types::call_error::{CallError, NotMade, Rejection};
+pub use crate::types::cursor::Cursor;
+pub use crate::types::error::Error;
+pub use crate::types::item::Item;
+pub use crate::types::origins::{LayerValue, OptionOrigin};
+pub use crate::types::requests::{Config, Configure, Consistency, List, Page, Register, Registered};
 /// Guards a function with a circuit.
 ///
 /// ```
@@ -201,7 +197,7 @@ pub use brama_macros::circuit_breaker;
 #[cfg(feature = "macros")]
 #[doc(hidden)]
 pub mod __guard {
-    pub use crate::calls::global::{acquire, acquire_blocking, complete, run, run_blocking};
     pub use crate::calls::within::within;
+    pub use crate::global::{acquire, acquire_blocking, complete, run, run_blocking};
     pub use crate::outcome::macro_reason::{ErrorRef, ReasonOfError, ReasonOfPointer, ReasonOfText};
 }

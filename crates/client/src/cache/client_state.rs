@@ -1,47 +1,41 @@
 //! What the circuits and the background tasks of one client share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
-use brama_core::ClusterTime;
 use brama_core::command::Caller;
 use brama_core::policy::EffectivePolicy;
+use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::pace::Pace;
-use super::pending_outcomes::Recorded;
-use super::rate_sample::ShortInterval;
-use super::slow_calls::SlowCallTimers;
-use super::{CachedCircuit, ClusterClock};
-use crate::connectivity::{Connectivity, OnUnreachable};
-use crate::hooks::Hooks;
-use crate::outcome::failure::Reasons;
-use crate::reports::session::SessionIds;
-use crate::stalls::Stalls;
-use crate::standalone;
+use super::CachedCircuit;
+use super::cluster_clock::ClusterClock;
+use super::connectivity::Connectivity;
+use super::registry::MAX_CIRCUITS;
+use super::short_interval::ShortInterval;
+use super::timers::Timers;
+use crate::logic::{OnUnreachable, Outcomes, Settings};
+use crate::outcome::class;
+use crate::outcome::failure::{Failure, Reasons};
+use crate::outcome::secrets::{Reason, fitting_reason};
+use crate::process::hooks::Hooks;
+use crate::process::stalls::Stalls;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ClientState {
-    pub(crate) on_unreachable: OnUnreachable,
-    /// For circuits without a limit of their own.
-    pub(crate) drop_limit: Option<Duration>,
+    /// For new circuits.
+    pub(crate) settings: Settings,
     /// Who sends the requests, for events.
     pub(crate) caller: Caller,
     pub(crate) info: v1::ClientInfo,
-    pub(crate) acquire_timeout: Duration,
-    /// The longest wait for the first view of a circuit.
-    pub(crate) view_timeout: Duration,
-    /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
-    /// count the same on a busy machine.
-    pub(crate) is_patient: bool,
     pub(crate) stalls: Stalls,
     pub(crate) hooks: Hooks,
     pub(crate) reasons: Reasons,
-    /// Set if the client has no cluster.
-    pub(crate) standalone: Option<standalone::Warnings>,
+    /// Set if the client has no cluster: the options that it ignores, as far as the log names them.
+    pub(crate) standalone: Option<Mutex<Vec<&'static str>>>,
     pub(crate) pace: Pace,
     /// Whether the views of the cluster have holds. Set by the pool of connections.
     pub(crate) has_holds: Arc<AtomicBool>,
@@ -61,7 +55,7 @@ pub(crate) struct ClientState {
     pub(crate) short_interval: ShortInterval,
     /// Of the reports of all circuits.
     pub(crate) sessions: Arc<SessionIds>,
-    pub(crate) slow_call_timers: SlowCallTimers,
+    pub(crate) timers: Timers,
     /// The cluster whose circuits are cached, and its default policy.
     cluster: Mutex<ClusterInfo>,
     /// `None` until the first message with a time has arrived.
@@ -94,41 +88,10 @@ pub(crate) struct ReportCounters {
 }
 
 impl ClientState {
-    pub(crate) fn new(on_unreachable: OnUnreachable) -> Self {
-        Self {
-            on_unreachable,
-            drop_limit: None,
-            caller: Caller::default(),
-            info: v1::ClientInfo::default(),
-            acquire_timeout: Duration::from_secs(1),
-            view_timeout: Duration::from_secs(1),
-            is_patient: false,
-            stalls: Stalls::default(),
-            hooks: Hooks::default(),
-            reasons: Reasons::default(),
-            standalone: None,
-            pace: Pace::default(),
-            has_holds: Arc::default(),
-            cannot_wait: AtomicBool::new(false),
-            connectivity: Connectivity::new(),
-            decides_alone: AtomicBool::new(false),
-            urgent: Mutex::default(),
-            urgent_added: Notify::new(),
-            registration_unanswered: Notify::new(),
-            reports: ReportCounters::default(),
-            short_interval: ShortInterval::default(),
-            sessions: Arc::default(),
-            slow_call_timers: SlowCallTimers::default(),
-            cluster: Mutex::default(),
-            clock: Mutex::new(None),
-            known_revision: AtomicU64::new(0),
-        }
-    }
-
     /// The client has no cluster: the local breakers decide from the start.
     pub(crate) fn set_standalone(&mut self) {
-        self.on_unreachable = OnUnreachable::LocalBreaker;
-        self.standalone = Some(standalone::Warnings::default());
+        self.settings.on_unreachable = OnUnreachable::LocalBreaker;
+        self.standalone = Some(Mutex::default());
         *self.decides_alone.get_mut() = true;
         self.connectivity.enter_standalone();
     }
@@ -149,40 +112,72 @@ impl ClientState {
 
     /// From now on the circuits of this cluster are cached. Forgets the revision and the clock of
     /// the one before.
-    pub(crate) fn set_cluster(&self, id: String) {
+    pub(super) fn set_cluster(&self, id: String) {
         self.known_revision.store(0, Ordering::Release);
         *self.clock.lock() = None;
         *self.cluster.lock() = ClusterInfo { id, defaults: None };
     }
 
     /// The default policy of the cluster. `None` if it is not known yet.
-    pub(crate) fn defaults(&self) -> Option<Arc<EffectivePolicy>> {
+    pub(super) fn defaults(&self) -> Option<Arc<EffectivePolicy>> {
         self.cluster.lock().defaults.clone()
     }
 
-    pub(crate) fn set_defaults(&self, defaults: Arc<EffectivePolicy>) {
+    pub(super) fn set_defaults(&self, defaults: Arc<EffectivePolicy>) {
         self.cluster.lock().defaults = Some(defaults);
     }
 
-    /// Updates the clock with the time of a message that arrived now.
-    pub(crate) fn observe_time(&self, time: ClusterTime) -> ClusterClock {
-        let mut clock = self.clock.lock();
-        let clock = clock.get_or_insert_with(|| ClusterClock::new(time));
-        clock.observe(time);
-        *clock
+    /// Updates the clock with the time of a message that arrived now. Returns the cluster time, as
+    /// far as the client knows it.
+    pub(crate) fn observe_time(&self, time: ClusterTime) -> ClusterTime {
+        let now = Instant::now();
+        self.clock
+            .lock()
+            .get_or_insert(ClusterClock::new(time, now))
+            .observe(time, now)
     }
 
     /// The cluster time, as far as the client knows it.
-    #[cfg(feature = "testing")]
     pub(crate) fn cluster_time(&self) -> ClusterTime {
-        let clock = *self.clock.lock();
-        clock.map_or(ClusterTime::ZERO, |clock| {
-            clock.time_at(std::time::Instant::now())
-        })
+        self.observe_time(ClusterTime::ZERO)
+    }
+
+    /// Logs the first decision without the cluster. Once the cluster has sent a state, the next one
+    /// is logged again.
+    pub(super) fn log_decision_alone(&self) {
+        self.connectivity.log_if_stopped();
+        if !self.decides_alone.load(Ordering::Relaxed) && !self.decides_alone.swap(true, Ordering::Relaxed) {
+            let on_unreachable = self.settings.on_unreachable;
+            tracing::warn!(
+                ?on_unreachable,
+                "this client decides about calls without the cluster"
+            );
+        }
+    }
+
+    /// What the cluster gets of a failure. The caller holds no lock.
+    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
+        let may_be_timeout = class::may_be_timeout(&failure.reason);
+        let error_type = failure.error_type;
+        let failure = self.hooks.describe(circuit, failure);
+        let reason = self.reason(&failure.reason, error_type.or(failure.class.as_deref()));
+        Outcomes {
+            reason,
+            may_be_timeout: may_be_timeout && failure.class.is_none(),
+            ..Outcomes::failure("", failure.class, failure.retry_after)
+        }
+    }
+
+    /// The reason for a text. `kind`: the type of the error, or the class of the failure.
+    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> Option<Reason> {
+        match self.reasons {
+            Reasons::Text => Reason::of_text(text),
+            Reasons::Type => Some(Reason::Public(fitting_reason(kind.unwrap_or("failure")))),
+        }
     }
 
     /// Tells the report task to report the outcomes of this circuit at once.
-    pub(crate) fn add_urgent(&self, circuit: Arc<CachedCircuit>) {
+    pub(super) fn add_urgent(&self, circuit: Arc<CachedCircuit>) {
         self.urgent.lock().push(circuit);
         self.urgent_added.notify_one();
     }
@@ -194,14 +189,53 @@ impl ClientState {
     pub(crate) fn has_urgent(&self) -> bool {
         !self.urgent.lock().is_empty()
     }
+
+    /// Whether another circuit that has left the registry may wait for its last report.
+    pub(super) fn has_room_for_evicted(&self) -> bool {
+        self.urgent.lock().len() < MAX_CIRCUITS
+    }
 }
 
-impl ReportCounters {
-    pub(crate) fn add_recorded(&self, recorded: Recorded) {
-        self.counted
-            .fetch_add(recorded.kept + recorded.dropped, Ordering::Relaxed);
-        if recorded.dropped > 0 {
-            self.dropped.fetch_add(recorded.dropped, Ordering::Relaxed);
-        }
+/// The parts of `brama.v1.Pace` that reports follow.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    report_ms: AtomicU32,
+    /// `None`: no node has sent one.
+    pub(super) max_share: Mutex<Option<f64>>,
+}
+
+impl Pace {
+    /// The shortest interval of regular reports.
+    pub(crate) fn report_interval(&self) -> Duration {
+        Duration::from_millis(self.report_ms.load(Ordering::Relaxed).into())
+    }
+
+    pub(crate) fn set_report_ms(&self, ms: u32) {
+        self.report_ms.store(ms, Ordering::Relaxed);
+    }
+}
+
+/// The ids of the newest session and of the one before it. The cluster names clients by them.
+#[derive(Debug, Default)]
+pub(crate) struct SessionIds(Mutex<[u128; 2]>);
+
+impl SessionIds {
+    pub(crate) fn begin(&self, id: u128) {
+        let mut ids = self.0.lock();
+        *ids = [id, ids[0]];
+    }
+
+    /// The current session, for a request without items. `None`: none has begun.
+    pub(crate) fn current(&self) -> Option<v1::Session> {
+        let id = self.0.lock()[0];
+        (id != 0).then(|| v1::Session {
+            id: id.to_be_bytes().to_vec(),
+            sequence: 0,
+        })
+    }
+
+    /// 0 stands for no session.
+    pub(crate) fn get(&self) -> [u128; 2] {
+        *self.0.lock()
     }
 }

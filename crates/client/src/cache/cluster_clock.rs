@@ -1,71 +1,54 @@
 //! An estimate of cluster time, from the times in received messages.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use brama_core::ClusterTime;
 
 /// Maps cluster time to this process's clock. Each message was sent at its time and arrived a
 /// little later, so the message with the shortest delay gives the best estimate.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ClusterClock {
+pub(super) struct ClusterClock {
     time: ClusterTime,
     at: Instant,
 }
 
 impl ClusterClock {
-    /// An estimate from one message, which arrived now.
-    pub(crate) fn new(time: ClusterTime) -> Self {
-        Self {
-            time,
-            at: Instant::now(),
+    /// An estimate from one message, which arrived at `at`.
+    pub(super) fn new(time: ClusterTime, at: Instant) -> Self {
+        Self { time, at }
+    }
+
+    /// Improves the estimate if this message was faster than those before. Returns the cluster time
+    /// at its arrival.
+    pub(super) fn observe(&mut self, time: ClusterTime, at: Instant) -> ClusterTime {
+        let passed = u64::try_from(at.saturating_duration_since(self.at).as_micros()).unwrap_or(u64::MAX);
+        let estimate = ClusterTime::from_micros(self.time.as_micros().saturating_add(passed));
+        if time >= estimate {
+            *self = Self { time, at };
         }
+        estimate.max(time)
     }
-
-    /// Improves the estimate if this message, which arrived now, was faster than those before.
-    pub(crate) fn observe(&mut self, time: ClusterTime) {
-        let now = Instant::now();
-        if time >= self.time_at(now) {
-            *self = Self { time, at: now };
-        }
-    }
-
-    /// The cluster time at this moment of this process's clock.
-    pub(crate) fn time_at(self, at: Instant) -> ClusterTime {
-        let passed = micros(at.saturating_duration_since(self.at));
-        ClusterTime::from_micros(self.time.as_micros().saturating_add(passed))
-    }
-
-    /// When it is `time`, by this process's clock.
-    pub(crate) fn to_instant(self, time: ClusterTime) -> Instant {
-        self.at
-            .checked_add(time.since(self.time))
-            .and_then(|at| at.checked_sub(self.time.since(time)))
-            .unwrap_or(self.at)
-    }
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn the_fastest_message_sets_the_clock() {
-        let mut clock = ClusterClock::new(ClusterTime::from_micros(5_000_000));
-        let first = clock.to_instant(ClusterTime::from_micros(6_000_000));
-        assert_eq!(first, clock.at + Duration::from_secs(1));
-        assert_eq!(clock.time_at(first), ClusterTime::from_micros(6_000_000));
+        let (start, time) = (Instant::now(), |second: u64| {
+            ClusterTime::from_micros(second * 1_000_000)
+        });
+        let mut clock = ClusterClock::new(time(5), start);
+        let mut observe = |sent, arrived| clock.observe(time(sent), start + Duration::from_secs(arrived));
         assert_eq!(
-            clock.to_instant(ClusterTime::from_micros(4_000_000)),
-            clock.at - Duration::from_secs(1)
+            observe(4, 1),
+            time(6),
+            "a message with a long delay changes nothing"
         );
-        // A message with a long delay changes nothing.
-        clock.observe(ClusterTime::from_micros(4_000_000));
-        assert_eq!(clock.to_instant(ClusterTime::from_micros(6_000_000)), first);
-        clock.observe(ClusterTime::from_micros(50_000_000));
-        assert!(clock.to_instant(ClusterTime::from_micros(50_000_000)) <= Instant::now());
+        assert_eq!(observe(50, 2), time(50));
+        assert_eq!(observe(0, 3), time(51));
     }
 }

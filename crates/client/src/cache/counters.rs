@@ -1,4 +1,4 @@
-//! Counters that many threads increment without waiting for each other.
+//! A counter that many threads increment without waiting for each other.
 //!
 //! Each thread has a slot of its own, as long as there are enough. No other thread writes to it, so
 //! an increment is a load and a store instead of a locked instruction. Further threads share a few
@@ -14,29 +14,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;
 
-/// Outcomes whose order does not matter, because they cannot change a decision.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Counter {
-    /// Of a closed circuit whose packed state says that a success does not matter.
-    Success = 0,
-    Ignored = 1,
-    Rejected = 2,
-}
-
-/// The value of each [`Counter`], in its order.
-pub(crate) type Counts = [u64; 3];
-
-/// The counters of one circuit.
 #[derive(Debug)]
 pub(crate) struct ThreadCounters {
     /// One slot for each thread.
-    own: Box<[CachePadded<Slot>]>,
+    own: Box<[CachePadded<AtomicU64>]>,
     /// For all other threads.
-    shared: Box<[CachePadded<Slot>]>,
+    shared: Box<[CachePadded<AtomicU64>]>,
 }
-
-#[derive(Debug, Default)]
-struct Slot([AtomicU64; 3]);
 
 /// Threads with a slot of their own: twice as many as processors, so that short-lived threads get
 /// one too.
@@ -57,38 +41,28 @@ impl ThreadCounters {
     /// Wait-free. Allocates nothing, except when a thread counts for the first time. Returns the
     /// count of its slot before.
     #[inline]
-    pub(crate) fn add(&self, counter: Counter) -> u64 {
+    pub(crate) fn increment(&self) -> u64 {
         let thread = thread_number();
-        if let Some(slot) = self.own.get(thread) {
+        if let Some(count) = self.own.get(thread) {
             // No other thread writes here, see `ThreadNumber`.
-            let count = &slot.0[counter as usize];
             let before = count.load(Ordering::Relaxed);
             count.store(before + 1, Ordering::Relaxed);
             before
         } else {
-            self.add_shared(thread, counter)
+            self.increment_shared(thread)
         }
     }
 
     #[cold]
-    fn add_shared(&self, thread: usize, counter: Counter) -> u64 {
-        self.shared[thread % self.shared.len()].0[counter as usize].fetch_add(1, Ordering::Relaxed)
+    fn increment_shared(&self, thread: usize) -> u64 {
+        self.shared[thread % self.shared.len()].fetch_add(1, Ordering::Relaxed)
     }
 
-    /// What was counted since the last call. `read`: the values that the last call read.
-    pub(crate) fn take(&self, read: &mut Counts) -> Counts {
-        let mut all = Counts::default();
-        for slot in self.own.iter().chain(&self.shared) {
-            for (sum, count) in all.iter_mut().zip(&slot.0) {
-                *sum += count.load(Ordering::Relaxed);
-            }
-        }
-        let mut new = Counts::default();
-        for i in 0..new.len() {
-            new[i] = all[i] - read[i];
-        }
-        *read = all;
-        new
+    /// What was counted since the last call. `read`: the sum that the last call read.
+    pub(crate) fn take(&self, read: &mut u64) -> u64 {
+        let slots = self.own.iter().chain(&self.shared);
+        let sum = slots.map(|count| count.load(Ordering::Relaxed)).sum();
+        sum - std::mem::replace(read, sum)
     }
 }
 
@@ -166,35 +140,20 @@ mod tests {
         const EACH: u64 = 2000;
         let counters = Arc::new(ThreadCounters::new());
         let threads = 2 * (counters.own.len() + counters.shared.len()) as u64;
-        let mut read = Counts::default();
-        let mut sum = Counts::default();
-        let mut sum_so_far = |counters: &ThreadCounters, read: &mut Counts| {
-            for (sum, new) in sum.iter_mut().zip(counters.take(read)) {
-                *sum += new;
-            }
-            sum
-        };
+        let (mut read, mut sum) = (0, 0);
         for _ in 0..ROUNDS {
             let running: Vec<_> = (0..threads)
                 .map(|_| {
                     let counters = counters.clone();
-                    std::thread::spawn(move || {
-                        for i in 0..EACH {
-                            counters.add(Counter::Success);
-                            if i % 2 == 0 {
-                                counters.add(Counter::Rejected);
-                            }
-                        }
-                    })
+                    std::thread::spawn(move || (0..EACH).for_each(|_| _ = counters.increment()))
                 })
                 .collect();
-            sum_so_far(&counters, &mut read);
+            sum += counters.take(&mut read);
             for thread in running {
                 thread.join().unwrap();
             }
         }
-        let all = ROUNDS * threads * EACH;
-        assert_eq!(sum_so_far(&counters, &mut read), [all, 0, all / 2]);
-        assert_eq!(counters.take(&mut read), [0; 3]);
+        assert_eq!(sum + counters.take(&mut read), ROUNDS * threads * EACH);
+        assert_eq!(counters.take(&mut read), 0);
     }
 }

@@ -1,35 +1,79 @@
 //! The circuits that a client uses, found by name without a lock.
+//!
+//! Lookups read a published copy of the map. A copy for each new circuit would take quadratic time,
+//! so a large map is published only after some lookups have needed its lock.
+//!
+//! When the map is full, the half that was used least recently leaves it. A circuit of which the
+//! program has a handle stays.
 
 use std::hash::Hash;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use brama_core::CircuitName;
+use brama_core::policy::EffectivePolicy;
 use brama_proto::{convert, v1};
 use hashbrown::{Equivalent, HashMap};
 use parking_lot::Mutex;
 use rustc_hash::FxBuildHasher;
 use tokio::sync::Notify;
 
+use super::CachedCircuit;
 use super::client_state::ClientState;
-use super::details::View;
-use super::{CachedCircuit, Source};
-use crate::error::Error;
+use crate::logic::{CircuitLogic, Source, View};
+use crate::types::error::Error;
 
-/// Circuits of one client. Each takes about a kilobyte, and a name in the watch.
-const MAX_CIRCUITS: usize = 10_000;
+/// Circuits of one client. Each takes a few kilobytes, and a name in the watch.
+pub(super) const MAX_CIRCUITS: usize = 10_000;
+/// Each lookup with the lock pays for copying this many entries.
+const COPIES_PER_LOOKUP: usize = 32;
+/// In [`CachedCircuit::handles`]: the circuit has left the map, and gets no new handle.
+const EVICTED: usize = 1 << (usize::BITS - 1);
 
 type Map = HashMap<CircuitName, Arc<CachedCircuit>, FxBuildHasher>;
 
-/// All circuits in use. None is removed, because a caller may hold one as long as the client lives.
+/// All circuits in use.
 #[derive(Debug)]
 pub(crate) struct Registry {
-    map: ArcSwap<Map>,
-    /// Locked while a circuit is added.
-    adding: Mutex<()>,
+    /// Can lack the newest circuits.
+    published: ArcSwap<Map>,
+    current: Mutex<Current>,
+    /// How many circuits were ever added.
+    additions: AtomicU64,
     /// Notified when a circuit was added.
     pub(crate) added: Notify,
     client: Arc<ClientState>,
+}
+
+#[derive(Debug, Default)]
+struct Current {
+    map: Map,
+    /// The lookups that the published map could not answer.
+    misses: usize,
+}
+
+/// Keeps a circuit in the registry.
+#[derive(Debug)]
+pub(crate) struct Handle(pub(crate) Arc<CachedCircuit>);
+
+impl Handle {
+    pub(crate) fn new(circuit: Arc<CachedCircuit>) -> Self {
+        circuit.handles.fetch_add(1, Ordering::Relaxed);
+        Self(circuit)
+    }
+}
+
+impl Clone for Handle {
+    fn clone(&self) -> Self {
+        Self::new(self.0.clone())
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.0.handles.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// A name for a lookup, without allocation.
@@ -48,54 +92,106 @@ impl Equivalent<CircuitName> for Key<'_> {
 impl Registry {
     pub(crate) fn new(client: Arc<ClientState>) -> Self {
         Self {
-            map: ArcSwap::from_pointee(Map::default()),
-            adding: Mutex::new(()),
+            published: ArcSwap::default(),
+            current: Mutex::default(),
+            additions: AtomicU64::new(0),
             added: Notify::new(),
             client,
         }
     }
 
     #[inline]
-    pub(crate) fn find(&self, key: &Key<'_>) -> Option<Arc<CachedCircuit>> {
-        self.map.load().get(key).cloned()
+    pub(crate) fn get(&self, name: &(impl Hash + Equivalent<CircuitName>)) -> Option<Arc<CachedCircuit>> {
+        let published = self.published.load().get(name).cloned();
+        published.or_else(|| self.get_current(&mut self.current.lock(), name))
     }
 
-    pub(crate) fn get(&self, name: &CircuitName) -> Option<Arc<CachedCircuit>> {
-        self.map.load().get(name).cloned()
+    #[cold]
+    fn get_current(
+        &self,
+        current: &mut Current,
+        name: &(impl Hash + Equivalent<CircuitName>),
+    ) -> Option<Arc<CachedCircuit>> {
+        let circuit = current.map.get(name)?.clone();
+        current.misses += 1;
+        if current.misses * COPIES_PER_LOOKUP >= current.map.len() {
+            current.misses = 0;
+            self.published.store(Arc::new(current.map.clone()));
+        }
+        Some(circuit)
+    }
+
+    /// As [`Registry::get_or_insert`]. The circuit stays while the handle lives.
+    pub(crate) fn handle(&self, name: &CircuitName) -> Result<Handle, Error> {
+        loop {
+            let handle = Handle::new(self.get_or_insert(name)?);
+            if handle.0.handles.load(Ordering::Relaxed) & EVICTED == 0 {
+                return Ok(handle);
+            }
+        }
     }
 
     /// The circuit of this name. If it is new, it is kept up to date from now on.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the client has
-    /// too many circuits.
+    /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the program
+    /// has handles of too many circuits.
     pub(crate) fn get_or_insert(&self, name: &CircuitName) -> Result<Arc<CachedCircuit>, Error> {
         if let Some(circuit) = self.get(name) {
             return Ok(circuit);
         }
         name.validate()?;
-        let _adding = self.adding.lock();
-        if let Some(circuit) = self.get(name) {
+        let mut current = self.current.lock();
+        if let Some(circuit) = self.get_current(&mut current, name) {
             return Ok(circuit);
         }
-        let map = self.map.load();
-        if map.len() >= MAX_CIRCUITS {
+        let evicted = self.make_room(&mut current.map)?;
+        let circuit = CachedCircuit::new(name.clone(), self.client.clone());
+        // With the lock, so that a change for all circuits cannot miss this one.
+        circuit.change(|logic, now| {
+            logic.defaults = self.client.defaults();
+            logic.set_max_share(self.client.pace.max_share.lock().unwrap_or(1.0));
+            if self.client.connectivity.is_degraded() {
+                logic.go_offline(now);
+            }
+        });
+        current.map.insert(name.clone(), circuit.clone());
+        self.get_current(&mut current, name);
+        self.additions.fetch_add(1, Ordering::Relaxed);
+        drop(current);
+        for circuit in evicted {
+            circuit.is_evicted.store(true, Ordering::Relaxed);
+            // The first one ends the fast path, and the second reports what that has counted.
+            circuit.change(|_, _| ());
+            circuit.change(|_, _| ());
+        }
+        self.added.notify_one();
+        Ok(circuit)
+    }
+
+    /// Removes and returns circuits if the map is full.
+    fn make_room(&self, map: &mut Map) -> Result<Vec<Arc<CachedCircuit>>, Error> {
+        if map.len() < MAX_CIRCUITS {
+            return Ok(Vec::new());
+        }
+        let is_unused = |circuit: &&Arc<CachedCircuit>| circuit.handles.load(Ordering::Relaxed) == 0;
+        let mut unused: Vec<_> = map.values().filter(is_unused).cloned().collect();
+        unused.sort_by_cached_key(|circuit| circuit.used_at.load(Ordering::Relaxed));
+        unused.truncate(unused.len().div_ceil(2));
+        unused.retain(|circuit| {
+            let evicted = circuit
+                .handles
+                .compare_exchange(0, EVICTED, Ordering::Relaxed, Ordering::Relaxed);
+            evicted.is_ok() && map.remove(circuit.name()).is_some()
+        });
+        if unused.is_empty() {
             return Err(Error::LimitReached {
                 limit: "TOO_MANY_LOCAL_CIRCUITS".to_owned(),
                 message: format!("this client already uses {MAX_CIRCUITS} circuits, which is its limit"),
             });
         }
-        let circuit = CachedCircuit::new(name.clone(), self.client.clone());
-        let mut larger = Map::clone(&map);
-        larger.insert(name.clone(), circuit.clone());
-        self.map.store(Arc::new(larger));
-        // The client may have gone offline since the circuit was created, and before it was in the
-        // map.
-        if self.client.connectivity.is_degraded() {
-            circuit.enter_degraded_mode();
-        }
-        self.added.notify_one();
-        Ok(circuit)
+        self.published.store(Arc::new(map.clone()));
+        Ok(unused)
     }
 
     /// Takes the views and the pace in the response to a `Sync`.
@@ -112,12 +208,12 @@ impl Registry {
             return;
         }
         let time = convert::cluster_time(&header.cluster_time.unwrap_or_default());
-        let clock = self.client.observe_time(time);
+        let time = self.client.observe_time(time);
         // The stream logs errors and invalid views.
         for view in response.views.into_iter().filter(|view| view.error.is_none()) {
             if let Ok(name) = convert::circuit_name(view.name.as_ref())
                 && let Some(circuit) = self.get(&name)
-                && let Ok(view) = View::received(view, clock)
+                && let Ok(view) = View::received(view, time)
             {
                 circuit.update(view, Source::Sync);
             }
@@ -126,31 +222,55 @@ impl Registry {
 
     /// Limits the share of picked calls of all circuits.
     pub(crate) fn set_max_share(&self, share: f64) {
-        if self.client.pace.set_max_share(share) {
-            self.map
-                .load()
-                .values()
-                .for_each(|circuit| circuit.update_share());
+        if self.client.pace.max_share.lock().replace(share) != Some(share) {
+            self.change_all(|logic, _| logic.set_max_share(share));
         }
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.map.load().len()
+    pub(crate) fn set_defaults(&self, defaults: Arc<EffectivePolicy>) {
+        if self.client.defaults().as_ref() != Some(&defaults) {
+            self.client.set_defaults(defaults.clone());
+            self.change_all(|logic, _| logic.defaults = Some(defaults.clone()));
+        }
+    }
+
+    /// If another cluster runs at the same addresses, its revisions and generations begin again.
+    pub(crate) fn check_cluster(&self, id: &str) {
+        let before = self.client.cluster_id();
+        if before == id {
+            return;
+        }
+        if !before.is_empty() {
+            tracing::warn!(%before, now = %id, "another cluster runs at these addresses");
+            self.change_all(|logic, _| logic.accept_any_revision());
+        }
+        // Last: a report that sees the new id must find the circuits ready to be registered again.
+        self.client.set_cluster(id.to_owned());
+    }
+
+    pub(crate) fn change_all<T>(&self, change: impl Fn(&mut CircuitLogic, std::time::Instant) -> T) {
+        for circuit in self.all() {
+            circuit.change(&change);
+        }
+    }
+
+    /// How many circuits were ever added.
+    pub(crate) fn additions(&self) -> u64 {
+        self.additions.load(Ordering::Relaxed)
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<CachedCircuit>> {
-        self.map.load().values().cloned().collect()
+        self.current.lock().map.values().cloned().collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connectivity::OnUnreachable;
 
     #[test]
     fn a_circuit_is_found_by_scope_and_identifier() {
-        let registry = Registry::new(Arc::new(ClientState::new(OnUnreachable::default())));
+        let registry = Registry::new(Arc::default());
         let names = [(None, "a:b"), (Some("a"), "b"), (None, "b"), (Some("b"), "a")];
         let circuits: Vec<_> = names
             .iter()
@@ -160,7 +280,7 @@ mod tests {
             })
             .collect();
         for ((scope, identifier), circuit) in names.into_iter().zip(&circuits) {
-            let found = registry.find(&Key { scope, identifier }).unwrap();
+            let found = registry.get(&Key { scope, identifier }).unwrap();
             assert!(Arc::ptr_eq(&found, circuit));
             let again = registry.get_or_insert(circuit.name()).unwrap();
             assert!(Arc::ptr_eq(&again, circuit));
@@ -169,8 +289,8 @@ mod tests {
             scope: Some("b"),
             identifier: "b",
         };
-        assert!(registry.find(&key).is_none());
-        assert_eq!(registry.len(), 4);
+        assert!(registry.get(&key).is_none());
+        assert_eq!(registry.all().len(), 4);
         let empty = CircuitName {
             scope: None,
             identifier: "".into(),

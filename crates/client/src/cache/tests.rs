@@ -1,114 +1,54 @@
-use std::sync::Barrier;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Barrier};
 
-use brama_core::event::{Event, EventKind};
-use brama_core::policy::EffectivePolicy;
-use brama_core::query::{CircuitStatus, Totals};
-use brama_core::reply::ItemReply;
+use brama_core::CircuitName;
+use brama_core::circuit::StateName;
+use brama_core::command::ReportItem;
+use brama_core::event::EventKind;
 use brama_core::report::{Outcome, Summary};
-use brama_core::{ClusterTime, SharedMetadata};
+use parking_lot::Mutex;
 use proptest::prelude::*;
 
-use super::admitted_call::AdmittedCall;
-use super::details::View;
-use super::rate_sample::ReportKind;
-use super::*;
-use crate::reports::item::Item;
+use super::CachedCircuit;
+use super::client_state::ClientState;
+use super::registry::{MAX_CIRCUITS, Registry};
+use crate::logic::tests::{TIME, event, status, view};
+use crate::logic::{Ending, ReportKind};
+use crate::outcome::failure::Failure;
+use crate::types::error::Error;
 
 // With the whole harness, an impl of `brama-raft` conflicts with `From<T> for Cursor`.
 #[allow(unreachable_pub, reason = "it is a module of the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;
 
-pub(crate) fn circuit(on_unreachable: OnUnreachable) -> Arc<CachedCircuit> {
-    let client = Arc::new(ClientState::new(on_unreachable));
-    CachedCircuit::new(CircuitName::new(None, "payment_api").unwrap(), client)
+fn name(identifier: impl ToString) -> CircuitName {
+    CircuitName::new(None, &identifier.to_string()).unwrap()
 }
 
-pub(crate) fn clock() -> ClusterClock {
-    ClusterClock::new(ClusterTime::from_micros(1_000_000))
-}
-
-pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> CircuitStatus {
-    let now = ClusterTime::from_micros(1_000_000);
-    CircuitStatus {
-        name: CircuitName::new(None, "payment_api").unwrap(),
-        state,
-        generation,
-        failure_count: 0,
-        policy: EffectivePolicy::default(),
-        opened_at: (state != StateName::Closed).then_some(now),
-        expires_at: (state == StateName::Open).then(|| now.plus_ms(5000)),
-        openings_in_a_row: 0,
-        last_success_at: None,
-        last_failure_at: None,
-        last_reason: Some("boom".into()),
-        totals: Totals::default(),
-        registered_at: now,
-        changed_at: now,
-        metadata: SharedMetadata::default(),
-        revision,
-        probes_in_flight: 0,
-        probe_successes: 0,
-        probe_failures: 0,
-        half_open_until: None,
-        ramp_ends_at: None,
-        window: None,
-        reporters: 0,
-        last_classes: Vec::new(),
-        slow_calls: 0,
-        mode: None,
-        slow_failures: 0,
-        incident: None,
-        shedding: None,
-    }
-}
-
-/// The view of a node with a small fleet.
-pub(crate) fn view(status: &CircuitStatus) -> View {
-    crate::sync::legacy::views::view_of(status.clone(), clock())
-}
-
-pub(crate) fn closed(generation: u64, revision: u64) -> Arc<CachedCircuit> {
-    let circuit = circuit(OnUnreachable::default());
-    circuit.update_from_status(&status(StateName::Closed, generation, revision), &clock());
+fn closed(registry: &Registry, identifier: impl ToString) -> Arc<CachedCircuit> {
+    let circuit = registry.get_or_insert(&name(identifier)).unwrap();
+    circuit.adapt(|_| Some(view(&status(StateName::Closed, 3, 1))));
     circuit
 }
 
-fn event(kind: EventKind, state: StateName, generation: u64, revision: u64, failures: u32) -> Event {
-    Event {
-        revision,
-        time: ClusterTime::from_micros(2_000_000),
-        kind,
-        previous_state: Some(state),
-        new_state: Some(state),
-        failure_count: failures,
-        reason: Some("why".into()),
-        generation,
-        count: 1,
-        openings_in_a_row: 1,
-        ..Event::default()
-    }
-}
-
-/// A call that the closed circuit admits.
-fn admit(circuit: &CachedCircuit) -> AdmittedCall {
-    let state = circuit.packed_state();
-    assert!(state.is_closed());
-    AdmittedCall::without_permit(state)
-}
-
-pub(crate) fn end(circuit: &CachedCircuit, call: AdmittedCall, outcome: Outcome) {
+/// Makes a call of a closed circuit, as a permit does.
+fn end(circuit: &CachedCircuit, outcome: Outcome) {
+    let key = circuit.admit_if_closed().unwrap();
     match outcome {
-        Outcome::Success => circuit.success(call),
-        Outcome::Failure => _ = circuit.failure(call, outcome.into()),
-        Outcome::Ignored => circuit.ignored(call),
+        Outcome::Success if circuit.count_success(key) => {}
+        Outcome::Success => circuit.end(key, Ending::Success),
+        Outcome::Failure => circuit.end(key, Ending::Failure(Failure::new("boom"))),
+        Outcome::Ignored => circuit.end(key, Ending::Ignored),
     }
 }
 
-pub(crate) fn take_items(circuit: &CachedCircuit) -> Vec<Item> {
+fn take_items(circuit: &CachedCircuit) -> Vec<ReportItem> {
     let mut items = Vec::new();
-    assert!(circuit.take_items(ReportKind::Regular, || true, |item| items.push(item)));
+    assert!(circuit.take_items(ReportKind::Regular, |item| {
+        items.push(item);
+        true
+    }));
     items
 }
 
@@ -122,15 +62,15 @@ proptest! {
         script in proptest::collection::vec((0_usize..4, 0_u8..6), 1..200),
         event_positions in proptest::collection::vec(0_usize..200, 0..8),
     ) {
-        let circuit = closed(3, 1);
+        let circuit = closed(&Registry::new(Arc::default()), "payment_api");
         let position = Mutex::new(0_usize);
         let reported = Mutex::new(Summary::default());
         let report = |circuit: &CachedCircuit| {
             // The lock keeps the order in which the items are taken.
             let mut reported = reported.lock();
             for item in take_items(circuit) {
-                assert_eq!(item.0.generation, Some(3));
-                *reported = reported.then(&item.0.summary);
+                assert_eq!(item.generation, Some(3));
+                *reported = reported.then(&item.summary);
             }
         };
         let barrier = Barrier::new(5);
@@ -150,7 +90,7 @@ proptest! {
                                     1 => Outcome::Ignored,
                                     _ => Outcome::Success,
                                 };
-                                end(circuit, admit(circuit), outcome);
+                                end(circuit, outcome);
                                 *position += 1;
                             }
                             Some(_) => {
@@ -171,7 +111,7 @@ proptest! {
                         revision += 1;
                         let failures = u32::from(revision % 2 == 0);
                         let failure = event(EventKind::Failure, StateName::Closed, 3, revision, failures);
-                        circuit.update_from_event(&failure, &clock());
+                        circuit.adapt(|logic| logic.view_after_event(&failure, TIME));
                     }
                     std::thread::yield_now();
                 }
@@ -188,202 +128,45 @@ proptest! {
 }
 
 #[test]
-fn only_failures_and_the_success_after_one_are_reported_at_once() {
-    let circuit = closed(1, 1);
-    for _ in 0..100 {
-        end(&circuit, admit(&circuit), Outcome::Success);
-    }
-    assert!(!circuit.client.has_urgent());
-    end(&circuit, admit(&circuit), Outcome::Failure);
-    assert_eq!(circuit.client.take_urgent().len(), 1);
-    let items = take_items(&circuit);
-    assert_eq!(
-        (items[0].0.summary.successes, items[0].0.summary.trailing_failures),
-        (100, 1)
-    );
-    end(&circuit, admit(&circuit), Outcome::Success);
-    assert_eq!(
-        circuit.client.take_urgent().len(),
-        1,
-        "it resets the cluster's failure count"
-    );
-    end(&circuit, admit(&circuit), Outcome::Success);
-    assert!(!circuit.client.has_urgent());
-    assert_eq!(take_items(&circuit)[0].0.summary.successes, 2);
-    // The same applies after a failure of another client.
-    circuit.update_from_event(&event(EventKind::Failure, StateName::Closed, 1, 2, 1), &clock());
-    end(&circuit, admit(&circuit), Outcome::Success);
-    assert_eq!(circuit.client.take_urgent().len(), 1);
-}
-
-#[test]
-fn outcomes_belong_to_the_generation_of_their_admission() {
-    let circuit = closed(1, 1);
-    let late = [admit(&circuit), admit(&circuit)];
-    end(&circuit, admit(&circuit), Outcome::Success);
-    circuit.update_from_event(
-        &event(EventKind::CircuitOpened, StateName::Open, 2, 2, 5),
-        &clock(),
-    );
-    circuit.count_rejection();
-    circuit.update_from_event(
-        &event(EventKind::CircuitReset, StateName::Closed, 3, 3, 0),
-        &clock(),
-    );
-    end(&circuit, admit(&circuit), Outcome::Success);
-    end(&circuit, late[0], Outcome::Success);
-    end(&circuit, late[1], Outcome::Failure);
-    assert!(
-        !circuit.packed_state().success_matters(),
-        "a late failure does not count"
-    );
-    let reported: Vec<_> = take_items(&circuit)
-        .iter()
-        .map(|Item(item)| (item.generation, item.summary.successes, item.summary.failures))
-        .collect();
-    // The second item has the rejection.
-    assert_eq!(
-        reported,
-        [(Some(1), 1, 0), (Some(2), 0, 0), (Some(3), 1, 0), (Some(1), 1, 1)]
-    );
-}
-
-#[test]
-fn older_messages_of_another_node_are_ignored() {
-    let circuit = closed(4, 10);
-    let state = |circuit: &CachedCircuit| {
-        let state = circuit.packed_state();
-        (state.tag(), state.generation())
-    };
-    circuit.update_from_status(&status(StateName::Open, 3, 8), &clock());
-    circuit.update_from_event(
-        &event(EventKind::CircuitOpened, StateName::Open, 3, 9, 5),
-        &clock(),
-    );
-    circuit.update_not_registered(9, false);
-    assert_eq!(state(&circuit), (Tag::Closed, 4));
-    circuit.update_not_registered(11, false);
-    assert_eq!(circuit.packed_state().tag(), Tag::NotRegistered);
-    circuit.update_from_status(&status(StateName::Closed, 4, 10), &clock());
-    assert_eq!(circuit.packed_state().tag(), Tag::NotRegistered);
-    // A circuit that is registered again has a higher generation than before.
-    circuit.update_from_event(
-        &event(EventKind::Registration, StateName::Closed, 6, 12, 0),
-        &clock(),
-    );
-    assert_eq!(state(&circuit), (Tag::Closed, 6));
-    // The reply to a report arrives before the event, which has more details.
-    let reply = ItemReply::Counted {
-        late: false,
-        state: StateName::Open,
-        generation: 7,
-        failure_count: 5,
-    };
-    circuit.update_from_reply(&reply, Some(&"boom".into()));
-    assert_eq!(state(&circuit), (Tag::Open, 7));
-    circuit.update_from_event(&event(EventKind::Failure, StateName::Closed, 6, 13, 5), &clock());
-    assert_eq!(circuit.packed_state().tag(), Tag::Open);
-    circuit.update_from_event(
-        &event(EventKind::CircuitOpened, StateName::Open, 7, 14, 5),
-        &clock(),
-    );
-    let details = circuit.details();
-    assert_eq!(
-        (details.reason.as_deref(), details.retry_after(Instant::now())),
-        (Some("why"), None)
-    );
-}
-
-#[test]
-fn messages_of_another_cluster_replace_the_cached_state() {
-    let circuit = closed(9, 90);
-    circuit.accept_any_revision();
-    assert!(circuit.packed_state().is_closed(), "until the first message");
-    circuit.update_from_status(&status(StateName::Open, 2, 3), &clock());
-    let state = circuit.packed_state();
-    assert_eq!((state.tag(), state.generation()), (Tag::Open, 2));
-    circuit.update_from_event(
-        &event(EventKind::CircuitReset, StateName::Closed, 3, 4, 0),
-        &clock(),
-    );
-    let state = circuit.packed_state();
-    assert_eq!((state.tag(), state.generation()), (Tag::Closed, 3));
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_event_ends_the_pause_after_a_refused_permit() {
-    let circuit = closed(1, 1);
-    circuit.update_from_event(
-        &event(EventKind::CircuitHalfOpened, StateName::HalfOpen, 2, 2, 0),
-        &clock(),
-    );
-    let may_request = |circuit: &CachedCircuit| {
-        let may_request = circuit.begin_permit_request();
-        if may_request {
-            assert!(!circuit.begin_permit_request(), "one permit, one request");
-            circuit.end_permit_request();
+fn a_full_registry_evicts_circuits_without_a_handle_and_reports_their_outcomes() {
+    let client = Arc::new(ClientState::default());
+    let registry = Registry::new(client.clone());
+    let held = registry.handle(&name("held")).unwrap();
+    let (idle, busy) = (closed(&registry, "idle"), closed(&registry, "busy"));
+    end(&idle, Outcome::Success);
+    let running = idle.admit_if_closed().unwrap();
+    for number in 0..MAX_CIRCUITS {
+        let circuit = registry.get_or_insert(&name(number)).unwrap();
+        if number % 1000 == 0 {
+            end(&busy, Outcome::Failure);
+            take_items(&busy);
+            client.take_urgent();
         }
-        may_request
-    };
-    assert!(may_request(&circuit));
-    // After ten refusals, the pause is longer than this test.
-    for _ in 0..10 {
-        circuit.permit_refused(Some(Duration::from_secs(30)), Duration::ZERO);
+        assert!(Arc::ptr_eq(&circuit, &registry.get(&name(number)).unwrap()));
     }
-    assert!(!may_request(&circuit));
-    // Another client has the permit, and then returns it.
-    circuit.update_from_event(
-        &event(EventKind::ProbeGranted, StateName::HalfOpen, 2, 3, 0),
-        &clock(),
-    );
-    assert!(!may_request(&circuit));
-    circuit.update_from_event(
-        &event(EventKind::ProbeExpired, StateName::HalfOpen, 2, 4, 0),
-        &clock(),
-    );
-    assert!(may_request(&circuit));
-}
-
-#[test]
-fn waiting_outcomes_are_limited_and_dropped_ones_are_counted() {
-    let circuit = closed(1, 1);
-    let mut generation = 1;
-    for _ in 0..300 {
-        end(&circuit, admit(&circuit), Outcome::Failure);
-        generation += 1;
-        circuit.update_from_status(&status(StateName::Closed, generation, generation), &clock());
+    assert!(registry.all().len() < MAX_CIRCUITS * 2 / 3);
+    assert!(Arc::ptr_eq(&held.0, &registry.get(&name("held")).unwrap()));
+    assert!(registry.get(&name("busy")).is_some() && registry.get(&name("idle")).is_none());
+    for _ in ["the counted success", "the one that was running"] {
+        let urgent = client.take_urgent();
+        assert!(urgent.len() == 1 && Arc::ptr_eq(&urgent[0], &idle));
+        assert_eq!(take_items(&idle)[0].summary.successes, 1);
+        assert!(!idle.count_success(running));
+        idle.end(running, Ending::Success);
     }
-    let kept = take_items(&circuit).len() as u64;
-    let dropped = circuit.client.reports.dropped.load(Ordering::Relaxed);
-    assert_eq!((kept, kept + dropped), (128, 300));
+    assert_eq!(client.reports.dropped.load(Ordering::Relaxed), 0);
 }
 
 #[test]
-fn the_view_decides_and_not_the_policy_in_its_status() {
-    let circuit = circuit(OnUnreachable::default());
-    let mut streamed = view(&status(StateName::Closed, 1, 1));
-    (streamed.message.hold_after, streamed.message.report) = (2, Some(Default::default()));
-    circuit.update(streamed, Source::Stream);
-    // The response to a request has the same policy, with 5 attempts.
-    circuit.update_from_response(&status(StateName::Closed, 1, 2));
-    end(&circuit, admit(&circuit), Outcome::Failure);
-    assert!(!circuit.client.has_urgent() && circuit.held_until().is_none());
-    end(&circuit, admit(&circuit), Outcome::Failure);
-    assert!(circuit.client.has_urgent() && circuit.held_until().is_some());
-}
-
-#[test]
-fn the_stream_says_how_to_report_while_it_watches() {
-    let circuit = circuit(OnUnreachable::default());
-    let send = |revision, every_ms, source| {
-        let mut view = view(&status(StateName::Closed, 1, revision));
-        view.message.report.as_mut().unwrap().every_ms = every_ms;
-        circuit.update(view, source);
-        circuit.report_interval().map(|interval| interval.as_millis())
-    };
-    assert_eq!(send(1, 300, Source::Sync), Some(300));
-    assert_eq!(send(2, 200, Source::Stream), Some(200));
-    assert_eq!(send(9, 300, Source::Sync), Some(200));
-    assert_eq!(send(3, 0, Source::Stream), None, "also with an older view");
-    assert_eq!(circuit.details().revision, 9);
+fn only_handles_can_fill_the_registry() {
+    let registry = Registry::new(Arc::default());
+    let mut handles: Vec<_> = (0..MAX_CIRCUITS)
+        .map(|number| registry.handle(&name(number)).unwrap())
+        .collect();
+    assert!(matches!(
+        registry.handle(&name("more")),
+        Err(Error::LimitReached { .. })
+    ));
+    handles.pop();
+    registry.handle(&name("more")).unwrap();
 }

@@ -1,46 +1,29 @@
-//! Decides whether a call is allowed.
+//! Asks whether a call is allowed.
 //!
-//! | state of the circuit in the cache | decision |
-//! | --- | --- |
-//! | closed | allowed, with the exceptions in `crate::cache::closed_limit` |
-//! | open | rejected |
-//! | closed, but the failures of this client would open it | waits, see `crate::cache::hold` |
-//! | half-open | the cluster grants or refuses a permit |
-//! | not closed, inside a probe of the circuit | allowed, see `super::running` |
-//! | not registered | not found, unless this program can register the circuit again |
-//! | unknown: first use | waits for the state, then one of the others |
-//! | offline: the cluster is unreachable | as [`OnUnreachable`] says |
-//!
-//! A call goes through this file from top to bottom. [`TryAcquire`] reads the state of a closed
-//! circuit with one atomic read. [`decide`] uses the rest of the cache. Only if that is not enough,
+//! A call tries three ways in turn. It reads the state of a closed circuit with one atomic read.
+//! Then [`decide`] asks the [logic](crate::logic) of the circuit. Only if that is not enough,
 //! [`ask_cluster`] sends requests and waits.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::reply::Admission;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::time::Instant;
 
 use crate::cache::CachedCircuit;
-use crate::cache::admitted_call::AdmittedCall;
-use crate::cache::packed_state::{PackedState, Tag};
+use crate::cache::fast_path::CallKey;
 use crate::cache::registry::Key;
-use crate::call_error::{CallError, NotMade, Rejection};
 use crate::calls::permit::{OwnedPermit, Permit};
-use crate::calls::permit_request::send_acquire;
 use crate::calls::running::is_inside_probe;
-use crate::calls::waiting::ask_cluster;
-use crate::circuit::Circuit;
+use crate::calls::waiting::{ask_cluster, send_acquire};
 use crate::client::Client;
-use crate::connectivity::OnUnreachable;
-use crate::error::Error;
-use crate::random;
+use crate::client::circuit::Circuit;
+use crate::process::{random, time};
+use crate::types::call_error::{CallError, NotMade, Rejection};
+use crate::types::error::Error;
 
 /// The result of [`Circuit::decide`].
 #[derive(Debug)]
@@ -128,8 +111,8 @@ impl Circuit {
 
     #[inline(always)]
     fn permit_if_closed(&self) -> Option<Permit<'_>> {
-        let cached = self.used()?;
-        state_if_closed(cached).map(|state| Permit::of_closed(cached, state))
+        let cached = &self.used()?.0;
+        Some(Permit::new(cached, cached.admit_if_closed()?))
     }
 
     /// `None`: the cache is not enough. The rejection is boxed, so that the permit of a closed
@@ -140,14 +123,8 @@ impl Circuit {
         let Ok(cached) = self.cached() else {
             return Ok(None);
         };
-        match decide(cached) {
-            CachedDecision::Allowed(call) => Ok(Some(Permit::new(cached, call))),
-            CachedDecision::Rejected(rejection) => Err(Box::new(rejection)),
-            CachedDecision::NeedsPermit
-            | CachedDecision::Held
-            | CachedDecision::Unknown
-            | CachedDecision::NotRegistered => Ok(None),
-        }
+        let key = decide(cached).transpose()?;
+        Ok(key.map(|key| Permit::new(cached, key)))
     }
 
     /// Asks for permission to make a call. Report the call's outcome with the permit.
@@ -190,41 +167,21 @@ impl Circuit {
 
     async fn acquire_from_cluster(&self, limit: Option<Duration>) -> Result<Permit<'_>, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
-        let call = ask_cluster(self.client(), cached, limit).await?;
-        Ok(Permit::new(cached, call))
+        Ok(Permit::new(
+            cached,
+            ask_cluster(self.client(), cached, limit).await?,
+        ))
     }
 
     /// Decides without the cluster, for callers that cannot wait for it.
     #[cfg(feature = "macros")]
     pub(crate) fn acquire_without_cluster(&self) -> Result<OwnedPermit, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
-        let mut decision = decide(cached);
-        let is_undecided = match decision {
-            CachedDecision::Unknown => true,
-            // The report of the outcome registers the circuit.
-            CachedDecision::NotRegistered => cached.registration().is_some() || cached.has_invalid_policy(),
-            _ => false,
-        };
-        if is_undecided {
-            decision = decide_degraded(cached);
-        }
-        match decision {
-            CachedDecision::Allowed(call) => Ok(OwnedPermit::new(cached.clone(), call)),
-            CachedDecision::Rejected(rejection) => Err(rejection.into()),
-            CachedDecision::NotRegistered => {
-                Err(CallError::Cluster(crate::circuit::not_registered(cached.name())))
-            }
-            CachedDecision::Held => Err(reject(cached, StateName::Open).into()),
-            CachedDecision::NeedsPermit | CachedDecision::Unknown => {
-                Err(reject(cached, StateName::HalfOpen).into())
-            }
-        }
-    }
-
-    /// The longest time of a [`Circuit::try_acquire`].
-    #[cfg(feature = "macros")]
-    pub(crate) fn acquire_timeout(&self) -> Duration {
-        self.client().acquire_timeout()
+        let verdict =
+            cached.decide(|logic, now| logic.decide_at_once(is_inside_probe(cached), now).ok_or(()));
+        let verdict =
+            verdict.map_err(|()| CallError::Cluster(crate::types::error::not_registered(cached.name())))?;
+        Ok(OwnedPermit::new(cached.clone(), verdict?))
     }
 
     /// Sends an `Acquire` request: the cluster decides, and grants a permit if the circuit is
@@ -236,7 +193,7 @@ impl Circuit {
     /// # Errors
     /// As [`Circuit::status`].
     pub async fn acquire(&self) -> Result<Admission, Error> {
-        let deadline = Instant::now() + self.client().timeout();
+        let deadline = time::now() + self.client().timeout();
         let permit = PermitId(random::random());
         Ok(send_acquire(self.client(), None, self.name(), permit, deadline)
             .await?
@@ -265,136 +222,21 @@ impl Client {
     }
 
     async fn try_acquire_key(&self, key: Key<'_>) -> Result<OwnedPermit, NotMade> {
-        if let Some(cached) = self.find_key(&key)
-            && let Some(state) = state_if_closed(&cached)
-        {
-            return Ok(OwnedPermit::of_closed(cached, state));
-        }
         let cached = self.cached_key(key).map_err(CallError::Cluster)?;
-        let call = match decide(&cached) {
-            CachedDecision::Allowed(call) => call,
-            CachedDecision::Rejected(rejection) => return Err(rejection.into()),
-            CachedDecision::NeedsPermit
-            | CachedDecision::Held
-            | CachedDecision::Unknown
-            | CachedDecision::NotRegistered => {
-                // Boxed, so that the future of a closed circuit is small.
-                ask_cluster(self, &cached, None).boxed().await?
-            }
+        let key = match cached.admit_if_closed().map(Ok).or_else(|| decide(&cached)) {
+            Some(verdict) => verdict?,
+            // Boxed, so that the future of a closed circuit is small.
+            None => ask_cluster(self, &cached, None).boxed().await?,
         };
-        Ok(OwnedPermit::new(cached, call))
+        Ok(OwnedPermit::new(cached, key))
     }
 }
 
-/// A permit for the call if the circuit is closed.
-#[cfg(feature = "macros")]
-pub(crate) fn owned_permit_if_closed(cached: &Arc<CachedCircuit>) -> Option<OwnedPermit> {
-    if let Some(state) = state_if_closed(cached) {
-        return Some(OwnedPermit::of_closed(cached.clone(), state));
-    }
-    let state = cached.packed_state();
-    let call = (state.is_closed() && cached.allows_all()).then(|| cached.admit(state))?;
-    Some(OwnedPermit::new(cached.clone(), call))
-}
-
-#[inline]
-fn state_if_closed(cached: &CachedCircuit) -> Option<PackedState> {
-    let state = cached.packed_state();
-    state
-        .is_closed_and_unchecked()
-        .then(|| state.with_success_matters(false))
-}
-
-/// What the cache says about a call.
-#[derive(Debug)]
-pub(super) enum CachedDecision {
-    Allowed(AdmittedCall),
-    Rejected(Rejection),
-    /// The circuit is half-open: a call needs a permit of the cluster.
-    NeedsPermit,
-    /// The cluster has not answered failures that would open the circuit.
-    Held,
-    /// The cluster has not sent the state yet.
-    Unknown,
-    NotRegistered,
-}
-
-/// Decides by the cache. Wait-free and without allocation while the circuit is closed.
-#[inline]
-pub(super) fn decide(cached: &CachedCircuit) -> CachedDecision {
-    let state = cached.packed_state();
-    if state.is_closed_and_unchecked() {
-        return CachedDecision::Allowed(AdmittedCall::without_permit(state));
-    }
-    decide_unless_closed(cached, state)
-}
-
+/// Decides without waiting. `None`: the cache is not enough.
 #[cold]
-fn decide_unless_closed(cached: &CachedCircuit, state: PackedState) -> CachedDecision {
-    if !(state.is_closed() && cached.allows_all()) && is_inside_probe(cached) {
-        return CachedDecision::Allowed(AdmittedCall::nested());
-    }
-    match state.tag() {
-        Tag::Closed => match cached.held_until() {
-            // The hold may just have ended, because the circuit has opened.
-            None if !cached.packed_state().is_closed() => decide(cached),
-            None => by_admission(cached, cached.admit_checked(state)),
-            Some(until) if Instant::now() < until => CachedDecision::Held,
-            Some(_) => decide_degraded(cached),
-        },
-        Tag::Open => CachedDecision::Rejected(reject(cached, StateName::Open)),
-        Tag::HalfOpen => cached
-            .take_spare_permit(state.generation())
-            .map_or(CachedDecision::NeedsPermit, CachedDecision::Allowed),
-        Tag::Unknown => CachedDecision::Unknown,
-        Tag::NotRegistered => CachedDecision::NotRegistered,
-        Tag::Degraded => decide_degraded(cached),
-    }
+fn decide(cached: &CachedCircuit) -> Option<Result<CallKey, Rejection>> {
+    let is_nested = is_inside_probe(cached);
+    cached
+        .decide(|logic, now| logic.decide(is_nested, now).ok_or(()))
+        .ok()
 }
-
-/// Decides while the cluster is unreachable.
-pub(super) fn decide_degraded(cached: &CachedCircuit) -> CachedDecision {
-    cached.log_if_stopped();
-    cached.log_decision_alone();
-    match cached.on_unreachable() {
-        OnUnreachable::Allow => CachedDecision::Allowed(cached.admit(cached.packed_state())),
-        OnUnreachable::Reject => {
-            cached.count_rejection();
-            let details = cached.details();
-            CachedDecision::Rejected(Rejection {
-                state: details.state.unwrap_or(StateName::Open),
-                reason: Some(Arc::from("the cluster is unreachable")),
-                retry_after: Some(Duration::from_secs(1)),
-                opened_at: details.opened_at(),
-                generation: details.generation,
-            })
-        }
-        OnUnreachable::LocalBreaker => by_admission(cached, cached.ask_local_breaker()),
-    }
-}
-
-fn by_admission(cached: &CachedCircuit, admission: Result<AdmittedCall, Admission>) -> CachedDecision {
-    match admission {
-        Ok(call) => CachedDecision::Allowed(call),
-        Err(refused) => {
-            cached.count_rejection();
-            CachedDecision::Rejected(refused.into())
-        }
-    }
-}
-
-/// Counts a rejection by the cache, and describes it.
-pub(super) fn reject(cached: &CachedCircuit, state: StateName) -> Rejection {
-    cached.count_rejection();
-    let details = cached.details();
-    Rejection {
-        state,
-        reason: details.reason.clone(),
-        retry_after: details.retry_after(std::time::Instant::now()),
-        opened_at: details.opened_at(),
-        generation: details.generation,
-    }
-}
-
-#[cfg(test)]
-mod tests;

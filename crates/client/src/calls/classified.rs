@@ -5,12 +5,12 @@ use std::error::Error;
 
 use http::{HeaderMap, StatusCode};
 
-use crate::call_error::CallError;
 use crate::calls::layer::{Classify, HttpStatus, ending_by, with_retry_after};
-use crate::circuit::Circuit;
+use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::failure::Failure;
 use crate::outcome::retry_after;
+use crate::types::call_error::CallError;
 
 /// See [`HttpStatus::with_headers`].
 #[derive(Clone, Copy, Debug)]

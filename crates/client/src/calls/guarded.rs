@@ -4,12 +4,12 @@ use std::fmt::Display;
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::cache::ending::Ending;
-use crate::call_error::CallError;
 use crate::calls::running::Running;
-use crate::circuit::Circuit;
-use crate::error::Error;
+use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
+use crate::outcome::ending::Ending;
+use crate::types::call_error::CallError;
+use crate::types::error::Error;
 
 impl Circuit {
     /// Makes a call if the circuit allows it, and reports the outcome: `Ok` is a success, `Err` is
@@ -41,7 +41,7 @@ impl Circuit {
     /// - So a timeout belongs inside of the call: see [`Circuit::call_within`]. For timeouts
     ///   outside there is [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
     /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for
-    ///   the cluster, or by a stall of the process or of its runtime.
+    ///   the cluster, or over half of it by that and by stalls of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
     ///   outcome counts in the totals only.
     /// - The outcome belongs to the generation in which the call was admitted, so a late result
@@ -86,7 +86,8 @@ impl Circuit {
     /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the client has
     /// too many circuits.
     pub fn set_drop_limit(&self, limit: Option<Duration>) -> Result<(), Error> {
-        self.cached()?.set_drop_limit(limit);
+        self.cached()?
+            .change(|logic, _| logic.settings.drop_limit = limit);
         Ok(())
     }
 }

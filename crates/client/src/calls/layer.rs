@@ -19,15 +19,15 @@ use pin_project_lite::pin_project;
 use tower_layer::Layer;
 use tower_service::Service;
 
-use crate::cache::ending::Ending;
-use crate::call_error::{CallError, NotMade};
 use crate::calls::admission::Decision;
 use crate::calls::permit::OwnedPermit;
 use crate::calls::running::Running;
-use crate::circuit::Circuit;
+use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
+use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
 use crate::outcome::{class, retry_after, url_secrets};
+use crate::types::call_error::{CallError, NotMade};
 
 /// Decides what the result of a call means for its circuit: for services, and for
 /// [`Circuit::call_classified`]. Closures implement it too.
@@ -45,7 +45,11 @@ pub trait Classify<R, E> {
 /// The end of a call with this result.
 #[inline]
 pub(crate) fn ending_by<R, E>(classifier: &impl Classify<R, E>, result: &Result<R, E>) -> Ending {
-    let classified = classifier.classify(result.as_ref());
+    let classified = match classifier.classify(result.as_ref()) {
+        // The `LoadShed` of tower has refused the call in this process.
+        Classified::Failure(text) if result.is_err() && text == "service overloaded" => Classified::Ignore,
+        classified => classified,
+    };
     classified.into_ending(|reason| classifier.failure(result.as_ref(), reason).of(result))
 }
 

@@ -3,13 +3,10 @@
 pub(crate) mod admission;
 #[cfg(feature = "tower")]
 pub(crate) mod classified;
-#[cfg(feature = "macros")]
-pub(crate) mod global;
 pub(crate) mod guarded;
 #[cfg(feature = "tower")]
 pub(crate) mod layer;
 pub(crate) mod permit;
-mod permit_request;
 pub(crate) mod running;
 mod waiting;
 pub(crate) mod within;

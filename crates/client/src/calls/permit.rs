@@ -6,11 +6,10 @@ use std::sync::Arc;
 use brama_core::CircuitName;
 
 use crate::cache::CachedCircuit;
-use crate::cache::admitted_call::{AdmittedCall, CallKey};
-use crate::cache::ending::Ending;
-use crate::cache::packed_state::PackedState;
+use crate::cache::fast_path::CallKey;
 use crate::calls::running::Admitted;
 use crate::outcome::classified::Classified;
+use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
 
 /// Permission to make one call.
@@ -29,7 +28,6 @@ use crate::outcome::failure::Failure;
 #[must_use = "a dropped permit counts as ignored"]
 pub struct Permit<'a> {
     cached: &'a CachedCircuit,
-    /// See [`CachedCircuit::store_call`].
     key: CallKey,
 }
 
@@ -38,30 +36,21 @@ pub struct Permit<'a> {
 #[must_use = "a dropped permit counts as ignored"]
 pub struct OwnedPermit {
     cached: Arc<CachedCircuit>,
-    /// See [`CachedCircuit::store_call`]. `None` once the outcome is reported.
+    /// `None` once the outcome is reported.
     key: Option<CallKey>,
 }
 
 impl<'a> Permit<'a> {
-    pub(crate) fn new(cached: &'a CachedCircuit, call: AdmittedCall) -> Self {
-        let key = cached.store_call(call);
-        Self { cached, key }
-    }
-
-    /// A permit of a closed circuit. `state` is without the flag `success_matters`.
     #[inline]
-    pub(crate) fn of_closed(cached: &'a CachedCircuit, state: PackedState) -> Self {
-        Self {
-            cached,
-            key: CallKey::of_closed(state),
-        }
+    pub(crate) fn new(cached: &'a CachedCircuit, key: CallKey) -> Self {
+        Self { cached, key }
     }
 
     /// The dependency works. This is wait-free and allocates nothing, unless the circuit has
     /// failures or has changed its state.
     #[inline]
     pub fn success(self) {
-        if self.cached.count_success(self.key.state()) {
+        if self.cached.count_success(self.key) {
             // The circuit was closed, so it stores nothing for this permit.
             std::mem::forget(self);
         } else {
@@ -105,12 +94,12 @@ impl<'a> Permit<'a> {
 
     /// Whether the call is a probe of a half-open circuit.
     pub fn is_probe(&self) -> bool {
-        self.cached.is_probe(self.key)
+        self.key.is_probe()
     }
 
     /// The circuit's generation when the call was admitted. 0 if the cluster had not sent one yet.
     pub fn generation(&self) -> u64 {
-        self.cached.stored_call(self.key).state.generation()
+        self.cached.generation_of(self.key)
     }
 
     /// The same permit without a lifetime.
@@ -138,16 +127,11 @@ impl Drop for Permit<'_> {
 
 impl OwnedPermit {
     #[inline]
-    pub(crate) fn new(cached: Arc<CachedCircuit>, call: AdmittedCall) -> Self {
-        let key = Some(cached.store_call(call));
-        Self { cached, key }
-    }
-
-    /// As [`Permit::of_closed`].
-    #[inline]
-    pub(crate) fn of_closed(cached: Arc<CachedCircuit>, state: PackedState) -> Self {
-        let key = Some(CallKey::of_closed(state));
-        Self { cached, key }
+    pub(crate) fn new(cached: Arc<CachedCircuit>, key: CallKey) -> Self {
+        Self {
+            cached,
+            key: Some(key),
+        }
     }
 
     /// As [`Permit::success`].
@@ -161,7 +145,7 @@ impl OwnedPermit {
     pub(crate) fn end(&mut self, ending: Ending) {
         let Some(key) = self.key.take() else { return };
         // A closed circuit stores nothing for this permit.
-        if !(matches!(ending, Ending::Success) && self.cached.count_success(key.state())) {
+        if !(matches!(ending, Ending::Success) && self.cached.count_success(key)) {
             self.cached.end(key, ending);
         }
     }
@@ -188,13 +172,12 @@ impl OwnedPermit {
 
     /// As [`Permit::is_probe`].
     pub fn is_probe(&self) -> bool {
-        self.key.is_some_and(|key| self.cached.is_probe(key))
+        self.key.is_some_and(CallKey::is_probe)
     }
 
     /// As [`Permit::generation`].
     pub fn generation(&self) -> u64 {
-        self.key
-            .map_or(0, |key| self.cached.stored_call(key).state.generation())
+        self.key.map_or(0, |key| self.cached.generation_of(key))
     }
 
     /// The name of the circuit.

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use crate::cache::CachedCircuit;
-use crate::cache::admitted_call::CallKey;
+use crate::cache::fast_path::CallKey;
 
 thread_local! {
     /// The addresses of the circuits whose probes this thread is running now, innermost last.
@@ -64,7 +64,7 @@ pub(crate) struct Running<P: Admitted> {
 impl<P: Admitted> Running<P> {
     #[inline]
     pub(crate) fn new(mut permit: P) -> Self {
-        let is_probe = permit.call().is_some_and(|(cached, key)| cached.is_probe(*key));
+        let is_probe = permit.call().is_some_and(|(_, key)| key.is_probe());
         Self {
             permit,
             is_probe,

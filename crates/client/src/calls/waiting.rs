@@ -1,166 +1,217 @@
-//! Decides about a call that needs an answer of the cluster, and limits how long it waits.
-//!
-//! A call with a time limit spends only a part of that limit on the wait:
-//!
-//! | a call waits for | part of its limit | at most | then it is |
-//! | --- | --- | --- | --- |
-//! | the first view, a registration | a tenth | the view timeout | decided offline |
-//! | the end of a hold | a tenth | the acquire timeout | rejected |
-//! | a permit | a quarter | the acquire timeout | rejected |
-//!
-//! No call waits while the latest attempt on every node has failed.
+//! Does what the logic of a circuit asks of a call that needs an answer of the cluster.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use brama_core::circuit::StateName;
-use tokio::time::Instant;
+use brama_core::CircuitName;
+use brama_core::command::PermitId;
+use brama_core::reply::Admission;
+use brama_proto::convert::escaped;
+use brama_proto::rpc::Rpc as _;
+use brama_proto::v1;
+use futures::FutureExt;
 
 use crate::cache::CachedCircuit;
-use crate::cache::admitted_call::AdmittedCall;
-use crate::cache::lost_time::Timing;
-use crate::call_error::{CallError, NotMade};
-use crate::calls::admission::{CachedDecision, decide, decide_degraded, reject};
-use crate::calls::permit_request::request_permit;
-use crate::circuit::not_registered;
+use crate::cache::fast_path::CallKey;
 use crate::client::Client;
-use crate::registration::register_again;
-use crate::requests::Register;
-use crate::time::sleep_until;
+use crate::logic::{CircuitLogic, Next, NoAnswer, Verdict, Wait};
+use crate::process::time::{self, sleep_until};
+use crate::session::registration::register_again;
+use crate::transport::fleet;
+use crate::transport::retry::{self, RequestError};
+use crate::types::call_error::{CallError, NotMade, Rejection};
+use crate::types::error::{Error, not_registered};
+use crate::types::{from_proto, to_proto};
 
-/// The wait of one call.
-pub(super) struct Wait<'a> {
-    pub(super) client: &'a Client,
-    pub(super) cached: &'a Arc<CachedCircuit>,
-    began: Instant,
-    /// The time limit of the call, if the client knows it.
-    limit: Option<Duration>,
-}
+/// The verdict about a call, or what it does next.
+type Step = Result<Result<CallKey, Rejection>, Next>;
 
 /// Decides with the help of the cluster. `limit`: the time limit of the call.
 pub(super) async fn ask_cluster(
     client: &Client,
     cached: &Arc<CachedCircuit>,
     limit: Option<Duration>,
-) -> Result<AdmittedCall, NotMade> {
+) -> Result<CallKey, NotMade> {
     // The circuit may have been looked up outside of a runtime.
     client.start_tasks();
-    let is_patient = cached.client().is_patient;
-    let wait = Wait {
-        client,
-        cached,
-        began: Instant::now(),
-        limit: limit.filter(|_| !is_patient),
-    };
-    let call = wait.decide().await?;
-    let waited = if is_patient {
-        Duration::ZERO
-    } else {
-        wait.began.elapsed()
-    };
-    Ok(AdmittedCall {
-        timing: Timing::after(waited),
-        ..call
-    })
+    let mut wait = Wait::new(limit, time::now());
+    let mut answered = None;
+    loop {
+        let (changed, is_down) = (cached.changed.notified(), client.pool().is_down());
+        let poll = || cached.decide(|logic, now| decided(logic.poll(&mut wait, is_down, now)));
+        // A change can have come before `changed` existed, so an earlier wait is not used.
+        let step = answered.take().filter(|step| !matches!(step, Err(Next::Wait(_))));
+        match step.unwrap_or_else(poll) {
+            Ok(verdict) => return Ok(verdict?),
+            Err(Next::Decided(_)) => unreachable!("`decided` makes it a verdict"),
+            Err(Next::NotRegistered) => return Err(CallError::Cluster(not_registered(cached.name()))),
+            // The call waits for a probe of the local breaker.
+            Err(Next::Wait(until)) if is_down => _ = tokio::time::timeout_at(until.into(), changed).await,
+            Err(Next::Wait(until)) => _ = unless_down(client, Some(until), changed).await,
+            Err(Next::Acquire {
+                permit,
+                until,
+                deadline,
+            }) => {
+                let request = PermitRequest {
+                    cached: cached.clone(),
+                    permit: Some(permit),
+                };
+                let mut sent = request.send(client.clone(), permit, deadline).boxed();
+                answered = Some(match unless_down(client, until, &mut sent).await {
+                    Some((request, answer)) => request.finish(answer, &mut wait)?,
+                    None => {
+                        // A circuit has at most as many requests in progress as it has permits.
+                        tokio::spawn(sent.map(|(request, answer)| request.finish_late(answer)));
+                        give_up(cached)
+                    }
+                });
+            }
+            Err(Next::Register {
+                register,
+                until,
+                deadline,
+            }) => {
+                let registered = register_again(client.pool(), cached, &register, deadline.into());
+                if let Some(Err(error)) = unless_down(client, Some(until), registered).await
+                    && !error.is_temporary()
+                    && cached.change(|logic, now| logic.registration.on_refused(now))
+                {
+                    tracing::warn!(
+                        %error,
+                        circuit = escaped(cached.name()),
+                        "the cluster refused to register a circuit; this client decides about its calls alone"
+                    );
+                }
+            }
+        }
+    }
 }
 
-impl Wait<'_> {
-    /// The end of the acquire timeout.
-    pub(super) fn deadline(&self) -> Instant {
-        self.began + self.client.acquire_timeout()
+fn decided(next: Next) -> Result<Verdict, Next> {
+    match next {
+        Next::Decided(verdict) => Ok(verdict),
+        next => Err(next),
     }
+}
 
-    /// When the call has waited for this part of its limit. `None`: not before the deadline.
-    pub(super) fn shortened(&self, divisor: u32) -> Option<Instant> {
-        let time = self.limit? / divisor;
-        (time < self.client.acquire_timeout()).then(|| self.began + time)
+fn give_up(cached: &CachedCircuit) -> Step {
+    cached.decide(|logic, now| Ok(Err(logic.give_up(now))))
+}
+
+/// Waits for `answer`. `None`: it is `until`, or no node can be reached.
+async fn unless_down<T>(
+    client: &Client,
+    until: Option<Instant>,
+    answer: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        answer = answer => Some(answer),
+        () = client.pool().down() => None,
+        () = sleep_until(until.map(Into::into)) => None,
     }
+}
 
-    /// Waits for `answer`. `None`: it is `until`, or no node can be reached.
-    pub(super) async fn until<T>(
-        &self,
-        until: Option<Instant>,
-        answer: impl Future<Output = T>,
-    ) -> Option<T> {
-        tokio::select! {
-            biased;
-            answer = answer => Some(answer),
-            () = self.client.pool().down() => None,
-            () = sleep_until(until) => None,
+/// A request for a permit in progress. The logic learns of its end, also if it is dropped.
+struct PermitRequest {
+    cached: Arc<CachedCircuit>,
+    /// `None` once it has ended.
+    permit: Option<PermitId>,
+}
+
+/// The answer to a request, with the shortest pause after a refusal.
+type Answer = Result<(Admission, Duration), RequestError>;
+
+impl PermitRequest {
+    async fn send(mut self, client: Client, permit: PermitId, deadline: Instant) -> (Self, Answer) {
+        let cached = &*self.cached;
+        let answer = send_acquire(&client, Some(cached), cached.name(), permit, deadline).await;
+        if let Err(failed) = &answer {
+            tracing::debug!(error = %failed.error, name = %cached.name(), "the request for a permit failed");
+            self.end_without_answer(if failed.may_be_applied {
+                NoAnswer::MayBeApplied
+            } else {
+                NoAnswer::NotApplied
+            });
         }
+        (self, answer)
     }
 
-    /// The end of a wait that is not for a permit, at `latest` or before.
-    fn end(&self, latest: Instant) -> Instant {
-        self.shortened(10).map_or(latest, |end| end.min(latest))
-    }
-
-    async fn decide(&self) -> Result<AdmittedCall, NotMade> {
-        let (cached, pool) = (self.cached, self.client.pool());
-        let hold_end = self.end(self.deadline());
-        let mut may_register = true;
-        let mut decision = decide(cached);
-        // The state can change during each wait. E.g. an empty cluster answers a call that waits in
-        // a hold.
-        loop {
-            decision = match decision {
-                CachedDecision::Allowed(call) => return Ok(call),
-                CachedDecision::Rejected(rejection) => return Err(rejection.into()),
-                CachedDecision::NeedsPermit => return request_permit(self).await,
-                CachedDecision::Unknown => self.wait_for_view().await,
-                CachedDecision::Held if pool.is_down() => decide_degraded(cached),
-                CachedDecision::Held if Instant::now() < hold_end => {
-                    self.until(Some(hold_end), cached.wait_for_answer()).await;
-                    decide(cached)
-                }
-                CachedDecision::Held => return Err(reject(cached, StateName::Open).into()),
-                CachedDecision::NotRegistered => match cached.registration() {
-                    Some(register)
-                        if std::mem::take(&mut may_register)
-                            && !cached.was_refused()
-                            && self.register(&register).await =>
-                    {
-                        decide(cached)
-                    }
-                    None if !cached.has_invalid_policy() => {
-                        return Err(CallError::Cluster(not_registered(cached.name())));
-                    }
-                    // A call must not fail because of an election, a policy or a full cluster.
-                    _ => decide_degraded(cached),
-                },
-            };
-        }
-    }
-
-    async fn wait_for_view(&self) -> CachedDecision {
-        let cached = self.cached;
-        // All calls share this time: a timeout outside may drop each of them before its own end.
-        let give_up_at = cached.first_wait_for_view() + cached.client().view_timeout;
-        self.until(Some(self.end(give_up_at)), cached.wait_until_known())
-            .await;
-        if Instant::now() >= give_up_at || self.client.pool().is_down() {
-            // Until the cluster sends the state, further calls do not wait for it.
-            cached.stop_waiting();
-        }
-        match decide(cached) {
-            CachedDecision::Unknown => decide_degraded(cached),
-            decision => decision,
-        }
-    }
-
-    /// Registers the circuit. Returns whether the cluster has it. If the wait ends before, the
-    /// report of the outcome registers the circuit.
-    async fn register(&self, register: &Register) -> bool {
-        let (pool, cached) = (self.client.pool(), self.cached);
-        let end = self.end(self.began + cached.client().view_timeout);
-        let registered = self.until(Some(end), register_again(pool, cached, register, self.deadline()));
-        match registered.await {
-            Some(Ok(())) => true,
-            Some(Err(error)) if !error.is_temporary() => {
-                cached.on_refused(&error);
-                false
+    fn finish(mut self, answer: Answer, wait: &mut Wait) -> Result<Step, NotMade> {
+        self.permit = None;
+        let cached = &*self.cached;
+        Ok(match answer.map_err(|failed| failed.error) {
+            Ok((admission, pause)) => {
+                cached.decide(|logic, now| decided(logic.on_permit(admission, pause, wait, now)))
             }
-            _ => false,
+            // The cluster was replaced, or somebody has unregistered the circuit. The client will
+            // know soon.
+            Err(Error::NotFound { .. }) if cached.read(|logic| logic.registration.get().is_some()) => {
+                cached.decide(|logic, now| Ok(logic.decide_offline(wait, now)))
+            }
+            Err(error @ Error::NotFound { .. }) => return Err(CallError::Cluster(error)),
+            Err(_) => give_up(cached),
+        })
+    }
+
+    /// The call has stopped waiting.
+    fn finish_late(mut self, answer: Answer) {
+        self.permit = None;
+        if let Ok((admission, pause)) = answer {
+            self.cached
+                .change(|logic, now| logic.on_late_permit(&admission, pause, now));
         }
     }
+
+    fn end_without_answer(&mut self, why: NoAnswer) {
+        if let Some(permit) = self.permit.take() {
+            self.cached
+                .change(|logic, now| logic.on_no_answer(permit, why, now));
+        }
+    }
+}
+
+impl Drop for PermitRequest {
+    fn drop(&mut self) {
+        self.end_without_answer(NoAnswer::Cancelled);
+    }
+}
+
+/// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
+/// `cached`: set if the client decides about the call.
+pub(super) async fn send_acquire(
+    client: &Client,
+    cached: Option<&CachedCircuit>,
+    name: &CircuitName,
+    permit: PermitId,
+    deadline: Instant,
+) -> Answer {
+    let acquire = v1::AcquireRequest {
+        name: Some(name.into()),
+        permit_id: to_proto::permit(permit),
+    };
+    let idempotency = acquire.idempotency();
+    let request = v1::SyncRequest {
+        client: cached.map(|cached| cached.client().info.clone()),
+        circuits: cached
+            .map(|cached| cached.read(CircuitLogic::wanted))
+            .into_iter()
+            .collect(),
+        session: cached.and_then(|cached| cached.client().sessions.current()),
+        acquire: vec![acquire],
+        with_status: true,
+        ..Default::default()
+    };
+    let send = |channel, request| fleet::acquire(client.pool(), channel, request);
+    let (answer, response) = retry::call(client.pool(), idempotency, deadline.into(), request, send).await?;
+    let pause_ms = response.permits.first().map_or(0, |permit| permit.pause_ms);
+    let pause = Duration::from_millis(pause_ms.into());
+    client.registry().on_response(response);
+    from_proto::admission(answer)
+        .map(|admission| (admission, pause))
+        .map_err(|error| RequestError {
+            error,
+            may_be_applied: true,
+        })
 }

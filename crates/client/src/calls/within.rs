@@ -3,9 +3,9 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use crate::call_error::{CallError, NotMade};
-use crate::circuit::Circuit;
+use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
+use crate::types::call_error::{CallError, NotMade};
 
 /// A call had no result within its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

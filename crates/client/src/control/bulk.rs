@@ -8,10 +8,10 @@ use brama_core::selector::Selector;
 use brama_proto::v1;
 
 use crate::client::Client;
-use crate::error::Error;
-use crate::random;
-use crate::selection;
-use crate::transport::{from_proto, to_proto};
+use crate::process::random;
+use crate::types::error::Error;
+use crate::types::selection;
+use crate::types::{from_proto, to_proto};
 
 /// Circuits on a page of a preview. Nodes do not send more.
 const PREVIEW_SIZE: u32 = 1000;

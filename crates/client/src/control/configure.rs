@@ -9,15 +9,15 @@ use brama_proto::v1::control_client::ControlClient;
 use tokio::time::Instant;
 use tonic::Request;
 
-use crate::circuit::Circuit;
 use crate::client::Client;
-use crate::error::Error;
-use crate::origins;
-use crate::policy_notes;
-use crate::requests::{Config, Configure, Consistency};
+use crate::client::circuit::Circuit;
+use crate::session::policy_notes;
 use crate::transport::channel::Channel;
-use crate::transport::from_proto;
 use crate::transport::retry;
+use crate::types::error::Error;
+use crate::types::from_proto;
+use crate::types::origins;
+use crate::types::requests::{Config, Configure, Consistency};
 
 impl Circuit {
     /// Makes the circuit inherit these options again. For others use [`Circuit::configure`].

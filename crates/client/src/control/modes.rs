@@ -6,8 +6,8 @@ use brama_core::mode::Mode;
 use brama_core::query::CircuitStatus;
 use brama_proto::v1;
 
-use crate::circuit::Circuit;
-use crate::error::Error;
+use crate::client::circuit::Circuit;
+use crate::types::error::Error;
 
 impl Circuit {
     /// Sets the mode of the circuit, for `duration` or until another command. Returns the circuit's

@@ -5,10 +5,10 @@ use brama_core::profile::{Profile, ProfileStatus};
 use brama_proto::v1;
 
 use crate::client::Client;
-use crate::error::Error;
-use crate::policy_notes;
-use crate::selection;
-use crate::transport::from_proto;
+use crate::session::policy_notes;
+use crate::types::error::Error;
+use crate::types::from_proto;
+use crate::types::selection;
 
 impl Client {
     /// All profiles, sorted by name.

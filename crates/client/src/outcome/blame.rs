@@ -8,27 +8,35 @@
 use std::cell::Cell;
 
 /// How the errors of reqwest, http and hyper describe a request that the caller has made wrong.
-const MISTAKES: [&str; 4] = [
+/// The last one is that of a semaphore of tokio, with which a process limits its own calls.
+const MISTAKES: [&str; 5] = [
     "builder error",
     "failed to parse header value",
     "invalid HTTP header name",
     "error from user's Body stream",
+    "no permits available",
 ];
 
 thread_local! {
-    static SHOWS_NOT_MADE: Cell<bool> = const { Cell::new(false) };
+    /// Set if the last error was a [`NotMade`](crate::NotMade): whether its circuit was half-open.
+    static NOT_MADE: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
 /// The `Display` of a [`NotMade`](crate::NotMade) calls this.
-pub(crate) fn on_not_made_displayed() {
-    SHOWS_NOT_MADE.set(true);
+pub(crate) fn on_not_made_displayed(is_half_open: bool) {
+    NOT_MADE.set(Some(is_half_open));
 }
 
 /// The text that `display` makes of an error. `None`: the error is not that of the dependency.
 pub(crate) fn text_if_blamed(display: impl FnOnce() -> String) -> Option<String> {
-    SHOWS_NOT_MADE.set(false);
+    NOT_MADE.set(None);
     let text = display();
-    (!SHOWS_NOT_MADE.get() && !text.split(": ").any(is_by_caller)).then_some(text)
+    (NOT_MADE.get().is_none() && !text.split(": ").any(is_by_caller)).then_some(text)
+}
+
+/// Whether the error that this thread has just classified is the rejection by a half-open circuit.
+pub(crate) fn take_half_open_rejection() -> bool {
+    NOT_MADE.take() == Some(true)
 }
 
 /// `part`: the text of one error in a chain of causes.

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::fmt::Display;
 
-use crate::cache::ending::Ending;
+use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
 use crate::outcome::{blame, reason, url_secrets};
 
@@ -25,7 +25,8 @@ impl Classified {
     /// queries and fragments of URLs.
     ///
     /// These errors are [`Classified::Ignore`]: the rejection by another circuit, a request that
-    /// reqwest or hyper cannot build or read from the caller, and a task that was aborted.
+    /// reqwest or hyper cannot build or read from the caller, a task that was aborted, and a
+    /// semaphore of tokio without a free permit.
     pub fn from_error(error: &(impl Error + ?Sized)) -> Self {
         let text = blame::text_if_blamed(|| reason::of_error(error));
         text.map_or(Self::Ignore, |text| Self::Failure(url_secrets::removed(&text)))
@@ -60,6 +61,7 @@ impl Classified {
         match self {
             Self::Success => Ending::Success,
             Self::Failure(reason) => Ending::Failure(failure(reason)),
+            Self::Ignore if blame::take_half_open_rejection() => Ending::Rejected,
             Self::Ignore => Ending::Ignored,
         }
     }

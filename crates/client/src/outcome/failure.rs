@@ -2,14 +2,10 @@
 
 use std::time::Duration;
 
-use brama_core::{CircuitName, Name};
+use brama_core::Name;
 use brama_proto::convert::class_name;
 
-use crate::cache::client_state::ClientState;
-use crate::cache::outcomes::Outcomes;
 use crate::outcome::class;
-use crate::outcome::secrets::Reason;
-use crate::reports::item::fitting_reason;
 
 /// What the fleet learns about a failure; see
 /// [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
@@ -82,28 +78,5 @@ impl Failure {
     pub fn retry_after(mut self, after: Duration) -> Self {
         self.retry_after = Some(after);
         self
-    }
-}
-
-impl ClientState {
-    /// What the cluster gets of a failure. The caller holds no lock.
-    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
-        let may_be_timeout = class::may_be_timeout(&failure.reason);
-        let error_type = failure.error_type;
-        let failure = self.hooks.describe(circuit, failure);
-        let reason = self.reason(&failure.reason, error_type.or(failure.class.as_deref()));
-        Outcomes {
-            reason,
-            may_be_timeout: may_be_timeout && failure.class.is_none(),
-            ..Outcomes::failure("", failure.class, failure.retry_after)
-        }
-    }
-
-    /// The reason for a text. `kind`: the type of the error, or the class of the failure.
-    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> Option<Reason> {
-        match self.reasons {
-            Reasons::Text => Reason::of_text(text),
-            Reasons::Type => Some(Reason::Public(fitting_reason(kind.unwrap_or("failure")))),
-        }
     }
 }

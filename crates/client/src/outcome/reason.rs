@@ -3,8 +3,7 @@
 
 use std::error::Error;
 use std::fmt::{Display, Write as _};
-
-use crate::hooks::catch;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Causes of one error. A chain of causes may have no end.
 const MAX_CAUSES: usize = 16;
@@ -40,6 +39,18 @@ pub(crate) fn of_error<E: Error + ?Sized>(error: &E) -> String {
 fn or_type<E: ?Sized>(text: impl FnOnce() -> Option<String>) -> String {
     let text = catch("Display", text).flatten();
     text.unwrap_or_else(|| std::any::type_name::<E>().to_owned())
+}
+
+/// Runs code of the program. `None`: it has panicked.
+pub(crate) fn catch<T>(function: &str, run: impl FnOnce() -> T) -> Option<T> {
+    let result = catch_unwind(AssertUnwindSafe(run)).ok();
+    if result.is_none() {
+        tracing::error!(
+            function,
+            "a function of the program has panicked; the client continues"
+        );
+    }
+    result
 }
 
 #[cfg(test)]

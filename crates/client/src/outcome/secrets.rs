@@ -98,6 +98,11 @@ impl Reason {
     }
 }
 
+/// The reason, cut between two characters if it is too long.
+pub(crate) fn fitting_reason(reason: &str) -> Arc<str> {
+    Arc::from(cut(reason, MAX_REASON_BYTES))
+}
+
 /// The first line of `text` without secrets, in at most 1 KiB.
 pub(crate) fn removed(text: &str) -> String {
     let mut reason = without_labelled(url_secrets::removed(&first_line(text)));

@@ -8,7 +8,7 @@ use brama_proto::{convert, v1};
 use tonic::Request;
 
 use super::services::{RpcResult, Services, unexpected};
-use crate::random;
+use crate::process::random;
 
 #[tonic::async_trait]
 impl Control for Services {

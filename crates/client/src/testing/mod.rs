@@ -56,9 +56,6 @@
 mod cluster_state;
 mod control;
 mod fleet;
-pub(crate) mod in_memory;
-#[cfg(feature = "macros")]
-pub(crate) mod scope;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -86,11 +83,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
 
 use self::cluster_state::ClusterState;
-use self::in_memory::InMemory;
-#[cfg(feature = "macros")]
-pub use self::scope::{with_client, with_client_blocking};
 use self::services::Services;
-use crate::random;
+#[cfg(feature = "macros")]
+pub use crate::global::scope::{with_client, with_client_blocking};
+use crate::process::random;
+use crate::transport::in_memory::InMemory;
 use crate::{Circuit, CircuitMode, Client, ClientBuilder, Error};
 
 /// The longest time of [`FakeCluster::settle`].

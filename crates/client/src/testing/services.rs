@@ -22,8 +22,8 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::cluster_state::ClusterState;
-use crate::cache::Ramp;
-use crate::random;
+use crate::logic::Ramp;
+use crate::process::random;
 use crate::transport::identify::NO_HOLDS_HEADER;
 
 /// The only node of the fake cluster.
@@ -68,7 +68,7 @@ impl Services {
     /// During the ramp after the circuit closed, nodes reject a part of the calls.
     fn reject_by_ramp(&self, name: &CircuitName) -> Option<Admission> {
         let circuit = self.state.read(|machine| machine.status(name))?;
-        Ramp::of(&circuit)?.reject(self.state.now(), circuit.generation)
+        Ramp::of(&circuit)?.reject(random::random(), self.state.now(), circuit.generation)
     }
 
     fn outcome(&self, command: Result<Command, Refusal>) -> RpcResult<v1::OutcomeResponse> {

@@ -143,9 +143,14 @@ async fn the_response_to_a_report_has_the_suspension() {
     let cached = client.registry().get_or_insert(&registered.circuit.name).unwrap();
     cached.update_from_response(&registered.circuit);
     for _ in 0..2 {
-        cached.failure(cached.admit(cached.packed_state()), Outcome::Failure.into());
+        crate::Permit::new(&cached, cached.admit_if_closed().unwrap()).failure("");
     }
     client.reports().flush(Duration::from_secs(10)).await.unwrap();
-    assert!(!cached.is_known(true));
-    assert!(cached.admit_checked(cached.packed_state()).is_err());
+    assert!(!cached.read(|logic| logic.is_known(true)));
+    assert!(
+        cached
+            .change(|logic, now| logic.decide(false, now))
+            .unwrap()
+            .is_err()
+    );
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::Uri;
 
 use super::channel::Credentials;
-use crate::error::Error;
+use crate::types::error::Error;
 
 /// The most addresses of one name.
 const MAX_ADDRESSES: usize = 32;

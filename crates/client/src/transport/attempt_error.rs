@@ -12,10 +12,10 @@ use prost::Message;
 use tonic::{Code, Status};
 use tonic_types::{ErrorInfo, StatusExt};
 
-use super::from_proto;
 use super::identify::is_from_node;
-use crate::cursor::Cursor;
-use crate::error::Error;
+use crate::types::cursor::Cursor;
+use crate::types::error::Error;
+use crate::types::from_proto;
 
 /// The type of the circuit that is attached to `ALREADY_REGISTERED`.
 const CIRCUIT_TYPE_URL: &str = "type.googleapis.com/brama.v1.Circuit";

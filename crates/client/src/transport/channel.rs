@@ -11,9 +11,9 @@ use brama_tls::{ClientFiles, ClientTls};
 use http::Uri;
 use tonic::transport::Endpoint;
 
-use crate::error::Error;
 #[cfg(feature = "testing")]
-use crate::testing::in_memory::InMemory;
+use crate::transport::in_memory::InMemory;
+use crate::types::error::Error;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 

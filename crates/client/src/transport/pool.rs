@@ -12,7 +12,7 @@ use super::attempt_error::{AttemptError, Unavailable};
 use super::channel::{Channel, Credentials};
 use super::connect::{Attempt, NodeChannel};
 use super::nodes::Nodes;
-use crate::error::Error;
+use crate::types::error::Error;
 
 /// One connection to each node, and the node to use first.
 ///

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 use super::attempt_error::{AttemptError, Unavailable};
 use super::channel::Channel;
 use super::pool::Pool;
-use crate::error::Error;
+use crate::types::error::Error;
 
 /// The longest attempt of a request that can be retried: a node that hangs must not use up the
 /// deadline.

@@ -114,6 +114,16 @@ async fn mistakes_of_the_caller_and_rejections_by_other_circuits_are_ignored() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_limiters_of_the_process_do_not_count() {
+    let (_cluster, _client, circuit, outcomes) = start(Client::builder()).await;
+    let semaphore = tokio::sync::Semaphore::new(0);
+    circuit.call(async { semaphore.try_acquire() }).await.unwrap_err();
+    let refuses = service_fn(|()| async { Err::<(), _>(tower::load_shed::error::Overloaded::new()) });
+    circuit.wrap(refuses).oneshot(()).await.unwrap_err();
+    assert_eq!(outcomes.take(), [Ignored, Ignored]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_program_chooses_what_the_fleet_learns_about_a_failure() {
     let reason_with = async |settings: ClientBuilder| {
         let (cluster, _client, circuit, _) = start(settings).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::{Cluster, advance_in_small_steps, fragile, with_own_clock, within};
+use crate::support::{Cluster, LONG, advance_in_small_steps, fragile, with_own_clock, within};
 use brama_client::{
     CallError, Circuit, Client, Decision, Error, Expiry, HealthEvent, Mode, OnUnreachable, Policy, StateName,
 };
@@ -356,4 +356,34 @@ async fn without_any_node_the_client_decides_as_configured() {
             .await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_program_can_use_and_drop_more_names_than_a_client_keeps() {
+    let client = Client::builder().standalone(true).connect().await.unwrap();
+    let held = client.circuit("held");
+    held.register(Policy::new().max_attempts(1).expiry(LONG))
+        .await
+        .unwrap();
+    held.try_acquire().await.unwrap().failure("down");
+    let names = size(12_000, 100_000);
+    for number in 0..names {
+        client
+            .circuit(format!("user-{number}"))
+            .try_acquire()
+            .await
+            .unwrap()
+            .success();
+        tokio::task::yield_now().await;
+    }
+    assert!(
+        client
+            .circuit("held")
+            .try_acquire()
+            .await
+            .unwrap_err()
+            .is_rejected()
+    );
+    client.flush().await.unwrap();
+    assert_eq!(client.report_stats().acknowledged, names + 1);
 }

@@ -114,7 +114,7 @@ async fn standalone() -> (Circuit, Outcomes) {
 }
 
 fn block_the_runtime() {
-    std::thread::sleep(Duration::from_millis(700));
+    std::thread::sleep(Duration::from_millis(900));
 }
 
 #[tokio::test]
@@ -134,6 +134,18 @@ async fn a_timeout_is_ignored_if_other_code_has_blocked_the_runtime() {
     let mut seen = outcomes.take();
     seen.sort_by_key(|outcome| outcome.name());
     assert_eq!(seen, [CallOutcome::Failure, CallOutcome::Ignored]);
+}
+
+#[tokio::test]
+async fn a_timeout_counts_if_other_code_has_blocked_the_runtime_for_a_part_of_it() {
+    let (circuit, outcomes) = standalone().await;
+    let began = Instant::now();
+    // A busy machine can stall the process for longer.
+    while outcomes.take() != [CallOutcome::Failure] {
+        assert!(began.elapsed() < TIMEOUT, "no timeout counts");
+        let call = circuit.call_within(Duration::from_secs(3), hangs());
+        let _ = tokio::join!(biased; call, async { block_the_runtime() });
+    }
 }
 
 #[tokio::test]

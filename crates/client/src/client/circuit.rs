@@ -1,0 +1,401 @@
+//! A handle for one circuit, and requests about it.
+//!
+//! [`crate::calls`] decides whether a call is allowed, and makes guarded calls.
+
+use std::sync::{Arc, OnceLock};
+
+use brama_core::circuit::StateName;
+use brama_core::command::IfExists;
+use brama_core::policy::{EffectivePolicy, Expiry, Policy};
+use brama_core::query::{Availability, CircuitStatus};
+use brama_core::reply::ItemReply;
+use brama_core::report::Outcome;
+use brama_core::{CircuitName, Name};
+use brama_proto::convert::escaped;
+use brama_proto::v1;
+use tokio::time::Instant;
+
+use crate::cache::CachedCircuit;
+use crate::cache::registry::Handle;
+use crate::client::Client;
+use crate::client::standalone;
+use crate::outcome::class;
+use crate::session::registration::{PendingRegistration, send_register};
+use crate::types::error::{Error, not_registered};
+use crate::types::from_proto;
+use crate::types::item::Item;
+use crate::types::requests::{Config, Configure, Consistency, Register, Registered};
+
+/// One circuit of the cluster, registered or not. Clones are cheap.
+///
+/// Every method returns [`Error::InvalidArgument`] if the name is invalid: empty, longer than 255
+/// bytes, or with control characters.
+#[derive(Clone, Debug)]
+pub struct Circuit {
+    client: Client,
+    name: CircuitName,
+    /// Set at the first decision.
+    cached: OnceLock<Handle>,
+    follows_deployment: bool,
+}
+
+impl Circuit {
+    pub(crate) fn new(client: Client, name: CircuitName) -> Self {
+        Self {
+            client,
+            name,
+            cached: OnceLock::new(),
+            follows_deployment: false,
+        }
+    }
+
+    /// A handle for a circuit that is in the cache.
+    #[cfg(feature = "macros")]
+    pub(crate) fn from_cached(client: Client, cached: Arc<CachedCircuit>) -> Self {
+        Self {
+            client,
+            name: cached.name().clone(),
+            cached: OnceLock::from(Handle::new(cached)),
+            follows_deployment: false,
+        }
+    }
+
+    /// The name.
+    pub fn name(&self) -> &CircuitName {
+        &self.name
+    }
+
+    /// The circuit with the same identifier in this scope.
+    #[must_use]
+    pub fn scope(&self, scope: impl Into<Name>) -> Self {
+        let scope = Some(scope.into());
+        let identifier = self.name.identifier.clone();
+        Self {
+            follows_deployment: self.follows_deployment,
+            ..Self::new(self.client.clone(), CircuitName { scope, identifier })
+        }
+    }
+
+    /// The same circuit, with a policy that follows the deployment: [`Circuit::register`] sets it
+    /// also if the circuit exists, and removes the options that the code no longer sets.
+    ///
+    /// The newest process of the [service](crate::ClientBuilder::actor) wins, and only its first
+    /// registration counts. State and metadata stay, and so do the values of files and operators.
+    /// The log says once why a policy does not apply. Needs feature level 8 of the cluster.
+    #[must_use]
+    pub fn follow_deployment(&self) -> Self {
+        Self {
+            follows_deployment: true,
+            ..self.clone()
+        }
+    }
+
+    /// The state in this client's cache. `None` if the circuit is not registered, or the cluster
+    /// has not sent its state yet. While the client is offline, it is the last state that the
+    /// cluster sent.
+    pub fn known_state(&self) -> Option<StateName> {
+        let cached = self.cached().ok()?;
+        match self.client.pool().is_standalone() {
+            true => Some(standalone::status(cached).ok()?.state),
+            false => cached.read(|logic| logic.known_state()),
+        }
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The circuit in the cache, if this handle has used it before.
+    #[inline]
+    pub(crate) fn used(&self) -> Option<&Handle> {
+        self.cached.get()
+    }
+
+    /// The circuit in the cache. From now on it is kept up to date.
+    pub(crate) fn cached(&self) -> Result<&Arc<CachedCircuit>, Error> {
+        if let Some(cached) = self.cached.get() {
+            // The first use may have been outside of a runtime.
+            self.client.start_tasks();
+            return Ok(&cached.0);
+        }
+        let handle = self.client.registry().handle(&self.name)?;
+        self.client.start_tasks();
+        Ok(&self.cached.get_or_init(|| handle).0)
+    }
+
+    /// Updates the cache with a response, so that decisions need not wait for the event.
+    fn update_cache(&self, status: &CircuitStatus) {
+        if let Some(cached) = self.cached.get() {
+            cached.0.update_from_response(status);
+        }
+    }
+
+    /// The circuit in a response, which also updates the cache.
+    pub(crate) fn circuit_in(&self, response: Option<v1::Circuit>) -> Result<CircuitStatus, Error> {
+        let status = from_proto::required(response)?;
+        self.update_cache(&status);
+        Ok(status)
+    }
+
+    /// Reports one successful call exactly once, and waits for the acknowledgement. The outcome
+    /// counts at the current generation.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], [`Error::InvalidArgument`]. [`Error::OutcomeUnknown`] after the
+    /// timeout: the report stays queued and still counts once.
+    pub async fn success(&self) -> Result<ItemReply, Error> {
+        self.report(Item::of(self.name.clone(), Outcome::Success)).await
+    }
+
+    /// Reports one failed call, as [`Circuit::success`]. The reason has at most 1 KiB. The failure
+    /// has the same class as [`Failure::new`](crate::Failure::new) gives it.
+    ///
+    /// # Errors
+    /// As [`Circuit::success`].
+    pub async fn failure(&self, reason: impl Into<Arc<str>>) -> Result<ItemReply, Error> {
+        let reason = reason.into();
+        let mut item = Item::of(self.name.clone(), Outcome::Failure);
+        if let Some(class) = class::of_reason(&reason) {
+            item = item.class(class);
+        }
+        self.report(item.because(reason)).await
+    }
+
+    /// Reports outcomes exactly once, and waits for the acknowledgement. The reason loses its
+    /// secrets as [that of a call](crate::Failure::reason) does.
+    ///
+    /// # Errors
+    /// As [`Circuit::success`].
+    pub async fn report(&self, mut item: Item) -> Result<ItemReply, Error> {
+        item.check()?;
+        self.client.pool().check_cluster()?;
+        let class = item
+            .0
+            .details
+            .as_ref()
+            .and_then(|details| details.classes.first());
+        let clean = |text: &Arc<str>| {
+            let kind = class.map(|(name, _)| name.as_str());
+            let reason = self.client.state().reason(text, kind);
+            reason.and_then(|reason| reason.into_public()).unwrap_or_default()
+        };
+        item.0.reason = item.0.reason.as_ref().map(clean);
+        match self.client.reports().report(item, self.client.timeout()).await? {
+            ItemReply::NotFound => Err(not_registered(&self.name)),
+            counted => Ok(counted),
+        }
+    }
+
+    /// Registers the circuit with this policy. An existing circuit stays as it is, so every replica
+    /// can do this when it starts. With [`Circuit::follow_deployment`] it gets this policy.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`], [`Error::LimitReached`], or the cluster did not respond. In the
+    /// last case the client registers the circuit later, see [`Circuit::register_with`].
+    pub async fn register(&self, policy: Policy) -> Result<Registered, Error> {
+        self.register_with(policy).await
+    }
+
+    /// Registers the circuit. A [`Policy`] alone has the same effect as [`Circuit::register`]. From
+    /// now on the client keeps the circuit's state up to date.
+    ///
+    /// A program can start while the cluster is away. After [`Error::Unreachable`],
+    /// [`Error::NoLeader`], [`Error::Overloaded`] or [`Error::OutcomeUnknown`], and if this future
+    /// is dropped, the client registers the circuit when the cluster responds. Until then, calls
+    /// are decided as [`OnUnreachable`](crate::OnUnreachable) says, with this policy.
+    ///
+    /// After [`Error::InvalidArgument`], calls of a circuit that does not exist are decided in the
+    /// same way, with the default policy.
+    ///
+    /// # Errors
+    /// As [`Circuit::register`]. With [`IfExists::Refuse`] also
+    /// [`Error::AlreadyRegistered`], and [`Error::OutcomeUnknown`] if the response is lost.
+    /// [`Circuit::follow_deployment`] needs [`IfExists::Keep`]; with another choice the error is
+    /// [`Error::InvalidArgument`].
+    pub async fn register_with(&self, register: impl Into<Register>) -> Result<Registered, Error> {
+        let result = self.try_register(register.into()).await;
+        if let Err(error @ Error::InvalidArgument { .. }) = &result
+            && let Ok(cached) = self.cached()
+        {
+            cached.change(|logic, _| logic.registration.has_invalid_policy = true);
+            self.client.pool().set_last_error(&error.to_string());
+            tracing::warn!(%error, circuit = escaped(&self.name), "a registration is refused");
+        }
+        result
+    }
+
+    async fn try_register(&self, register: Register) -> Result<Registered, Error> {
+        register.policy.validate()?;
+        register.metadata.validate()?;
+        if self.follows_deployment && register.if_exists != IfExists::Keep {
+            return Err(Error::InvalidArgument {
+                field: "if_exists".into(),
+                message: "a policy that follows the deployment needs `IfExists::Keep`".into(),
+            });
+        }
+        let cached = self.cached()?;
+        if self.client.pool().is_standalone() {
+            return standalone::register(cached, register);
+        }
+        let pending = PendingRegistration::begin(cached, register.clone(), self.follows_deployment);
+        let deadline = Instant::now() + self.client.timeout();
+        let mut registered = match send_register(self.client.pool(), cached, &register, deadline).await {
+            Ok(registered) => registered,
+            // Dropping `pending` has the client send it again.
+            Err(error) if error.is_temporary() => return Err(error),
+            // An earlier attempt got no answer, and the client has repeated it since.
+            Err(Error::AlreadyRegistered {
+                circuit: Some(circuit),
+                ..
+            }) if cached.read(|logic| logic.registration.was_created()) => Registered {
+                circuit: *circuit,
+                created: true,
+                look_alikes: Vec::new(),
+                kept: None,
+            },
+            Err(error) => {
+                pending.refuse();
+                return Err(error);
+            }
+        };
+        registered.created |= pending.confirm();
+        cached.update_from_response(&registered.circuit);
+        Ok(registered)
+    }
+
+    /// Removes the circuit. Returns whether it existed.
+    ///
+    /// # Errors
+    /// The cluster did not respond. If a response was lost, the retry returns false although the
+    /// first attempt removed the circuit.
+    pub async fn unregister(&self, reason: Option<&str>) -> Result<bool, Error> {
+        if let Some(cached) = self.client.registry().get(&self.name) {
+            // The client must not register it again.
+            cached.change(|logic, _| logic.registration.forget());
+        }
+        let (actor, origin) = self.client.caller();
+        let request = v1::UnregisterRequest {
+            name: Some((&self.name).into()),
+            reason: reason.map(str::to_owned),
+            actor,
+            origin,
+        };
+        let response = self.client.call(request).await?;
+        Ok(response.existed)
+    }
+
+    /// The full status of the circuit, linearizable.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], or the cluster did not respond.
+    pub async fn status(&self) -> Result<CircuitStatus, Error> {
+        self.status_at(Consistency::Default).await
+    }
+
+    /// As [`Circuit::status`], with another consistency.
+    ///
+    /// # Errors
+    /// As [`Circuit::status`].
+    pub async fn status_at(&self, consistency: Consistency) -> Result<CircuitStatus, Error> {
+        if self.client.pool().is_standalone() {
+            return standalone::status(self.cached()?);
+        }
+        let request = v1::StatusRequest {
+            name: Some((&self.name).into()),
+            consistency: consistency.to_proto(),
+        };
+        let response = self.client.call(request).await?;
+        self.circuit_in(response.circuit)
+    }
+
+    /// Whether the circuit would admit a call now, as the node knows it. Takes no permit.
+    ///
+    /// # Errors
+    /// As [`Circuit::status`].
+    pub async fn available(&self) -> Result<Availability, Error> {
+        self.available_at(Consistency::Default).await
+    }
+
+    /// As [`Circuit::available`], with another consistency.
+    ///
+    /// # Errors
+    /// As [`Circuit::status`].
+    pub async fn available_at(&self, consistency: Consistency) -> Result<Availability, Error> {
+        let request = v1::AvailableRequest {
+            name: Some((&self.name).into()),
+            consistency: consistency.to_proto(),
+        };
+        from_proto::availability(self.client.call(request).await?)
+    }
+
+    /// The policy of the circuit: the options set on the circuit itself, and the policy in effect.
+    ///
+    /// # Errors
+    /// As [`Circuit::status`].
+    pub async fn config(&self) -> Result<Config, Error> {
+        self.client.get_config(Some(&self.name)).await
+    }
+
+    /// Changes the policy of the circuit. Its state stays. Returns the policy in effect, and
+    /// whether anything changed.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], [`Error::InvalidArgument`], [`Error::OutcomeUnknown`], or the cluster
+    /// did not respond.
+    pub async fn configure(&self, options: Configure) -> Result<(EffectivePolicy, bool), Error> {
+        self.client.set_config(Some(&self.name), options, None).await
+    }
+
+    /// Opens the circuit manually. `expiry` applies to this opening only. `None`: as the policy
+    /// says. Returns the circuit's new status.
+    ///
+    /// # Errors
+    /// [`Error::NotFound`], [`Error::InvalidArgument`], [`Error::OutcomeUnknown`], or the cluster
+    /// did not respond.
+    pub async fn open(&self, expiry: Option<Expiry>, reason: Option<&str>) -> Result<CircuitStatus, Error> {
+        let (actor, origin) = self.client.caller();
+        let request = v1::OpenCircuitRequest {
+            name: Some((&self.name).into()),
+            expiry: expiry.map(Into::into),
+            reason: reason.map(str::to_owned),
+            actor,
+            origin,
+        };
+        let response = self.client.call(request).await?;
+        self.circuit_in(response.circuit)
+    }
+
+    /// Closes the circuit manually. It keeps its failure count, so one more failure may open it
+    /// again; see [`Circuit::reset`].
+    ///
+    /// # Errors
+    /// As [`Circuit::open`].
+    pub async fn close(&self, reason: Option<&str>) -> Result<CircuitStatus, Error> {
+        let (actor, origin) = self.client.caller();
+        let request = v1::CloseCircuitRequest {
+            name: Some((&self.name).into()),
+            reason: reason.map(str::to_owned),
+            actor,
+            origin,
+        };
+        let response = self.client.call(request).await?;
+        self.circuit_in(response.circuit)
+    }
+
+    /// Closes the circuit manually, and clears its failure count and its number of openings in a
+    /// row.
+    ///
+    /// # Errors
+    /// As [`Circuit::open`].
+    pub async fn reset(&self, reason: Option<&str>) -> Result<CircuitStatus, Error> {
+        let (actor, origin) = self.client.caller();
+        let request = v1::ResetCircuitRequest {
+            name: Some((&self.name).into()),
+            reason: reason.map(str::to_owned),
+            actor,
+            origin,
+        };
+        let response = self.client.call(request).await?;
+        self.circuit_in(response.circuit)
+    }
+}

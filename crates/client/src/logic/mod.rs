@@ -1,0 +1,63 @@
+//! What a client decides, as docs/reference/protocol.md describes it. This module has no I/O, task,
+//! lock, clock or source of randomness: each method gets the time, and each constructor a seed.
+//!
+//! It is public only for the simulator in `bench/outages`, and can change in any release.
+//!
+//! ```text
+//!  views ────────────►┌──────────────┐──► verdicts, waits, requests for permits
+//!  calls, their ends ►│ CircuitLogic │──► items of reports
+//!  answers, the time ►└──────────────┘──► effects, the next deadline
+//! ```
+//!
+//! The owner of a [`CircuitLogic`] does these things:
+//!
+//! | when | it calls |
+//! | --- | --- |
+//! | a view arrives | [`CircuitLogic::on_view`] |
+//! | a call begins | [`CircuitLogic::decide`]. If that is not enough, [`CircuitLogic::poll`] |
+//! | a call ends | [`CircuitLogic::end`] |
+//! | the [`ReportSchedule`] says so | [`CircuitLogic::take_items`], and after the answer [`CircuitLogic::on_batch_done`] |
+//! | [`CircuitLogic::deadline`] has come | [`CircuitLogic::on_deadline`] |
+//! | after each of these | [`CircuitLogic::take_effects`] |
+//!
+//! While the client is connected, views decide. The status in a view is for the local breaker, and
+//! for what programs are shown.
+
+mod admission;
+mod call;
+mod circuit;
+mod failure_rule;
+mod hold;
+mod local_breaker;
+mod local_policy;
+mod outcomes;
+mod own_rate;
+mod pending_item;
+mod pending_outcomes;
+mod picker;
+mod probes;
+mod rate_sample;
+mod record;
+mod registration;
+mod schedule;
+pub(crate) mod status_views;
+#[cfg(test)]
+pub(crate) mod tests;
+mod update;
+mod view;
+
+pub use self::admission::{Next, Verdict, Wait};
+pub use self::call::{Call, Stalled};
+pub(crate) use self::call::{MIN_LOST, MIN_PAUSE};
+pub use self::circuit::{CircuitLogic, Effects, OnUnreachable, Settings};
+pub use self::outcomes::Outcomes;
+pub(crate) use self::picker::Picker;
+pub use self::probes::NoAnswer;
+pub use self::rate_sample::ReportKind;
+pub(crate) use self::registration::Registration;
+pub use self::schedule::{Due, ReportSchedule, Urgency, needs_views};
+pub use self::update::Source;
+#[cfg(feature = "testing")]
+pub(crate) use self::view::Ramp;
+pub use self::view::View;
+pub use crate::outcome::ending::Ending;

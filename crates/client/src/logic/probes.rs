@@ -1,0 +1,203 @@
+//! The probes of this client, and its requests for their permits.
+//!
+//! Without a limit, each call of a busy process would send a request. So the client pauses after a
+//! refusal, and doubles the pause after each further one.
+//!
+//! Two kinds of programs could never close a circuit, because a rejection ends their probe. The
+//! client notices that once, and then treats the calls beside its probes differently until the
+//! circuit changes its state:
+//!
+//! - `try_join!` cancels the probe when its *sibling* is rejected. So siblings wait for the probe.
+//! - A probe fails when a call that it has moved to another task is rejected. The client cannot
+//!   recognize that call, so it admits all calls while its probe runs.
+
+use std::time::{Duration, Instant};
+
+use brama_core::command::PermitId;
+use rand::Rng;
+
+/// The first pause after the cluster refused a permit. It doubles up to [`MAX_PAUSE`], so that a
+/// thousand processes that wait for one probe do not keep the cluster busy.
+const MIN_PAUSE: Duration = Duration::from_millis(20);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// A call that begins before a probe has this age is its sibling.
+const SIBLING_AGE: Duration = Duration::from_millis(100);
+
+/// Why a request for a permit has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    /// It has failed before the cluster could grant the permit.
+    NotApplied,
+    /// It has failed, and the cluster may have granted the permit.
+    MayBeApplied,
+    /// Its call was dropped.
+    Cancelled,
+}
+
+/// Why a probe has no result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Abort {
+    Cancelled,
+    /// A half-open circuit has rejected a call inside it.
+    Rejected,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    /// Requests for a permit in progress.
+    requests: u32,
+    refusals: u32,
+    paused_until: Option<Instant>,
+    /// A permit whose call has left, with its generation and the time at which it is returned.
+    spare: Option<(PermitId, u64, Instant)>,
+    running: u32,
+    /// When the newest probe was admitted.
+    admitted_at: Option<Instant>,
+    /// Set while the report of a probe has no answer: whether it is in the batch in flight.
+    report: Option<bool>,
+    /// What the client has rejected beside its current probes.
+    has_rejected: bool,
+    has_rejected_sibling: bool,
+    siblings_wait: bool,
+    lends: bool,
+}
+
+impl Probes {
+    /// Counts a request for a permit. Returns false if none may be sent now: `max` are in progress,
+    /// or the cluster has just refused one.
+    pub(super) fn begin_request(&mut self, max: u32, now: Instant) -> bool {
+        let may_begin = self.requests < max && self.paused_until.is_none_or(|until| until <= now);
+        if may_begin && self.requests + self.running == 0 {
+            (self.has_rejected, self.has_rejected_sibling) = (false, false);
+        }
+        self.requests += u32::from(may_begin);
+        may_begin
+    }
+
+    pub(super) fn end_request(&mut self, is_cancelled: bool) {
+        self.requests = self.requests.saturating_sub(1);
+        self.siblings_wait |= is_cancelled && self.has_rejected_sibling;
+    }
+
+    /// The cluster has refused a permit. `free_in`: when it expects to have one again.
+    pub(super) fn pause(
+        &mut self,
+        free_in: Option<Duration>,
+        min: Duration,
+        random: &mut impl Rng,
+        now: Instant,
+    ) {
+        let doubled = MIN_PAUSE.saturating_mul(1 << self.refusals.min(16));
+        let pause = doubled
+            .min(MAX_PAUSE)
+            .max(min)
+            .min(free_in.unwrap_or(Duration::MAX));
+        self.refusals += 1;
+        // Jitter: clients that were refused together do not ask again together.
+        self.pause_until(now + pause.mul_f64(random.random_range(0.75..1.25)));
+    }
+
+    pub(super) fn pause_until(&mut self, until: Instant) {
+        self.paused_until = Some(until);
+    }
+
+    /// A permit may be free again.
+    pub(super) fn end_pause(&mut self) {
+        (self.refusals, self.paused_until) = (0, None);
+    }
+
+    pub(super) fn keep_spare(&mut self, permit: PermitId, generation: u64, until: Instant) {
+        self.spare = Some((permit, generation, until));
+    }
+
+    pub(super) fn spare_until(&self) -> Option<Instant> {
+        self.spare.map(|(_, _, until)| until)
+    }
+
+    /// Removes the spare permit if it has this generation. `None`: any generation.
+    pub(super) fn take_spare(&mut self, generation: Option<u64>) -> Option<(PermitId, u64)> {
+        let spare = self
+            .spare
+            .take_if(|(_, own, _)| generation.is_none_or(|wanted| wanted == *own));
+        spare.map(|(permit, generation, _)| (permit, generation))
+    }
+
+    pub(super) fn begin(&mut self, now: Instant) {
+        self.running += 1;
+        self.admitted_at = Some(now);
+    }
+
+    pub(super) fn end(&mut self, abort: Option<Abort>) {
+        self.siblings_wait |= abort == Some(Abort::Cancelled) && self.has_rejected_sibling;
+        self.lends |= abort == Some(Abort::Rejected) && self.has_rejected;
+        self.running = self.running.saturating_sub(1);
+        if self.running == 0 {
+            (self.has_rejected, self.has_rejected_sibling) = (false, false);
+        }
+    }
+
+    /// The outcome of a probe of the cluster waits for its report.
+    pub(super) fn on_outcome(&mut self) {
+        self.report = Some(false);
+    }
+
+    /// All outcomes so far are in the batch in flight.
+    pub(super) fn on_sent(&mut self) {
+        self.report = self.report.map(|_| true);
+    }
+
+    /// The batch in flight is done. Returns whether it had the outcome of a probe.
+    pub(super) fn on_answered(&mut self) -> bool {
+        self.report.take_if(|is_sent| *is_sent).is_some()
+    }
+
+    /// The circuit has another state.
+    pub(super) fn on_transition(&mut self) {
+        (self.siblings_wait, self.lends) = (false, false);
+    }
+
+    /// Whether all calls count as inside a probe.
+    pub(super) fn lends_permit(&self) -> bool {
+        self.lends && self.running > 0
+    }
+
+    /// Whether a call that began at this time waits for the answer to the report of a probe.
+    pub(super) fn awaits_report(&self, began: Instant) -> bool {
+        self.siblings_wait && self.report.is_some() && self.was_young_at(began)
+    }
+
+    /// A call that began at this time gets no permit. Returns whether it waits for a probe.
+    pub(super) fn on_refused_call(&mut self, began: Instant) -> bool {
+        let is_sibling = self.requests > 0 || (self.running > 0 && self.was_young_at(began));
+        self.has_rejected |= self.running > 0;
+        self.has_rejected_sibling |= is_sibling;
+        self.siblings_wait && (is_sibling || self.awaits_report(began))
+    }
+
+    fn was_young_at(&self, time: Instant) -> bool {
+        self.admitted_at.is_some_and(|at| time < at + SIBLING_AGE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+    use rand::rngs::SmallRng;
+
+    use super::*;
+    use crate::logic::tests::start;
+
+    #[test]
+    fn the_pause_doubles_up_to_a_second() {
+        let (mut probes, mut random, now) = (Probes::default(), SmallRng::seed_from_u64(1), start());
+        let mut pause = |free_in| {
+            probes.pause(Some(free_in), Duration::ZERO, &mut random, now);
+            assert!(!probes.begin_request(1, now));
+            probes.paused_until.unwrap() - now
+        };
+        let pauses: Vec<_> = (0..20).map(|_| pause(Duration::from_secs(30))).collect();
+        assert!(pauses[0] <= MIN_PAUSE.mul_f64(1.25));
+        assert!(pauses[19] > MAX_PAUSE / 2 && pauses[19] < MAX_PAUSE * 2);
+        assert!(pause(Duration::from_millis(10)) <= Duration::from_millis(13));
+    }
+}

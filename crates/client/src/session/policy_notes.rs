@@ -1,0 +1,67 @@
+//! Logs once why a circuit does not have the policy that the program declares.
+//!
+//! The node decides that, and sends a note. Nodes before 0.8.0 send none, so the client then
+//! compares the policies itself.
+
+use brama_core::policy::{EffectivePolicy, Policy};
+use brama_proto::convert::escaped;
+use brama_proto::v1;
+use brama_proto::v1::circuits_client::CircuitsClient;
+
+use crate::cache::CachedCircuit;
+use crate::session::policy_differences;
+use crate::transport::channel::Channel;
+use crate::types::requests::Consistency;
+
+/// Whether the log needs a note of this kind.
+fn is_new(circuit: &CachedCircuit, kind: &str) -> bool {
+    circuit.change(|logic, _| logic.registration.take_note(kind))
+}
+
+pub(crate) fn log(circuit: &CachedCircuit, note: &v1::PolicyNote) {
+    if !is_new(circuit, &note.kind) {
+        return;
+    }
+    let circuit = escaped(circuit.name());
+    match note.kind.as_str() {
+        "newer_process" => tracing::info!(circuit, "{}", note.text),
+        _ => tracing::warn!(circuit, "{}", note.text),
+    }
+}
+
+/// Follows an answer without a note.
+pub(crate) fn compare(circuit: &CachedCircuit, in_code: &Policy, in_cluster: &EffectivePolicy) {
+    let differences = policy_differences::between(in_code, in_cluster);
+    if !differences.is_empty() && is_new(circuit, "kept") {
+        tracing::warn!(
+            circuit = escaped(circuit.name()),
+            differences = differences.join(", "),
+            "the circuit keeps another policy than the code sets; to change it, register with \
+             `IfExists::Update`"
+        );
+    }
+}
+
+/// An old node ignores that a policy follows the deployment, and its answer does not show that.
+/// But it does not know the origins of values either.
+pub(crate) async fn warn_of_old_node(node: Channel, circuit: &CachedCircuit) {
+    let request = v1::GetConfigRequest {
+        name: None,
+        consistency: Consistency::Local.to_proto(),
+    };
+    let config = CircuitsClient::new(node).get_config(request).await;
+    if config.is_ok_and(|config| config.get_ref().origins.is_empty()) && is_new(circuit, "feature_level") {
+        tracing::warn!(
+            circuit = escaped(circuit.name()),
+            "follow_deployment has no effect, because the node is older than Brama 0.8.0: a circuit \
+             that exists keeps its policy. Upgrade the cluster to feature level 8"
+        );
+    }
+}
+
+/// Warns of changes that are stored, but do not apply.
+pub(crate) fn warn_of_hidden(hidden: &[v1::HiddenValue]) {
+    for value in hidden {
+        tracing::warn!("{}", value.text);
+    }
+}

@@ -1,0 +1,256 @@
+//! Why a guarded call has no result.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use brama_core::ClusterTime;
+use brama_core::circuit::StateName;
+use brama_core::reply::Admission;
+
+use crate::outcome::blame;
+use crate::types::error::Error;
+
+/// Why [`Circuit::call`](crate::Circuit::call) has no result.
+///
+/// If `E` is a `std::error::Error`, this is one too. For other errors, such as `anyhow::Error` and
+/// `Box<dyn Error>`, there is [`CallError::flatten`].
+#[derive(Debug, thiserror::Error)]
+pub enum CallError<E> {
+    /// The circuit rejected the call. The call was not made.
+    // Without the reason: it comes from other programs, and this text may go to users.
+    #[error("{}", rejected_by(*state))]
+    #[non_exhaustive]
+    Rejected {
+        /// Open, or half-open without a free permit. Closed: after the circuit closed, the policy
+        /// (`ramp_duration`) or `adaptive` allows only a part of the calls.
+        state: StateName,
+        /// Why the circuit is not closed: mostly the last failure.
+        reason: Option<Arc<str>>,
+        /// When to try again. `None`: the circuit stays open until somebody closes it.
+        retry_after: Option<Duration>,
+        /// When the current opening began. `None` if the client decided without the cluster.
+        opened_at: Option<ClusterTime>,
+        /// The circuit's generation.
+        generation: u64,
+    },
+    /// The call was made and failed with this error.
+    #[error(transparent)]
+    Inner(E),
+    /// The client could not find out whether the call is allowed. The call was not made. The caller
+    /// decides whether it is better to make the call or to leave it.
+    #[error("the call was not made: {}", summary(.0))]
+    Cluster(#[source] Error),
+}
+
+fn rejected_by(state: StateName) -> &'static str {
+    blame::on_not_made_displayed(state == StateName::HalfOpen);
+    match state {
+        StateName::Open => "the circuit is open",
+        StateName::HalfOpen => "the circuit is half_open",
+        StateName::Closed => "the circuit has just closed, and allows only a part of the calls",
+    }
+}
+
+/// What is wrong. The error itself has the details.
+fn summary(error: &Error) -> &'static str {
+    blame::on_not_made_displayed(false);
+    match error {
+        Error::NoClient => "the program has no client",
+        Error::NotFound { .. } => "its circuit is not registered",
+        Error::InvalidArgument { .. } => "its circuit has an invalid name or policy",
+        Error::LimitReached { .. } => "a limit is reached",
+        _ => "could not find out whether it is allowed",
+    }
+}
+
+/// Why a call was not made: [`CallError::Rejected`] or [`CallError::Cluster`].
+///
+/// The error of a function with `#[circuit_breaker]` implements `From<NotMade>`, unless the
+/// function has a fallback.
+pub type NotMade = CallError<Infallible>;
+
+/// Why a call is not allowed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rejection {
+    /// See [`CallError::Rejected`].
+    pub state: StateName,
+    /// Why the circuit is not closed: mostly the last failure.
+    pub reason: Option<Arc<str>>,
+    /// When to try again. `None`: the circuit stays open until somebody closes it.
+    pub retry_after: Option<Duration>,
+    /// When the current opening began.
+    pub opened_at: Option<ClusterTime>,
+    /// The circuit's generation.
+    pub generation: u64,
+}
+
+impl From<Admission> for Rejection {
+    fn from(admission: Admission) -> Self {
+        Self {
+            state: admission.state,
+            retry_after: admission.retry_after_ms.map(Duration::from_millis),
+            reason: admission.reason,
+            opened_at: admission.opened_at,
+            generation: admission.generation,
+        }
+    }
+}
+
+impl<E> From<Rejection> for CallError<E> {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected {
+            state: rejection.state,
+            retry_after: rejection.retry_after,
+            reason: rejection.reason,
+            opened_at: rejection.opened_at,
+            generation: rejection.generation,
+        }
+    }
+}
+
+impl CallError<Infallible> {
+    /// The same error, as the error of a call that can also fail itself.
+    pub fn widen<E>(self) -> CallError<E> {
+        match self {
+            Self::Rejected {
+                state,
+                reason,
+                retry_after,
+                opened_at,
+                generation,
+            } => CallError::Rejected {
+                state,
+                reason,
+                retry_after,
+                opened_at,
+                generation,
+            },
+            Self::Inner(never) => match never {},
+            Self::Cluster(error) => CallError::Cluster(error),
+        }
+    }
+}
+
+impl<E> CallError<E> {
+    /// Whether the circuit rejected the call.
+    pub fn is_rejected(&self) -> bool {
+        matches!(self, Self::Rejected { .. })
+    }
+
+    /// When to try again, as the HTTP header `Retry-After` has it: in whole seconds, rounded up.
+    /// `None` if the call was not rejected, or the circuit stays open until somebody closes it.
+    pub fn retry_after_secs(&self) -> Option<u64> {
+        match self {
+            Self::Rejected { retry_after, .. } => retry_after.map(whole_secs),
+            Self::Inner(_) | Self::Cluster(_) => None,
+        }
+    }
+
+    /// The error of the call, or the one that `E` makes of [`NotMade`]. With it, `?` works in
+    /// functions that return `anyhow::Error` or `Box<dyn Error>`:
+    ///
+    /// ```
+    /// # async fn charge() -> anyhow::Result<u32> { Ok(1) }
+    /// # async fn example(payments: brama_client::Circuit) -> anyhow::Result<()> {
+    /// use brama_client::CallError;
+    ///
+    /// let receipt = payments.call(charge()).await.map_err(CallError::flatten)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn flatten(self) -> E
+    where
+        E: From<NotMade>,
+    {
+        match self {
+            Self::Inner(error) => error,
+            Self::Cluster(error) => NotMade::Cluster(error).into(),
+            Self::Rejected {
+                state,
+                reason,
+                retry_after,
+                opened_at,
+                generation,
+            } => E::from(NotMade::Rejected {
+                state,
+                reason,
+                retry_after,
+                opened_at,
+                generation,
+            }),
+        }
+    }
+}
+
+impl Rejection {
+    /// As [`CallError::retry_after_secs`].
+    pub fn retry_after_secs(&self) -> Option<u64> {
+        self.retry_after.map(whole_secs)
+    }
+}
+
+fn whole_secs(duration: Duration) -> u64 {
+    let part = u64::from(duration.subsec_nanos() > 0);
+    duration.as_secs().saturating_add(part)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rejection(retry_after: Option<Duration>) -> Rejection {
+        Rejection {
+            state: StateName::Open,
+            reason: Some("http://other:replica@bank/".into()),
+            retry_after,
+            opened_at: None,
+            generation: 2,
+        }
+    }
+
+    #[test]
+    fn retry_after_has_whole_seconds() {
+        for (retry_after, expected) in [
+            (Duration::ZERO, 0),
+            (Duration::from_millis(1), 1),
+            (Duration::from_secs(2), 2),
+            (Duration::from_millis(2001), 3),
+            (Duration::MAX, u64::MAX),
+        ] {
+            let rejection = rejection(Some(retry_after));
+            assert_eq!(rejection.retry_after_secs(), Some(expected));
+            assert_eq!(NotMade::from(rejection).retry_after_secs(), Some(expected));
+        }
+        assert_eq!(NotMade::from(rejection(None)).retry_after_secs(), None);
+        assert_eq!(CallError::Inner("boom").retry_after_secs(), None);
+    }
+
+    #[test]
+    fn no_text_is_printed_twice_or_comes_from_other_programs() {
+        let shown = |error: CallError<std::io::Error>| format!("{:#}", anyhow::Error::from(error));
+        assert_eq!(shown(CallError::Inner(std::io::Error::other("boom"))), "boom");
+        assert_eq!(shown(rejection(None).into()), "the circuit is open");
+        let not_found = Error::NotFound {
+            message: "no circuit is registered as bank".to_owned(),
+        };
+        assert_eq!(
+            shown(CallError::Cluster(not_found)),
+            "the call was not made: its circuit is not registered: no circuit is registered as bank"
+        );
+    }
+
+    #[test]
+    fn an_error_of_any_type_is_flattened() {
+        let failed = CallError::Inner(anyhow::anyhow!("boom").context("no money"));
+        assert_eq!(format!("{:#}", failed.flatten()), "no money: boom");
+        let rejected: CallError<anyhow::Error> = rejection(None).into();
+        let error = rejected.flatten();
+        assert!(error.downcast_ref::<NotMade>().is_some_and(NotMade::is_rejected));
+        let not_made: CallError<Box<dyn std::error::Error + Send + Sync>> =
+            CallError::Cluster(Error::NoClient);
+        assert!(not_made.flatten().is::<NotMade>());
+        let not_made: CallError<Box<dyn std::error::Error>> = CallError::Cluster(Error::NoClient);
+        assert!(not_made.flatten().is::<NotMade>());
+    }
+}

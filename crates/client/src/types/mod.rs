@@ -1,0 +1,12 @@
+//! Errors, requests and items, and their conversions from and to the messages of a node.
+
+pub(crate) mod call_error;
+pub(crate) mod cursor;
+pub(crate) mod error;
+pub(crate) mod from_proto;
+pub(crate) mod item;
+pub(crate) mod item_details;
+pub(crate) mod origins;
+pub(crate) mod requests;
+pub(crate) mod selection;
+pub(crate) mod to_proto;
