@@ -27,9 +27,9 @@ build_product_tests() {
   record_tests product build --tests "${@/#/--bin=}"
 }
 
-# The tests of the fault suite, the simulation, the benchmarks and the generated code. `--tests`
-# does not select them.
-tool_tests=(--lib --bin={brama-faults,brama-bench} --test={faults,generated,outages,simulation})
+# The tests of the fault suite, the simulation, the benchmarks, the generated code and the last
+# release. `--tests` does not select them.
+tool_tests=(--lib --bin={brama-faults,brama-bench} --test={faults,generated,outages,released_tests,simulation})
 
 build_tool_tests() {
   record_tests tools test --no-run "${tool_tests[@]}"
