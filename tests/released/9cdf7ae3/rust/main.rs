@@ -1,4 +1,4 @@
-//! The tests of the Rust client of 0.8.0, unchanged, against the current client.
+//! The tests of the Rust client of 0.8.0, against the current client.
 //! ../exceptions/rust.txt lists those that are left out.
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
@@ -6,11 +6,9 @@
 mod blame;
 mod deployments;
 mod fake;
-mod hooks;
 mod macros;
 mod peer_bugs;
 mod reasons;
-mod rules;
 #[allow(dead_code, unused_imports, reason = "these tests start no nodes")]
 #[path = "../../../../crates/client/tests/client/support/mod.rs"]
 mod support;

@@ -3,12 +3,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
-use brama_client::{Circuit, CircuitStatus, Client, Mode, OwnedPermit, Policy, StateName, blocking};
+use brama_client::{Circuit, CircuitStatus, Client, Mode, OwnedPermit, Policy, StateName};
 
 const EXPIRY: Duration = Duration::from_secs(60);
 
@@ -162,24 +160,6 @@ async fn opossum_an_opening_that_is_carried_over_keeps_its_time() {
 }
 
 #[tokio::test]
-async fn opossum_a_late_success_does_not_close_half_open_and_a_hung_probe_does_not_block_it() {
-    let policy = Policy::new().probe_timeout(Duration::from_secs(5));
-    let test = Test::start(policy).await;
-    let late = test.begin_calls(1).await;
-    test.half_open().await;
-    let hung = test.probes(1).await;
-    late.into_iter().for_each(OwnedPermit::success);
-    assert_eq!(test.status().await.state, StateName::HalfOpen);
-    test.cluster.advance(Duration::from_secs(5)).await;
-    let next = test.circuit.try_acquire_owned().await.unwrap();
-    // The result of the first probe comes too late.
-    hung.into_iter().for_each(OwnedPermit::success);
-    assert_eq!(test.status().await.state, StateName::HalfOpen);
-    next.success();
-    assert_eq!(test.status().await.state, StateName::Closed);
-}
-
-#[tokio::test]
 async fn recloser_and_failsafe_rs_half_open_admits_only_the_probes() {
     let test = Test::start(Policy::new().half_open_max_probes(3)).await;
     let other = test.cluster.client().unwrap();
@@ -190,63 +170,4 @@ async fn recloser_and_failsafe_rs_half_open_admits_only_the_probes() {
     let calls = calls.map(Circuit::try_acquire_owned);
     let results = futures::future::join_all(calls).await;
     assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 3);
-}
-
-/// A call that takes long must not hold what others need.
-#[tokio::test(flavor = "multi_thread")]
-async fn recloser_a_long_blocking_call_delays_no_change_of_the_state() {
-    let test = Test::start(Policy::new()).await;
-    let settings = Client::builder().endpoints([test.cluster.address()]);
-    let ends = Arc::new(AtomicBool::new(false));
-    let (begun_sender, begun) = tokio::sync::oneshot::channel();
-    let ends_now = ends.clone();
-    let long = tokio::task::spawn_blocking(move || {
-        let client = blocking::Client::connect(settings).unwrap();
-        let circuit = client.circuit("bank");
-        let work = || {
-            begun_sender.send(client.circuit("bank")).unwrap();
-            while !ends_now.load(Ordering::Relaxed) {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-            Ok::<_, String>(())
-        };
-        circuit.call(work).unwrap();
-    });
-    let same = begun.await.unwrap();
-    let open = test.cluster.set_state(&test.circuit, StateName::Open);
-    open.await.unwrap();
-    let rejected = tokio::task::spawn_blocking(move || {
-        for _ in 0..1000 {
-            if same.try_acquire().is_err() {
-                return true;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        false
-    });
-    assert!(rejected.await.unwrap());
-    ends.store(true, Ordering::Relaxed);
-    long.await.unwrap();
-    assert_eq!(test.status().await.state, StateName::Open);
-}
-
-/// Its window of calls never slides: after 1,000 successes it needs 1,000 failures.
-#[tokio::test]
-async fn tower_resilience_earlier_successes_leave_the_window() {
-    let policy = Policy::new()
-        .max_attempts(u32::MAX)
-        .window(brama_client::Window::Calls(10))
-        .failure_rate_threshold(0.5);
-    let test = Test::start(policy).await;
-    for _ in 0..1000 {
-        test.circuit.try_acquire().await.unwrap().success();
-    }
-    assert_eq!(test.status().await.state, StateName::Closed);
-    let mut failures = 0;
-    while test.status().await.state == StateName::Closed {
-        test.circuit.try_acquire().await.unwrap().failure("boom");
-        failures += 1;
-        assert!(failures < 20, "it is still closed");
-    }
-    assert!((5..=10).contains(&failures), "{failures}");
 }

@@ -194,7 +194,6 @@ async fn a_replaced_mode_returns_while_the_client_is_offline() {
         .unwrap();
     assert!(!test.rejects().await);
     test.go_offline().await;
-    // The client converts the end of a mode with a clock that does not pause.
-    std::thread::sleep(time);
+    test.pass(time).await;
     assert!(test.rejects().await);
 }
