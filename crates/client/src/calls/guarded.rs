@@ -83,8 +83,8 @@ impl Circuit {
     /// this client and its clones. `None`: calls that are dropped always count as ignored.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the program has
-    /// handles of too many circuits.
+    /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the program
+    /// has handles of too many circuits.
     pub fn set_drop_limit(&self, limit: Option<Duration>) -> Result<(), Error> {
         self.cached()?
             .change(|logic, _| logic.settings.drop_limit = limit);

@@ -16,7 +16,8 @@
 //! | a view arrives | [`CircuitLogic::on_view`] |
 //! | a call begins | [`CircuitLogic::decide`]. If that is not enough, [`CircuitLogic::poll`] |
 //! | a call ends | [`CircuitLogic::end`] |
-//! | the [`ReportSchedule`] says so | [`CircuitLogic::take_items`], and after the answer [`CircuitLogic::on_batch_done`] |
+//! | the [`ReportSchedule`] says so | [`CircuitLogic::take_items`] |
+//! | that batch is answered | [`CircuitLogic::on_batch_done`] |
 //! | [`CircuitLogic::deadline`] has come | [`CircuitLogic::on_deadline`] |
 //! | after each of these | [`CircuitLogic::take_effects`] |
 //!

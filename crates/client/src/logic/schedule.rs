@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 /// The average time between early reports. A program with constant failures would otherwise send
-/// one in each round trip, and a batch costs the cluster the same for one outcome and for a million.
+/// one in each round trip, and a batch costs the cluster the same for one outcome and for many.
 const EARLY_INTERVAL: Duration = Duration::from_millis(15);
 /// This many early reports may begin without a pause, so that rare outcomes are reported at once.
 const BURST: u32 = 8;

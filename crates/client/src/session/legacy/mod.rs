@@ -1,5 +1,5 @@
-//! Keeps the cache up to date with events, for clusters below feature level 7. [`status_views`] turns
-//! them into views.
+//! Keeps the cache up to date with events, for clusters below feature level 7. [`status_views`]
+//! turns them into views.
 //!
 //! The task has one watch for all circuits in use. If there are new circuits, it opens another
 //! watch for all of them, and drops the old one when the new one has sent its snapshot. If a watch
