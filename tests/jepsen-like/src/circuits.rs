@@ -17,6 +17,9 @@ pub type CircuitIndex = usize;
 pub const TEAM_KEY: &str = "team";
 /// The `expiry` for all circuits, which only [inheriting](Circuits::with_inherited) ones use.
 pub const GLOBAL_EXPIRY_MS: u64 = 900;
+/// The scope of the circuits that deciding clients use. They are not among the [`Circuits`], and
+/// no random selection has them.
+pub const DECIDED_SCOPE: &str = "decided";
 
 /// All circuits of a run.
 #[derive(Clone, Debug, Default)]
@@ -190,6 +193,11 @@ pub fn name(index: usize) -> v1::CircuitName {
         scope: (index % 2 == 1).then(|| "fleet".to_owned()),
         identifier: format!("upstream-{}", index / 2),
     }
+}
+
+/// Whether the event is about a circuit in [`DECIDED_SCOPE`].
+pub fn is_decided(event: &v1::Event) -> bool {
+    event.name.as_ref().and_then(|name| name.scope.as_deref()) == Some(DECIDED_SCOPE)
 }
 
 /// The team of the circuit at this position.

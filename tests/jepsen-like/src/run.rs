@@ -3,6 +3,7 @@
 
 mod availability;
 mod coverage;
+mod deciders;
 mod idle_check;
 mod node_writer;
 mod options;
@@ -23,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::check::{self, Evidence, figures};
 use crate::circuits::Circuits;
 use crate::cluster::{Cluster, ClusterOptions, Setting};
+use crate::controls::Selection;
 use crate::filtered::{self, Filter, FilteredSubscriber};
 use crate::findings::{Findings, Verdict};
 use crate::history::History;
@@ -217,6 +219,12 @@ impl Run {
         for node in 0..self.cluster.nodes().len() {
             clients.spawn(self.node_writer(node, &history)?.run(working.clone()));
         }
+        let mut deciding = JoinSet::new();
+        deciding.spawn(deciders::run(
+            self.cluster.connect()?,
+            options.seed,
+            working.clone(),
+        ));
         let tokens = Arc::new(TokenWorkload::new(self.cluster.connect()?, *clock));
         if options.secure {
             let (tokens, working) = (tokens.clone(), working.clone());
@@ -284,8 +292,15 @@ impl Run {
         while let Some(client) = clients.join_next().await {
             client?;
         }
+        let mut reported = deciding.join_all().await;
+        let reported = reported.remove(0).context("the deciding clients failed")?;
         let mut last = self.client(u32::MAX, &history)?;
-        last.end_modes().await.context("cannot end the modes")?;
+        // Leaves out the circuits of the deciding clients.
+        let checked = Selection {
+            identifier: Some("upstream-*".into()),
+            ..Selection::default()
+        };
+        last.end_modes(checked).await.context("cannot end the modes")?;
         if self.options.mix.unregisters() {
             last.register_all()
                 .await
@@ -296,6 +311,7 @@ impl Run {
             .context("cannot configure the circuits")?;
         self.wait_until_idle(&ledger, &mut findings).await?;
         last.look_at_all().await.context("cannot read the circuits")?;
+        findings.merge(deciders::check_totals(&self.cluster.connect()?, reported).await?);
         watching.cancel();
         while let Some(watcher) = watchers.join_next().await {
             watcher?;
@@ -310,6 +326,7 @@ impl Run {
         progress::step("checking the results");
         let (events, delivered) = ledger.take();
         findings.merge(filtered::check(&records, &events));
+        findings.merge(deciders::check_coverage(&events));
         if options.secure {
             findings.merge(tokens.history().check(events.values().map(|seen| &*seen.event)));
         }
@@ -413,7 +430,8 @@ impl Run {
         let nodes = self.cluster.connect()?;
         let deadline = Instant::now() + HEAL;
         loop {
-            let idle_check = IdleCheck::look(&self.cluster, &nodes, ledger, self.circuits.len()).await;
+            let circuits = self.circuits.len() + deciders::CIRCUITS.len();
+            let idle_check = IdleCheck::look(&self.cluster, &nodes, ledger, circuits).await;
             if idle_check.problems.is_empty() {
                 findings.figure("final state", idle_check.summary);
                 return Ok(());

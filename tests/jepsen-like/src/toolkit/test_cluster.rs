@@ -14,6 +14,7 @@ use super::*;
 use crate::check::{self, Evidence};
 use crate::circuits::Circuits;
 use crate::cluster::{Cluster, status};
+use crate::controls::Selection;
 use crate::history::History;
 use crate::ledger::Ledger;
 use crate::monitor::Monitor;
@@ -236,7 +237,7 @@ impl TestCluster {
             return self.close(findings);
         }
         let mut last = self.client(Mix::Reads)?;
-        last.end_modes().await?;
+        last.end_modes(Selection::default()).await?;
         // The clients may have unregistered some of the circuits.
         last.register_all().await?;
         last.end_half_open_limits().await?;

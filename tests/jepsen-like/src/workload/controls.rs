@@ -143,17 +143,17 @@ impl Client {
         answered.map(|_| ())
     }
 
-    /// Ends the modes of all circuits, with retries.
+    /// Ends the modes of these circuits, with retries.
     ///
     /// # Errors
     /// The last failure, if the command is not acknowledged for a long time.
-    pub async fn end_modes(&mut self) -> Result<(), Failure> {
+    pub async fn end_modes(&mut self, selection: Selection) -> Result<(), Failure> {
         let normal = BulkChange::SetMode {
             mode: Mode::Normal,
             duration_ms: None,
         };
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        while let Err(failure) = self.bulk_with(Selection::default(), normal.clone()).await {
+        while let Err(failure) = self.bulk_with(selection.clone(), normal.clone()).await {
             // A cluster that does not know modes has none.
             if matches!(failure.refusal(), Some("INVALID_ARGUMENT" | UNIMPLEMENTED)) {
                 return Ok(());

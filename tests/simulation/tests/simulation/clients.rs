@@ -24,6 +24,9 @@ use crate::sim::SimState;
 
 /// Circuits whose totals are compared with the reports. They are never unregistered.
 pub(crate) const COUNTED_CIRCUITS: [&str; 3] = ["ledger-a", "ledger-b", "ledger-c"];
+/// Circuits of deciding clients. Only their totals and the state hashes are checked.
+pub(crate) const DECIDED_CIRCUITS: [&str; 2] = ["fleet", ADAPTIVE_CIRCUIT];
+const ADAPTIVE_CIRCUIT: &str = "adaptive";
 /// The circuit that inherits its `expiry`.
 pub(crate) const INHERITING_CIRCUIT: &str = "profiled";
 /// Circuits that are registered and unregistered repeatedly.
@@ -137,6 +140,7 @@ impl Clients {
 
     /// Reports a batch until it is answered. Each item must belong to another circuit.
     async fn report(&self, session: SessionStamp, items: Vec<ReportItem>, reason: &str) {
+        let is_decided = |item: &ReportItem| DECIDED_CIRCUITS.contains(&item.name.identifier.as_str());
         let invoked = self.sim.now();
         let at = {
             let mut history = self.sim.history.lock();
@@ -153,8 +157,8 @@ impl Clients {
         };
         let batch = ReportBatch {
             session: Some(session),
+            is_deciding: items.iter().any(is_decided),
             items,
-            is_deciding: false,
         };
         let what = format!("report {reason}");
         loop {
@@ -209,6 +213,34 @@ impl Clients {
                 });
                 let items = items.collect();
                 self.report(SessionStamp { id, sequence }, items, &reason).await;
+            }
+        }
+    }
+
+    /// Reports for three deciding clients. In turn they are healthy, one is sick, and all fail.
+    pub(crate) async fn deciders(self) {
+        let mut sessions = [(); 3].map(|()| SessionStamp {
+            id: self.sim.draw_id(),
+            sequence: 0,
+        });
+        for sick in [0, 1, 0, 3].into_iter().cycle() {
+            for _ in 0..self.sim.draw(2..=8) {
+                for (client, session) in sessions.iter_mut().enumerate() {
+                    self.pause(5, 60).await;
+                    if self.is_over() {
+                        return;
+                    }
+                    session.sequence += 1;
+                    let reason = format!("decider-{client}-{}", session.sequence);
+                    let outcome = if client < sick {
+                        Outcome::Failure
+                    } else {
+                        Outcome::Success
+                    };
+                    let summary = Summary::of_all((0..self.sim.draw(1..=6)).map(|_| outcome));
+                    let items = DECIDED_CIRCUITS.map(|circuit| item(circuit, summary, &reason));
+                    self.report(*session, items.into(), &reason).await;
+                }
             }
         }
     }
@@ -310,6 +342,7 @@ impl Clients {
         if circuit == INHERITING_CIRCUIT {
             policy.expiry = None;
         }
+        policy.adaptive = (circuit == ADAPTIVE_CIRCUIT).then_some(true);
         Command::Register(Box::new(Register {
             name: name(circuit),
             policy,
@@ -411,6 +444,7 @@ impl Clients {
                 Some(replica.read(|machine| {
                     let circuits: BTreeMap<_, _> = COUNTED_CIRCUITS
                         .iter()
+                        .chain(&DECIDED_CIRCUITS)
                         .filter_map(|circuit| Some(((*circuit).to_owned(), machine.status(&name(circuit))?)))
                         .collect();
                     (index, machine.revision(), circuits)

@@ -7,6 +7,7 @@
 //!    (G5), and all nodes must reach the same state (G1).
 //! 5. The history of the clients is compared with the events of the cluster.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -27,7 +28,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::clients::{COUNTED_CIRCUITS, Clients, INHERITING_CIRCUIT, name};
+use crate::clients::{COUNTED_CIRCUITS, Clients, DECIDED_CIRCUITS, INHERITING_CIRCUIT, name};
 use crate::controls::NewProfile;
 use crate::faults::{Faults, machine};
 use crate::machine::{Clocks, Disk, End, Machine, NodeChannels, address};
@@ -215,7 +216,7 @@ impl Simulation {
             return self.fails("G12", "no leader within 15 s after the first start");
         }
         let others = [INHERITING_CIRCUIT, OWN_CIRCUIT];
-        for circuit in COUNTED_CIRCUITS.into_iter().chain(others) {
+        for circuit in COUNTED_CIRCUITS.into_iter().chain(DECIDED_CIRCUITS).chain(others) {
             let clients = self.clients.clone();
             self.spawn(async move { clients.register(circuit).await });
         }
@@ -227,11 +228,11 @@ impl Simulation {
         }
 
         // 2.
-        for client in 0..3 {
+        let clients = self.clients.clone();
+        self.spawn(clients.deciders());
+        for client in 0..2 {
             let clients = self.clients.clone();
             self.spawn(clients.reporter(client));
-        }
-        for client in 0..2 {
             let clients = self.clients.clone();
             self.spawn(clients.prober(client));
             let clients = self.clients.clone();
@@ -556,16 +557,26 @@ impl Simulation {
         if broken.is_empty() {
             broken = judge(&history, &nodes, &self.settings);
         }
-        let of_kind = |kind, cause| {
-            let is_one =
-                |event: &Event| event.kind == kind && event.cause == cause && event.subkind.is_none();
+        let count = |is_one: &dyn Fn(&Event) -> bool| {
             let events = nodes.events().values();
             events.filter(|seen| is_one(&seen.event)).count() as u64
         };
-        let of_subkind = |subkind, cause| {
-            let is_one = |event: &Event| event.subkind == Some(subkind) && event.cause == cause;
-            let events = nodes.events().values();
-            events.filter(|seen| is_one(&seen.event)).count() as u64
+        let of_kind = |kind, cause| {
+            count(&|event| event.kind == kind && event.cause == cause && event.subkind.is_none())
+        };
+        let of_subkind =
+            |subkind, cause| count(&|event| event.subkind == Some(subkind) && event.cause == cause);
+        let of_any_cause = |subkind| count(&|event| event.subkind == Some(subkind));
+        let expired = nodes
+            .events()
+            .values()
+            .filter(|seen| seen.event.kind == EventKind::ProbeExpired);
+        let expired: BTreeSet<_> = expired.filter_map(|seen| seen.event.permit).collect();
+        let is_overdue_success = |event: &Event| {
+            event.kind == EventKind::Success
+                && event.new_state == Some(StateName::HalfOpen)
+                && event.permit.is_some_and(|permit| expired.contains(&permit))
+                && !event.details.as_ref().is_some_and(|details| details.late)
         };
         let in_bulk = history.bulk.iter().filter_map(|command| command.done);
         let granted = history.probes.iter().filter(|probe| probe.granted.is_some());
@@ -576,6 +587,9 @@ impl Simulation {
             ("manual operations", history.manual.len() as u64),
             ("permits", granted.count() as u64),
             ("expired permits", of_kind(EventKind::ProbeExpired, Cause::Expiry)),
+            ("overdue probes that counted", count(&is_overdue_success)),
+            ("suspensions", of_any_cause(EventSubkind::ReporterSuspect)),
+            ("sheddings", of_any_cause(EventSubkind::SheddingStarted)),
             (
                 "openings ended",
                 of_kind(EventKind::CircuitHalfOpened, Cause::Expiry),

@@ -10,7 +10,7 @@ use brama_proto::v1::{Cause, Event, EventType, RuleKind};
 
 use super::lifetimes::Lifetimes;
 use super::{Evidence, policies, show};
-use crate::circuits::CircuitIndex;
+use crate::circuits::{CircuitIndex, is_decided};
 use crate::controls::Mode;
 use crate::findings::Findings;
 use crate::history::{Action, Answer, Item, Op, OpResult};
@@ -53,7 +53,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
                 EventType::TokenRevoked,
             ];
             let is_global = of_all.contains(&event.r#type()) && event.name.is_none();
-            findings.require(is_global, "G9", || {
+            findings.require(is_global || is_decided(event), "G9", || {
                 format!("{} names a circuit that is not part of the run", show(event))
             });
             continue;
