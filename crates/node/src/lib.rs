@@ -14,7 +14,7 @@ pub mod config;
 mod errors;
 mod events;
 pub mod filter;
-mod fleet;
+pub mod fleet;
 mod health;
 mod history;
 pub mod lifecycle;

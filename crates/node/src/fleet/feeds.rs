@@ -6,10 +6,10 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use prost::Message as _;
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use brama_core::CircuitName;
@@ -17,7 +17,6 @@ use brama_core::command::ReportBatch;
 use brama_core::machine::CircuitHealth;
 use brama_proto::v1;
 use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
-use brama_raft::Replica;
 
 use super::clients::{ClientId, Clients, Crowd};
 use super::feed::{self, Feed, News};
@@ -25,7 +24,7 @@ use super::memory::{MemoryFull, MemoryLimit, Reservation};
 use super::shares::{Reported, Shares};
 use super::view::{self, Context, Known, View, Wanted};
 use super::watcher::{Deliver, Marks, Watched, Watcher};
-use super::{call_window, sampling};
+use super::{LocalState, call_window, sampling};
 
 /// Events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
@@ -97,7 +96,7 @@ fn feed_bytes(name: &CircuitName) -> usize {
 }
 
 impl Feeds {
-    pub(super) fn new(memory: &MemoryLimit) -> Self {
+    pub(super) fn new(memory: &MemoryLimit, now: Instant) -> Self {
         Self {
             circuits: HashMap::new(),
             streams: HashMap::new(),
@@ -107,7 +106,7 @@ impl Feeds {
             waiting: HashMap::new(),
             strained: HashMap::new(),
             shedding: HashMap::new(),
-            renews_at: Instant::now(),
+            renews_at: now,
             suspended: HashSet::new(),
             with_view: HashSet::new(),
             epoch: 0,
@@ -125,11 +124,12 @@ impl Feeds {
     /// [`MemoryFull`]. Nothing is added then.
     pub(super) fn add(
         &mut self,
-        replica: &Replica,
+        replica: &impl LocalState,
         client: ClientId,
         sessions: Vec<u128>,
         mut wanted: Vec<Wanted>,
-        wake: Arc<Notify>,
+        wake: Waker,
+        now: Instant,
     ) -> Result<(StreamId, Vec<Arc<CircuitName>>), MemoryFull> {
         // A feed knows one index of each stream.
         let mut distinct = HashSet::with_capacity(wanted.len());
@@ -140,7 +140,7 @@ impl Feeds {
         let new_feeds: usize = unwatched.map(|wanted| feed_bytes(&wanted.name)).sum();
         self.memory.grow(wanted.len() * WATCHED_BYTES + new_feeds)?;
 
-        self.read_events(replica);
+        self.read_events(replica, now);
         let id = self.next_id;
         self.next_id += 1;
         let watch = |wanted: &Wanted| Watched {
@@ -209,7 +209,7 @@ impl Feeds {
     }
 
     /// Marks the circuits of new events.
-    pub(super) fn read_events(&mut self, replica: &Replica) {
+    pub(super) fn read_events(&mut self, replica: &impl LocalState, now: Instant) {
         let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));
         let mut changed = HashMap::<_, News>::new();
         let (mut has_new_policies, mut has_lost_events) = (false, false);
@@ -265,7 +265,7 @@ impl Feeds {
                 && !self.strained.contains_key(&name)
                 && replica.read(|machine| call_window::is_strained(machine, &name))
             {
-                self.strain(&name);
+                self.strain(&name, now);
             }
             if news.has_run && replica.read(|machine| machine.waits_since(&name)).is_some() {
                 self.waiting.entry(name).or_default();
@@ -305,14 +305,14 @@ impl Feeds {
                 .filter(|watcher| watcher.epoch != self.epoch)
             {
                 circuits = circuits.saturating_sub(watcher.circuits.len().max(VIEW_PAGE));
-                watcher.wake.notify_one();
+                watcher.wake.wake_by_ref();
             }
         }
     }
 
-    fn strain(&mut self, name: &CircuitName) {
+    fn strain(&mut self, name: &CircuitName, now: Instant) {
         if let Some(feed) = self.circuits.get_mut(name) {
-            self.strained.insert(name.clone(), Instant::now() + STRAIN_TIME);
+            self.strained.insert(name.clone(), now + STRAIN_TIME);
             feed.mark_reporting(&mut self.streams);
         }
     }
@@ -332,7 +332,7 @@ impl Feeds {
 
     /// Raises the shares of the circuits that have waited for a picked success for too long, and
     /// lowers them afterwards. Wakes the next streams after a change of all policies.
-    pub(super) fn fast_tick(&mut self, replica: &Replica) {
+    pub(super) fn fast_tick(&mut self, replica: &impl LocalState) {
         self.refresh(REFRESH_PAGE);
         self.waiting.retain(|name, is_raised| {
             let Some(feed) = self.circuits.get_mut(name) else {
@@ -351,7 +351,7 @@ impl Feeds {
         if std::mem::replace(&mut self.has_quorum, has_quorum) != has_quorum {
             self.streams
                 .values()
-                .for_each(|watcher| watcher.wake.notify_one());
+                .for_each(|watcher| watcher.wake.wake_by_ref());
         }
     }
 
@@ -359,7 +359,7 @@ impl Feeds {
     pub(super) fn take_changes(
         &mut self,
         id: StreamId,
-        replica: &Replica,
+        replica: &impl LocalState,
         with_status: bool,
         now: Instant,
     ) -> Changes {
@@ -385,7 +385,7 @@ impl Feeds {
                     suspicion: feed.suspicion.clone(),
                     changed_at: Some(feed.changed_at),
                 };
-                let view = Arc::new(view::build(replica, name, &context));
+                let view = Arc::new(view::build(replica, name, &context, now));
                 if view.is_strained && !context.is_strained {
                     strained.push(name.clone());
                 }
@@ -416,7 +416,7 @@ impl Feeds {
             has_quorum: true,
             needs_defaults: with_status && !std::mem::replace(&mut watcher.has_defaults, true),
         };
-        strained.iter().for_each(|name| self.strain(name));
+        strained.iter().for_each(|name| self.strain(name, now));
         changes
     }
 
@@ -430,7 +430,7 @@ impl Feeds {
     /// circuits. `max_share`: that of the response.
     pub(super) fn count_calls(
         &mut self,
-        replica: &Replica,
+        replica: &impl LocalState,
         instance: &str,
         batch: &mut ReportBatch,
         max_share: f64,
@@ -488,7 +488,7 @@ impl Feeds {
             if let Some(((watcher, _), (share, _))) = stream.zip(picks)
                 && 2.0 * current_share(&self.shares) < share
             {
-                watcher.wake.notify_one();
+                watcher.wake.wake_by_ref();
             }
             if let Some(feed) = feed.filter(|_| has_changed) {
                 on_new_load(feed, name, &self.shares, &mut self.streams);
@@ -508,7 +508,7 @@ impl Feeds {
     /// Adapts the shares to the rates of calls, looks for suspensions and strains that have ended,
     /// and frees the views. `keep`: how long a client without a stream counts after a report.
     /// `is_stalled`: see [`Shares::tick`].
-    pub(super) fn tick(&mut self, replica: &Replica, keep: Duration, is_stalled: bool, now: Instant) {
+    pub(super) fn tick(&mut self, replica: &impl LocalState, keep: Duration, is_stalled: bool, now: Instant) {
         self.forget_views();
         for (id, index) in self.suspended.drain() {
             if let Some(watcher) = self.streams.get_mut(&id) {
@@ -556,7 +556,7 @@ impl Feeds {
     }
 
     /// A client without a stream always picks: nobody can ask it for its next success.
-    pub(super) fn context_without_stream(&self, replica: &Replica, name: &CircuitName) -> Context {
+    pub(super) fn context_without_stream(&self, replica: &impl LocalState, name: &CircuitName) -> Context {
         let sampling = self.shares.sampling(name);
         Context {
             sampling,
@@ -597,12 +597,12 @@ fn on_new_load(
 }
 
 /// Whether a circuit has waited for a picked success for too long. `None`: it does not wait.
-fn raises_share(replica: &Replica, name: &CircuitName) -> Option<bool> {
+fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
     let since = replica.read(|machine| machine.waits_since(name))?;
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)
 }
 
-fn admitted_share(replica: &Replica, name: &CircuitName) -> f64 {
+fn admitted_share(replica: &impl LocalState, name: &CircuitName) -> f64 {
     replica.read(|machine| machine.health(name).map_or(1.0, CircuitHealth::admitted_share))
 }
 
@@ -614,6 +614,6 @@ fn set_share(shedding: &mut HashMap<CircuitName, f64>, name: &CircuitName, admit
     }
 }
 
-fn is_registered(replica: &Replica, name: &CircuitName) -> bool {
+fn is_registered(replica: &impl LocalState, name: &CircuitName) -> bool {
     replica.read(|machine| machine.available(name, machine.time()).is_some())
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
     "the watched circuits of this node have reached its limit of {limit} bytes \
      (limits.max_watch_bytes): try another node, or watch fewer circuits"
 )]
-pub(crate) struct MemoryFull {
+pub struct MemoryFull {
     /// In bytes.
     pub(crate) limit: u64,
 }

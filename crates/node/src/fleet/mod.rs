@@ -11,6 +11,7 @@ mod call_window;
 mod clients;
 mod feed;
 mod feeds;
+mod logic;
 mod memory;
 mod pace;
 mod report_queue;
@@ -21,53 +22,63 @@ mod view;
 mod watcher;
 
 use std::sync::Arc;
+use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
 use brama_core::command::ReportBatch;
-use brama_core::{CircuitName, Machine};
+use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
-use brama_raft::{Replica, TokenId};
+use brama_raft::Replica;
 
-use self::feeds::Feeds;
-pub(crate) use self::memory::MemoryFull;
-use self::memory::{MemoryLimit, Reservation};
-use self::pace::Pace;
-use self::report_queue::{Answer, Priority, Report, ReportQueue};
-pub(crate) use self::stream::StreamOptions;
-pub(crate) use self::view::Wanted;
+pub use self::logic::{FleetLogic, LocalState};
+pub use self::memory::MemoryFull;
+use self::memory::Reservation;
+use self::report_queue::{Answer, ReportQueue};
+pub use self::report_queue::{BatchOptions, Group, Queued, Report};
+pub use self::stream::{Stream, StreamOptions};
+pub use self::view::Wanted;
 
 /// Up to this many clients of a node are a small fleet. All their calls count for consecutive
 /// failures, and each is told of a failure.
 const SMALL_FLEET: usize = 8;
 /// The time between two updates of the shares.
-const TICK: Duration = Duration::from_millis(250);
+pub const TICK: Duration = Duration::from_millis(250);
 /// The time between two steps of the work that cannot wait for a tick.
-const FAST_TICK: Duration = Duration::from_millis(20);
+pub const FAST_TICK: Duration = Duration::from_millis(20);
 
 /// The deciding clients of this node.
 pub(crate) struct Fleet {
-    replica: Replica,
-    /// Locked before `pace` and the state machine.
-    feeds: Mutex<Feeds>,
-    pace: Mutex<Pace>,
+    logic: FleetLogic<Replica>,
     reports: ReportQueue,
-    memory: MemoryLimit,
-    started_at: Instant,
 }
 
-/// What a request says about its batch.
-pub(crate) struct BatchOptions {
-    pub(crate) can_wait: bool,
-    /// The size of the request.
-    pub(crate) bytes: usize,
-    pub(crate) token: Option<TokenId>,
-    pub(crate) deadline: Instant,
+impl LocalState for Replica {
+    fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
+        Replica::read(self, read)
+    }
+
+    fn now(&self) -> ClusterTime {
+        Replica::now(self)
+    }
+}
+
+/// Lets the logic wake a task.
+#[derive(Default)]
+struct Signal(Notify);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.0.notify_one();
+    }
 }
 
 impl Fleet {
@@ -80,14 +91,10 @@ impl Fleet {
         stop: CancellationToken,
     ) -> (Arc<Self>, impl Future<Output = ()>) {
         let (reports, propose) = ReportQueue::new(replica.clone());
-        let memory = MemoryLimit::new(max_watch_bytes);
+        let hurry = Waker::from(reports.hurry.clone());
         let fleet = Arc::new(Self {
-            replica,
-            feeds: Mutex::new(Feeds::new(&memory)),
-            pace: Mutex::new(Pace::new(Instant::now())),
+            logic: FleetLogic::new(replica, max_watch_bytes, hurry, Instant::now()),
             reports,
-            memory,
-            started_at: Instant::now(),
         });
         let follow = fleet.clone().follow(quorum);
         let task = async move {
@@ -99,130 +106,65 @@ impl Fleet {
 
     /// Wakes the streams whose views may have changed.
     async fn follow(self: Arc<Self>, mut quorum: watch::Receiver<bool>) {
-        let mut applied = self.replica.applied();
+        let logic = &self.logic;
+        let mut applied = logic.replica.applied();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut fast_ticks = tokio::time::interval(FAST_TICK);
         fast_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.feeds.lock().set_quorum(*quorum.borrow_and_update());
+        logic.feeds.lock().set_quorum(*quorum.borrow_and_update());
         // When the streams learn that the quorum is lost.
         let mut lost_at = None;
         loop {
-            let needs_fast_tick = self.feeds.lock().needs_fast_tick();
+            let needs_fast_tick = logic.needs_fast_tick();
             tokio::select! {
-                Ok(()) = applied.changed() => self.change_feeds(|feeds| feeds.read_events(&self.replica)),
+                Ok(()) = applied.changed() => logic.on_applied(Instant::now()),
                 Ok(()) = quorum.changed() => {
                     let has_quorum = *quorum.borrow_and_update();
-                    lost_at = (!has_quorum).then(|| Instant::now() + self.pace.lock().quorum_grace());
+                    lost_at = (!has_quorum).then(|| Instant::now() + logic.pace.lock().quorum_grace());
                     if has_quorum {
-                        let mut feeds = self.feeds.lock();
-                        // The first message has the views that have changed meanwhile.
-                        feeds.read_events(&self.replica);
-                        feeds.set_quorum(true);
+                        logic.on_quorum(Instant::now());
                     }
                 }
                 Some(()) = OptionFuture::from(lost_at.map(tokio::time::sleep_until)) => {
                     lost_at = None;
-                    self.feeds.lock().set_quorum(false);
+                    logic.feeds.lock().set_quorum(false);
                 }
-                _ = fast_ticks.tick(), if needs_fast_tick => self.feeds.lock().fast_tick(&self.replica),
+                _ = fast_ticks.tick(), if needs_fast_tick => logic.fast_tick(),
                 _ = ticks.tick() => {
                     let has_quorum = *quorum.borrow();
-                    self.tick(has_quorum);
+                    logic.tick(has_quorum, Instant::now());
                 }
             }
         }
-    }
-
-    fn tick(&self, has_quorum: bool) {
-        let now = Instant::now();
-        let (keep, is_slow) = {
-            let pace = self.pace.lock();
-            (pace.syncing_time(), pace.is_slow(now))
-        };
-        self.change_feeds(|feeds| feeds.tick(&self.replica, keep, is_slow || !has_quorum, now));
-    }
-
-    /// Changes the feeds. Passes the new number of clients to the pace, and trouble to the queue.
-    fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
-        let mut feeds = self.feeds.lock();
-        let result = change(&mut feeds);
-        if feeds.take_trouble() {
-            self.reports.hurry();
-        }
-        let mut pace = self.pace.lock();
-        (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
-        result
     }
 
     /// Proposes a batch, together with others if it can wait.
-    pub(crate) async fn report(
-        &self,
-        instance: &str,
-        mut batch: ReportBatch,
-        options: BatchOptions,
-    ) -> Answer {
-        let began = Instant::now();
-        let max_share = self.pace().max_share;
-        let is_quiet = self.change_feeds(|feeds| {
-            feeds.count_calls(&self.replica, instance, &mut batch, max_share, began);
-            options.can_wait && feeds.is_quiet(instance, &batch)
-        });
-        if !self.replica.read(Machine::feature_level).has_fleet_rules() {
-            self.replica
-                .read(|machine| machine.extend_certain_runs(&mut batch.items));
-        }
-        let priority = Priority::of(&batch, options.can_wait);
-        let delay = if options.can_wait {
-            self.pace.lock().count_report(&batch, began)
-        } else {
-            Duration::ZERO
-        };
-        if !delay.is_zero() {
-            for item in &mut batch.items {
-                item.details.get_or_insert_default().shares_events = true;
-            }
-        }
-        let (answer, took) = self
-            .reports
-            .propose(Report {
-                batch,
-                options,
-                priority,
-                delay,
-                is_quiet,
-            })
-            .await;
-        self.pace.lock().count_latency(took);
+    pub(crate) async fn report(&self, instance: &str, batch: ReportBatch, options: BatchOptions) -> Answer {
+        let report = self.logic.on_batch(instance, batch, options, Instant::now());
+        let (answer, took) = self.reports.propose(report).await;
+        self.logic.on_answer(took);
         answer
     }
 
-    /// The view of a circuit for a client without a stream. `None`: the client has it.
-    /// `sessions`: those of the client, as far as this node knows them.
+    /// See [`FleetLogic::view`].
     pub(crate) fn view(
         &self,
         wanted: &mut Wanted,
         sessions: &[u128],
         with_status: bool,
     ) -> Option<v1::CircuitView> {
-        let context = self
-            .feeds
-            .lock()
-            .context_without_stream(&self.replica, &wanted.name);
-        let view = view::build(&self.replica, &wanted.name, &context);
-        wanted
-            .known
-            .take(&wanted.name, &view, &self.replica, sessions, with_status)
+        self.logic.view(wanted, sessions, with_status, Instant::now())
     }
 
     /// The pace in the response to a `Sync`.
     pub(crate) fn pace(&self) -> v1::Pace {
-        self.pace.lock().message(0, Instant::now())
+        self.logic.pace(Instant::now())
     }
 
     /// The number of streams.
     pub(crate) fn clients(&self) -> usize {
-        self.pace.lock().crowd.streams
+        self.logic.pace.lock().crowd.streams
     }
 
     /// Counts memory that a stream needs besides its circuits, until the result is dropped.
@@ -230,21 +172,21 @@ impl Fleet {
     /// # Errors
     /// [`MemoryFull`].
     pub(crate) fn reserve(&self, bytes: usize) -> Result<Reservation, MemoryFull> {
-        self.memory.reserve(bytes)
+        self.logic.memory.reserve(bytes)
     }
 
     /// The bytes that count for `limits.max_watch_bytes`.
     pub(crate) fn watch_bytes(&self) -> u64 {
-        self.memory.used()
+        self.logic.memory.used()
     }
 
     /// Whether so many clients use a circuit that only some of their calls are picked.
     pub(crate) fn is_large(&self, name: &CircuitName) -> bool {
-        self.feeds.lock().is_large(name)
+        self.logic.is_large(name)
     }
 
     /// How long a client waits after it got no permit, in milliseconds.
     pub(crate) fn permit_pause_ms(&self) -> u32 {
-        self.pace.lock().permit_pause_ms()
+        self.logic.permit_pause_ms()
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! Successes change a decision only next to a failure. So *quiet* reports, those of a healthy
 //! fleet, stay for as long as further ones keep coming: their senders would bring a failure just as
-//! soon. When any node has counted a failure, [`ReportQueue::hurry`] ends that extra time.
+//! soon. When any node has counted a failure, [`Group::hurry`] ends that extra time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,9 +18,9 @@ use tokio::time::Instant;
 use brama_core::Command;
 use brama_core::command::{ReportBatch, ReportItem};
 use brama_core::reply::Reply;
-use brama_raft::{Applied, ProposeError, Replica};
+use brama_raft::{Applied, ProposeError, Replica, TokenId};
 
-use super::BatchOptions;
+use super::Signal;
 
 /// Unanswered reports. A large one counts once more for each [`UNIT_BYTES`].
 const CAPACITY: usize = 16 * 1024;
@@ -38,6 +38,18 @@ const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
 const MAX_QUIET_REPORTS: usize = 20;
 
 pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
+
+/// What a request says about its batch.
+pub struct BatchOptions {
+    /// Whether the batch may wait for others.
+    pub can_wait: bool,
+    /// The size of the request, in bytes.
+    pub bytes: usize,
+    /// The token of the caller.
+    pub token: Option<TokenId>,
+    /// When the caller gives up.
+    pub deadline: Instant,
+}
 
 /// What a report can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,45 +78,53 @@ impl Priority {
     }
 }
 
-pub(super) struct Report {
-    pub(super) batch: ReportBatch,
+/// A batch that the node has counted.
+pub struct Report {
+    /// As it goes into the log.
+    pub batch: ReportBatch,
     pub(super) options: BatchOptions,
     pub(super) priority: Priority,
     /// How long it waits for others, unless it is urgent.
-    pub(super) delay: Duration,
+    pub delay: Duration,
     /// Whether it can wait for longer: see the top of this file.
     pub(super) is_quiet: bool,
 }
 
-struct Queued {
-    report: Report,
-    /// Also gets `due_at`.
-    reply: oneshot::Sender<(Answer, Instant)>,
+/// A report that waits for its log entry.
+pub struct Queued<C> {
+    /// The report.
+    pub report: Report,
+    /// Who gets the answer.
+    pub caller: C,
     /// When it arrived, plus the time for which it was delayed on purpose.
-    due_at: Instant,
-    room: OwnedSemaphorePermit,
+    pub due_at: Instant,
 }
 
+/// Gets the answer with `due_at`, and holds the room of its report.
+type Caller = (oneshot::Sender<(Answer, Instant)>, OwnedSemaphorePermit);
+
 pub(super) struct ReportQueue {
-    sender: mpsc::Sender<Queued>,
+    sender: mpsc::Sender<Queued<Caller>>,
     room: Arc<Semaphore>,
-    hurry: Arc<Notify>,
+    /// Delays the quiet reports that are waiting no longer than others.
+    pub(super) hurry: Arc<Signal>,
 }
 
 /// The reports that wait for one log entry.
-struct Group {
-    reports: Vec<Queued>,
+pub struct Group<C> {
+    reports: Vec<Queued<C>>,
     bytes: usize,
     /// When the group is proposed, unless its reports are quiet.
     due_at: Instant,
     /// The latest time for that. It is `due_at` or earlier once the group has to hurry.
     latest_at: Instant,
     /// When it is proposed if nothing else happens.
-    proposes_at: Instant,
+    pub proposes_at: Instant,
 }
 
-impl Group {
-    fn new(delay: Duration, now: Instant) -> Self {
+impl<C> Group<C> {
+    /// `delay`: that of its first report.
+    pub fn new(delay: Duration, now: Instant) -> Self {
         Self {
             reports: Vec::new(),
             bytes: 0,
@@ -114,7 +134,8 @@ impl Group {
         }
     }
 
-    fn add(&mut self, queued: Queued, now: Instant) {
+    /// Adds a report, and moves `proposes_at`.
+    pub fn add(&mut self, queued: Queued<C>, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
         if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
@@ -130,15 +151,16 @@ impl Group {
     }
 
     /// A node that is too busy to propose in time does not delay reports on purpose.
-    fn into_reports(mut self) -> Vec<Queued> {
-        let held_until = self.proposes_at.min(Instant::now());
+    pub fn into_reports(mut self, now: Instant) -> Vec<Queued<C>> {
+        let held_until = self.proposes_at.min(now);
         for queued in &mut self.reports {
             queued.due_at = held_until.clamp(queued.due_at, queued.due_at + MAX_QUIET_DELAY);
         }
         self.reports
     }
 
-    fn hurry(&mut self) {
+    /// Delays the quiet reports no longer than others.
+    pub fn hurry(&mut self) {
         self.latest_at = self.latest_at.min(self.due_at);
         self.proposes_at = self.proposes_at.min(self.latest_at);
     }
@@ -148,20 +170,15 @@ impl ReportQueue {
     /// Also returns the task that proposes the reports.
     pub(super) fn new(replica: Replica) -> (Self, impl Future<Output = ()>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
-        let hurry = Arc::new(Notify::new());
+        let hurry = Arc::new(Signal::default());
         (
             Self {
                 sender,
                 room: Arc::new(Semaphore::new(CAPACITY)),
                 hurry: hurry.clone(),
             },
-            async move { run(receiver, &hurry, |group| propose(&replica, group)).await },
+            async move { run(receiver, &hurry.0, |group| propose(&replica, group)).await },
         )
-    }
-
-    /// Delays the quiet reports that are waiting no longer than others.
-    pub(super) fn hurry(&self) {
-        self.hurry.notify_one();
     }
 
     /// Waits until the report is applied, at most until its deadline. Also returns how long that
@@ -193,9 +210,8 @@ impl ReportQueue {
         self.sender
             .try_send(Queued {
                 report,
-                reply,
+                caller: (reply, room),
                 due_at: Instant::now(),
-                room,
             })
             .map_err(|_| ProposeError::Stopping)?;
         Ok(answer)
@@ -204,12 +220,12 @@ impl ReportQueue {
 
 /// Passes groups of reports to `propose`, in the order in which the reports came.
 async fn run<F: Future<Output = ()>>(
-    mut queue: mpsc::Receiver<Queued>,
+    mut queue: mpsc::Receiver<Queued<Caller>>,
     hurry: &Notify,
-    propose: impl Fn(Vec<Queued>) -> F,
+    propose: impl Fn(Vec<Queued<Caller>>) -> F,
 ) {
     let mut in_flight = FuturesUnordered::new();
-    let mut delayed: Option<Group> = None;
+    let mut delayed: Option<Group<Caller>> = None;
     let mut due = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
     loop {
         tokio::select! {
@@ -220,7 +236,7 @@ async fn run<F: Future<Output = ()>>(
                 let Some(queued) = queued else { return };
                 let (report, now) = (&queued.report, Instant::now());
                 if report.options.deadline < now + MIN_TIME {
-                    in_flight.extend(delayed.take().map(|group| propose(group.into_reports())));
+                    in_flight.extend(delayed.take().map(|group| propose(group.into_reports(now))));
                     in_flight.push(propose(vec![queued]));
                     continue;
                 }
@@ -229,8 +245,9 @@ async fn run<F: Future<Output = ()>>(
             // After the queue, so that it also concerns the reports in there.
             () = hurry.notified() => delayed.iter_mut().for_each(Group::hurry),
         }
-        match delayed.take_if(|group| group.proposes_at <= Instant::now()) {
-            Some(group) => in_flight.push(propose(group.into_reports())),
+        let now = Instant::now();
+        match delayed.take_if(|group| group.proposes_at <= now) {
+            Some(group) => in_flight.push(propose(group.into_reports(now))),
             None => delayed
                 .iter()
                 .for_each(|group| due.as_mut().reset(group.proposes_at)),
@@ -239,23 +256,16 @@ async fn run<F: Future<Output = ()>>(
 }
 
 /// The leader checks the token of each report.
-async fn propose(replica: &Replica, group: Vec<Queued>) {
+async fn propose(replica: &Replica, group: Vec<Queued<Caller>>) {
     let Some(deadline) = group.iter().map(|queued| queued.report.options.deadline).min() else {
         return;
     };
-    let split = |Queued {
-                     report,
-                     reply,
-                     due_at,
-                     room,
-                 }| {
-        (
-            (Command::Report(report.batch), report.options.token),
-            (reply, due_at, room),
-        )
+    let split = |queued: Queued<Caller>| {
+        let command = (Command::Report(queued.report.batch), queued.report.options.token);
+        (command, (queued.caller, queued.due_at))
     };
     let (commands, callers): (Vec<_>, Vec<_>) = group.into_iter().map(split).unzip();
-    for (answer, (reply, due_at, _room)) in replica
+    for (answer, ((reply, _room), due_at)) in replica
         .propose_for_callers(commands, deadline)
         .await
         .into_iter()
@@ -272,7 +282,7 @@ mod tests {
 
     use super::*;
 
-    fn queue() -> (ReportQueue, mpsc::Receiver<Queued>) {
+    fn queue() -> (ReportQueue, mpsc::Receiver<Queued<Caller>>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
         let room = Arc::new(Semaphore::new(CAPACITY));
         let hurry = Arc::default();
@@ -325,7 +335,7 @@ mod tests {
         }
         drop(queue);
         let groups = parking_lot::Mutex::new(Vec::new());
-        run(receiver, &Notify::new(), async |group: Vec<Queued>| {
+        run(receiver, &Notify::new(), async |group: Vec<Queued<Caller>>| {
             let priorities: Vec<_> = group.iter().map(|queued| queued.report.priority).collect();
             groups.lock().push(priorities);
         })
@@ -349,7 +359,7 @@ mod tests {
         };
         tokio::select! {
             time = times.recv() => time.unwrap(),
-            () = run(receiver, &queue.hurry, async |_| proposed.send(began.elapsed().as_millis()).unwrap()) => 0,
+            () = run(receiver, &queue.hurry.0, async |_| proposed.send(began.elapsed().as_millis()).unwrap()) => 0,
             never = clients => never,
         }
     }
@@ -382,7 +392,7 @@ mod tests {
         for (failure_ms, expected) in [(20, 50), (100, 100)] {
             let with_failure = |ms, queue: &ReportQueue| {
                 if ms == failure_ms {
-                    queue.hurry();
+                    queue.hurry.0.notify_one();
                 }
                 quiet
             };

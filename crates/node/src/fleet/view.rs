@@ -9,9 +9,8 @@ use brama_core::CircuitName;
 use brama_core::event::Event;
 use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
-use brama_raft::Replica;
 
-use super::call_window;
+use super::{LocalState, call_window};
 
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
@@ -51,7 +50,7 @@ pub(super) struct View {
 
 /// A circuit of a request. See `WantedCircuit`.
 #[derive(Debug)]
-pub(crate) struct Wanted {
+pub struct Wanted {
     pub(crate) name: CircuitName,
     pub(super) known: Known,
     pub(super) has_any_view: bool,
@@ -78,7 +77,8 @@ fn parse_tag(tag: &str) -> Option<NonZeroU64> {
 }
 
 impl Wanted {
-    pub(crate) fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
+    /// `tag` and `seen`: those of the request.
+    pub fn new(name: CircuitName, tag: &str, seen: u64) -> Self {
         Self {
             name,
             known: Known {
@@ -132,7 +132,7 @@ impl Known {
         &mut self,
         name: &CircuitName,
         view: &View,
-        replica: &Replica,
+        replica: &impl LocalState,
         sessions: &[u128],
         with_status: bool,
     ) -> Option<v1::CircuitView> {
@@ -169,7 +169,12 @@ impl View {
     }
 
     /// The message for the client with these sessions, if it has a suspension.
-    fn suspended(&self, replica: &Replica, name: &CircuitName, sessions: &[u128]) -> Option<v1::CircuitView> {
+    fn suspended(
+        &self,
+        replica: &impl LocalState,
+        name: &CircuitName,
+        sessions: &[u128],
+    ) -> Option<v1::CircuitView> {
         if !self.has_stopped_clients {
             return None;
         }
@@ -195,7 +200,12 @@ fn has_only_picks(view: &v1::CircuitView) -> bool {
 }
 
 /// The view by the local state.
-pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) -> View {
+pub(super) fn build(
+    replica: &impl LocalState,
+    name: &CircuitName,
+    context: &Context,
+    built_at: Instant,
+) -> View {
     let now = replica.now();
     let sampling = if context.is_share_raised {
         context.sampling.raised()
@@ -223,7 +233,7 @@ pub(super) fn build(replica: &Replica, name: &CircuitName, context: &Context) ->
             has_call_window,
             is_strained,
             is_adaptive,
-            built_at: Instant::now(),
+            built_at,
         };
         (built, machine.cluster_id().map(|id| id.0))
     });

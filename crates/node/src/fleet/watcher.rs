@@ -1,8 +1,7 @@
 //! The part of a stream that events change: its circuits, and a mark for each.
 
 use std::sync::Arc;
-
-use tokio::sync::Notify;
+use std::task::Waker;
 
 use brama_core::CircuitName;
 
@@ -38,14 +37,14 @@ pub(super) struct Watcher {
     pub(super) has_defaults: bool,
     /// What the client was told last.
     pub(super) max_share: f64,
-    pub(super) wake: Arc<Notify>,
+    pub(super) wake: Waker,
 }
 
 impl Watcher {
     pub(super) fn mark(&mut self, index: usize, when: Deliver) {
         self.marks.insert(index);
         if when == Deliver::Now {
-            self.wake.notify_one();
+            self.wake.wake_by_ref();
         }
     }
 

@@ -1,0 +1,173 @@
+//! What a node decides for its clients, without tasks, and without a clock or randomness of its
+//! own. [`super::Fleet`] runs it in a node, and `bench/outages` in simulated time.
+
+use std::task::Waker;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use brama_core::command::ReportBatch;
+use brama_core::{CircuitName, ClusterTime, Machine};
+use brama_proto::v1;
+
+use super::feeds::Feeds;
+use super::memory::MemoryLimit;
+use super::pace::Pace;
+use super::report_queue::{BatchOptions, Priority, Report};
+use super::view::{self, Wanted};
+
+/// The replicated state, as far as one node has applied it.
+pub trait LocalState {
+    /// Reads the state machine.
+    fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T;
+    /// The cluster time by the clock of this node.
+    fn now(&self) -> ClusterTime;
+}
+
+/// The pace, the shares and the views of the deciding clients of one node.
+pub struct FleetLogic<S> {
+    pub(super) replica: S,
+    /// Locked before `pace` and the state machine.
+    pub(super) feeds: Mutex<Feeds>,
+    pub(super) pace: Mutex<Pace>,
+    pub(super) memory: MemoryLimit,
+    pub(super) started_at: Instant,
+    hurry: Waker,
+}
+
+impl<S: LocalState> FleetLogic<S> {
+    /// Begins without a quorum. `max_watch_bytes`: the memory of all streams together. `hurry` is
+    /// woken when the delayed reports need [`Group::hurry`](super::Group::hurry).
+    pub fn new(replica: S, max_watch_bytes: u64, hurry: Waker, now: Instant) -> Self {
+        let memory = MemoryLimit::new(max_watch_bytes);
+        Self {
+            replica,
+            feeds: Mutex::new(Feeds::new(&memory, now)),
+            pace: Mutex::new(Pace::new(now)),
+            memory,
+            started_at: now,
+            hurry,
+        }
+    }
+
+    /// Wakes the streams whose views the applied entries may have changed.
+    pub fn on_applied(&self, now: Instant) {
+        self.change_feeds(|feeds| feeds.read_events(&self.replica, now));
+    }
+
+    /// Tells the streams that this node has a quorum.
+    pub fn on_quorum(&self, now: Instant) {
+        let mut feeds = self.feeds.lock();
+        // The first message has the views that have changed meanwhile.
+        feeds.read_events(&self.replica, now);
+        feeds.set_quorum(true);
+    }
+
+    /// Adapts the shares. It is due after each [`TICK`](super::TICK).
+    pub fn tick(&self, has_quorum: bool, now: Instant) {
+        let (keep, is_slow) = {
+            let pace = self.pace.lock();
+            (pace.syncing_time(), pace.is_slow(now))
+        };
+        self.change_feeds(|feeds| feeds.tick(&self.replica, keep, is_slow || !has_quorum, now));
+    }
+
+    /// Whether [`FleetLogic::fast_tick`] has work.
+    pub fn needs_fast_tick(&self) -> bool {
+        self.feeds.lock().needs_fast_tick()
+    }
+
+    /// The work that cannot wait for a tick. It is due after each [`FAST_TICK`](super::FAST_TICK).
+    pub fn fast_tick(&self) {
+        self.feeds.lock().fast_tick(&self.replica);
+    }
+
+    /// Changes the feeds. Passes the new number of clients to the pace, and trouble to the queue.
+    pub(super) fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
+        let mut feeds = self.feeds.lock();
+        let result = change(&mut feeds);
+        if feeds.take_trouble() {
+            self.hurry.wake_by_ref();
+        }
+        let mut pace = self.pace.lock();
+        (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
+        result
+    }
+
+    /// Counts a batch, and decides how long it waits for others.
+    pub fn on_batch(
+        &self,
+        instance: &str,
+        mut batch: ReportBatch,
+        options: BatchOptions,
+        now: Instant,
+    ) -> Report {
+        let max_share = self.pace(now).max_share;
+        let is_quiet = self.change_feeds(|feeds| {
+            feeds.count_calls(&self.replica, instance, &mut batch, max_share, now);
+            options.can_wait && feeds.is_quiet(instance, &batch)
+        });
+        if !self.replica.read(Machine::feature_level).has_fleet_rules() {
+            self.replica
+                .read(|machine| machine.extend_certain_runs(&mut batch.items));
+        }
+        let priority = Priority::of(&batch, options.can_wait);
+        let delay = if options.can_wait {
+            self.pace.lock().count_report(&batch, now)
+        } else {
+            Duration::ZERO
+        };
+        if !delay.is_zero() {
+            for item in &mut batch.items {
+                item.details.get_or_insert_default().shares_events = true;
+            }
+        }
+        Report {
+            batch,
+            options,
+            priority,
+            delay,
+            is_quiet,
+        }
+    }
+
+    /// A report has its answer. `took`: its time without the delay that it got on purpose.
+    pub fn on_answer(&self, took: Duration) {
+        self.pace.lock().count_latency(took);
+    }
+
+    /// The view of a circuit for a client without a stream. `None`: the client has it.
+    /// `sessions`: those of the client, as far as this node knows them.
+    pub fn view(
+        &self,
+        wanted: &mut Wanted,
+        sessions: &[u128],
+        with_status: bool,
+        now: Instant,
+    ) -> Option<v1::CircuitView> {
+        let context = self
+            .feeds
+            .lock()
+            .context_without_stream(&self.replica, &wanted.name);
+        let view = view::build(&self.replica, &wanted.name, &context, now);
+        wanted
+            .known
+            .take(&wanted.name, &view, &self.replica, sessions, with_status)
+    }
+
+    /// The pace in the response to a `Sync`.
+    pub fn pace(&self, now: Instant) -> v1::Pace {
+        self.pace.lock().message(0, now)
+    }
+
+    /// Whether so many clients use a circuit that only some of their calls are picked.
+    pub fn is_large(&self, name: &CircuitName) -> bool {
+        self.feeds.lock().is_large(name)
+    }
+
+    /// How long a client waits after it got no permit, in milliseconds.
+    pub fn permit_pause_ms(&self) -> u32 {
+        self.pace.lock().permit_pause_ms()
+    }
+}
