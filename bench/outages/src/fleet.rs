@@ -1,364 +1,222 @@
-//! Brama in simulated time: the real state machine and the real views, between models of the
-//! [clients](client) and of the [nodes](node). The models follow docs/reference/protocol.md.
+//! Brama in simulated time, with the code of the product for all decisions.
 //!
-//! The policy gets the expiry of the scenario.
+//! ```text
+//!  process ◄── network ──► server ◄──► log
+//!  CircuitLogic            FleetLogic  Machine
+//!  ReportSchedule          Group
+//! ```
+//!
+//! The first row has the models, which stand for tasks, connections and Raft. Below each are the
+//! parts of the product that it runs.
 
-mod client;
-mod node;
+mod journal;
+mod log;
+mod network;
+mod process;
+mod server;
 
-use brama_core::command::{Bootstrap, Caller, IfExists, PermitId, Register, ReportBatch};
-use brama_core::event::{EventKind, EventSubkind};
-use brama_core::limits::MAX_FIRE;
-use brama_core::machine::CircuitHealth;
+use std::ops::Range;
+
+use brama_core::FeatureLevel;
 use brama_core::policy::{Expiry, Policy};
-use brama_core::reply::{Admission, Answer, Reply};
-use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Metadata};
 use brama_proto::v1;
-use brama_proto::view::{self, RAISE_SHARE_AFTER_MS};
 use rand::Rng;
 
-use self::client::{Client, Ticket};
-use self::node::Node;
+pub use self::journal::{Decisions, Journal, Note};
+use self::log::{Entry, Log};
+use self::network::{Request as SyncRequest, Response};
+use self::process::Process;
+use self::server::Server;
 use crate::scenario::Scenario;
-use crate::simulation::{self, Clock, Guard};
-use crate::world::{Ending, Request, World};
+use crate::simulation::{self, Clock, Ending, Guard, Load, Request};
+use crate::world::World;
 
 const NODES: usize = 3;
-const TERM: u64 = 1;
-/// The mean time until a request is applied, and until an answer or a view has arrived.
-const LATENCY: f64 = 0.004;
-/// The time between two updates of the shares.
-const TICK: f64 = 0.25;
 
-/// What the cluster has decided in a run.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Decisions {
-    /// How often the closed circuit has opened.
-    pub openings: u32,
-    /// How often the circuit has half-opened.
-    pub half_openings: u32,
-    /// The permits that it has granted.
-    pub probes: u32,
-    /// The pauses of stopped clients.
-    pub pauses: u32,
-    /// How often an adaptive circuit has begun to shed calls.
-    pub sheddings: u32,
-    /// All events of shedding.
-    pub shedding_events: u32,
-    /// The changes of the admitted share.
-    pub shares: u32,
-    /// The batches that clients have reported.
-    pub reports: u32,
+/// The cluster and the processes of a run.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// The feature level of the cluster.
+    pub level: FeatureLevel,
+    /// The policy of the circuit.
+    pub policy: Policy,
+    /// When each process takes requests, in seconds. It ends when its last call has ended.
+    pub lives: Vec<Range<f64>>,
+    /// When the node of the leader is killed, in seconds. It stays down.
+    pub leader_dies_at: Option<f64>,
 }
 
-/// Runs a scenario on a cluster of this feature level.
+/// Runs a scenario on a cluster of this feature level. The policy gets the expiry of the scenario.
 pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy) -> (World, Decisions) {
-    let (world, fleet) = simulation::run(scenario, seed, |clock| Fleet::start(level, policy, clock));
-    (world, fleet.decisions)
+    let expiry = Expiry::Ms((scenario.parameters.expiry * 1000.0) as u64);
+    let setup = Setup {
+        level,
+        policy: policy.clone().expiry(expiry),
+        lives: vec![0.0..f64::INFINITY; scenario.parameters.replicas],
+        leader_dies_at: None,
+    };
+    let mut world = World::new(scenario.clone(), seed);
+    let journal = simulate(&mut world, seed, &setup);
+    (world, journal.decisions)
 }
 
+/// Sends a load through Brama.
+pub fn simulate(load: &mut dyn Load, seed: u64, setup: &Setup) -> Journal {
+    simulation::run(load, seed, |clock| Fleet::start(setup, clock))
+        .log
+        .journal
+}
+
+/// Each number is that of a node or of a process, as the name of the event says.
 enum Event {
-    /// The time of a regular report of a client, unless that has changed.
-    Regular(usize),
-    /// A batch arrives at the node of its client.
-    Report(usize, ReportBatch, bool),
-    /// The reports that a node holds are due.
+    /// A request arrives at a node.
+    Request(usize, Box<SyncRequest>),
+    /// A process opens a stream at a node.
+    Watch {
+        node: usize,
+        process: usize,
+    },
+    /// A process that has ended closes its stream at a node.
+    Leave {
+        node: usize,
+        process: usize,
+    },
+    /// The stream of a process may have a heartbeat.
+    Heartbeat {
+        node: usize,
+        process: usize,
+    },
+    /// The delayed reports of a node may be due.
     Release(usize),
-    /// The answer to a report arrives at a client.
-    Reported(usize),
-    /// A call of a client and a generation passes `slow_call_duration`.
-    Slow(usize, u64),
-    Acquire(Request),
-    Acquired(Request, Option<Admission>),
-    /// The views of a node arrive at its clients.
-    Push(usize),
+    Tick(usize),
+    FastTick(usize),
+
+    Commit(Entry),
+    /// A timer of the state machine may be due.
     Timer,
-    CheckWait,
-    Tick,
+    KillLeader,
+
+    /// A process begins.
+    Start(usize),
+    /// A deadline of a process may have come.
+    Wake(usize),
+    /// A response arrives at a process.
+    Response(usize, Box<Response>),
+    /// A message of its stream arrives at a process.
+    Message(usize, Box<v1::SyncResponse>),
+    /// A process learns that its node is dead.
+    Broken(usize),
 }
 
 struct Fleet {
-    machine: Machine,
-    name: CircuitName,
-    nodes: Vec<Node>,
-    clients: Vec<Client>,
-    /// The revision up to which the nodes have read the events.
-    revision: u64,
-    /// The deadline for which a [`Event::Timer`] is scheduled.
-    timer_at: Option<ClusterTime>,
-    /// The admitted share that the clients were told last.
-    share: f64,
-    decisions: Decisions,
+    log: Log,
+    /// `None`: the node is dead.
+    servers: Vec<Option<Server>>,
+    processes: Vec<Process>,
 }
 
 impl Fleet {
-    fn start(level: FeatureLevel, policy: &Policy, clock: &mut Clock<Self>) -> Self {
-        let parameters = clock.world.scenario.parameters.clone();
-        let name = CircuitName::new(None, "dependency").expect("a valid name");
+    fn start(setup: &Setup, clock: &mut Clock<Self>) -> Self {
+        let log = Log::new(setup, clock);
+        let start_server = |node| Some(Server::new(node, log.state(), clock));
+        let servers = (0..NODES).map(start_server).collect();
         let mut fleet = Self {
-            machine: Machine::new(),
-            nodes: (0..NODES)
-                .map(|node| {
-                    Node::new(
-                        (node..parameters.replicas).step_by(NODES).len(),
-                        policy.adaptive == Some(true),
-                    )
-                })
-                .collect(),
-            clients: Vec::new(),
-            revision: 0,
-            timer_at: None,
-            share: 1.0,
-            decisions: Decisions::default(),
-            name: name.clone(),
+            log,
+            servers,
+            processes: Vec::new(),
         };
-        let bootstrap = Bootstrap {
-            feature_level: level,
-            ..Bootstrap::default()
-        };
-        let register = Register {
-            name,
-            policy: Policy {
-                expiry: Some(Expiry::Ms((parameters.expiry * 1000.0) as u64)),
-                ..policy.clone()
-            },
-            metadata: Metadata::new(),
-            if_exists: IfExists::Refuse,
-            knows_added_options: true,
-            caller: Caller::default(),
-            is_restricted: false,
-        };
-        fleet.apply(
-            vec![
-                Command::Bootstrap(bootstrap.into()),
-                Command::Register(register.into()),
-            ],
-            clock,
-        );
-        let views: Vec<_> = (0..NODES).map(|node| fleet.view(node, clock.now)).collect();
-        for index in 0..parameters.replicas {
-            let node = index % NODES;
-            let client = Client::new(index, &fleet.name, fleet.nodes[node].pace(), &views[node], clock);
-            fleet.clients.push(client);
+        for (index, life) in setup.lives.iter().enumerate() {
+            let process = Process::new(index, life.end, clock);
+            fleet.log.journal.add_session(process.session(), index);
+            fleet.processes.push(process);
+            clock.after(life.start, Event::Start(index));
         }
-        clock.after(TICK, Event::Tick);
+        if let Some(at) = setup.leader_dies_at {
+            clock.after(at, Event::KillLeader);
+        }
         fleet
     }
 
-    fn view(&self, node: usize, now: f64) -> v1::CircuitView {
-        view::of_machine(
-            &self.machine,
-            &self.name,
-            cluster_time(now),
-            self.nodes[node].sampling(),
-        )
+    /// Gives an event to a node, unless that is dead.
+    fn serve(
+        &mut self,
+        node: usize,
+        clock: &mut Clock<Self>,
+        work: impl FnOnce(&mut Server, &mut Clock<Self>),
+    ) {
+        if let Some(server) = &mut self.servers[node] {
+            work(server, clock);
+            server.finish(&mut self.log, clock);
+        }
     }
 
-    /// Applies a log entry, and schedules what follows from it.
-    fn apply(&mut self, commands: Vec<Command>, clock: &mut Clock<Self>) -> Vec<Answer> {
-        let batch = Batch {
-            time: cluster_time(clock.now),
-            random: clock.dice.random(),
-            commands,
-        };
-        let was_waiting = self.machine.waits_since(&self.name);
-        let answers = self.machine.apply(TERM, &batch);
-        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
-        let (mut changes_view, mut has_failures) = (false, false);
-        for event in self.machine.kept_events_after(self.revision) {
-            let decisions = &mut self.decisions;
-            match (event.kind, event.subkind) {
-                _ if event.is_report() => has_failures |= event.failure_count > 0,
-                (_, Some(EventSubkind::ReporterSuspect)) => decisions.pauses += 1,
-                (EventKind::ProbeGranted, _) => decisions.probes += 1,
-                (kind, subkind) => {
-                    changes_view = true;
-                    decisions.sheddings += u32::from(subkind == Some(EventSubkind::SheddingStarted));
-                    decisions.shedding_events += u32::from(
-                        event
-                            .details
-                            .as_ref()
-                            .is_some_and(|details| details.shedding.is_some()),
-                    );
-                    decisions.half_openings += u32::from(kind == EventKind::CircuitHalfOpened);
-                    decisions.openings +=
-                        u32::from(kind == EventKind::CircuitOpened && event.openings_in_a_row == 1);
-                }
-            }
-        }
-        self.revision = self.machine.revision();
-        let shedding = self.machine.health(&self.name).and_then(CircuitHealth::shedding);
-        let share = shedding.map_or(1.0, |shedding| shedding.share());
-        if std::mem::replace(&mut self.share, share) != share {
-            self.decisions.shares += 1;
-            self.nodes.iter_mut().for_each(|node| node.sheds = share < 1.0);
-            changes_view = true;
-        }
+    fn commit(&mut self, entry: Entry, clock: &mut Clock<Self>) {
+        let (proposer, answers) = self.log.apply(entry, clock);
         for node in 0..NODES {
-            if changes_view || (has_failures && self.nodes[node].sampling().is_none()) {
-                self.push(node, clock);
+            self.serve(node, clock, |server, clock| server.on_applied(clock));
+        }
+        if let Some(node) = proposer {
+            self.serve(node, clock, |server, clock| server.on_answers(answers, clock));
+        }
+    }
+
+    fn kill_leader(&mut self, clock: &mut Clock<Self>) {
+        let node = clock.dice.random_range(0..NODES);
+        self.servers[node] = None;
+        self.log.elect(clock);
+        for (index, process) in self.processes.iter().enumerate() {
+            if process.node() == Some(node) {
+                network::send(Event::Broken(index), clock);
             }
         }
-        if self.machine.waits_since(&self.name) != was_waiting {
-            clock.after(0.0, Event::CheckWait);
-            clock.after(RAISE_SHARE_AFTER_MS as f64 / 1000.0, Event::CheckWait);
-        }
-        if let Some(due) = self
-            .machine
-            .next_due()
-            .filter(|due| self.timer_at.is_none_or(|at| *due < at))
-        {
-            self.timer_at = Some(due);
-            let delay = due.since(batch.time).as_secs_f64() + latency(clock);
-            clock.after(delay, Event::Timer);
-        }
-        answers
     }
 
-    fn push(&mut self, node: usize, clock: &mut Clock<Self>) {
-        if !std::mem::replace(&mut self.nodes[node].is_pushing, true) {
-            let delay = latency(clock);
-            clock.after(delay, Event::Push(node));
-        }
-    }
-
-    /// Proposes the reports that a node holds.
-    fn release(&mut self, node: usize, clock: &mut Clock<Self>) {
-        let (clients, mut batches): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.nodes[node].held).into_iter().unzip();
-        if !self.machine.feature_level().has_fleet_rules() {
-            for batch in &mut batches {
-                self.machine.extend_certain_runs(&mut batch.items);
-            }
-        }
-        self.apply(batches.into_iter().map(Command::Report).collect(), clock);
-        for client in clients {
-            let delay = latency(clock);
-            clock.after(delay, Event::Reported(client));
-        }
-    }
-
-    /// The view in the answer to a report. `None`: the client has it.
-    fn answered_view(&self, index: usize, now: f64) -> Option<v1::CircuitView> {
-        let (client, time) = (&self.clients[index], cluster_time(now));
-        let suspension = self.machine.suspension(&self.name, &[client.session], time);
-        let generation = self.machine.available(&self.name, time)?.generation;
-        if suspension.is_none() && generation == client.generation() && !client.has_suspension {
-            return None;
-        }
-        let mut view = self.view(index % NODES, now);
-        if let Some(suspension) = suspension {
-            view::suspend(&mut view, &suspension, true, time);
-        }
-        Some(view)
-    }
-
-    /// `None`: the node has refused the permit by its own state.
-    fn acquire(&mut self, client: usize, clock: &mut Clock<Self>) -> Option<Admission> {
-        let (name, session) = (self.name.clone(), Some(self.clients[client].session));
-        let availability = self
-            .machine
-            .available_to(&name, session, cluster_time(clock.now))?;
-        if !availability.available {
-            return None;
-        }
-        let permit = PermitId(clock.dice.random());
-        match self
-            .apply(
-                vec![Command::Acquire {
-                    name,
-                    permit,
-                    session,
-                }],
-                clock,
-            )
-            .pop()
-        {
-            Some(Ok(Reply::Admission(admission))) => Some(admission),
-            other => panic!("{other:?}"),
-        }
+    /// Clients try the nodes in a random order.
+    fn live_node(&self, clock: &mut Clock<Self>) -> usize {
+        let live: Vec<_> = (0..NODES).filter(|node| self.servers[*node].is_some()).collect();
+        live[clock.dice.random_range(0..live.len())]
     }
 }
 
 impl Guard for Fleet {
-    type Ticket = Ticket;
+    type Ticket = brama_client::logic::Call;
     type Event = Event;
 
     fn ask(&mut self, request: Request, clock: &mut Clock<Self>) {
-        self.clients[request.replica].ask(request, clock);
+        self.processes[request.replica].ask(request, clock);
     }
 
-    fn end(&mut self, replica: usize, ticket: Ticket, ending: Ending, clock: &mut Clock<Self>) {
-        self.clients[replica].end(ticket, ending == Ending::Success, clock);
+    fn end(&mut self, replica: usize, call: Self::Ticket, ending: Ending, clock: &mut Clock<Self>) {
+        self.processes[replica].end(call, ending, clock);
     }
 
     fn handle(&mut self, event: Event, clock: &mut Clock<Self>) {
-        let now = clock.now;
+        self.log.set_time(clock);
         match event {
-            Event::Regular(client) => self.clients[client].on_regular(clock),
-            Event::Report(client, batch, can_wait) => {
-                let node = client % NODES;
-                let picks = self.clients[client].picks();
-                self.decisions.reports += 1;
-                match self.nodes[node].hold(client, batch, can_wait, picks, now) {
-                    Some(0.0) => self.release(node, clock),
-                    Some(delay) => clock.after(delay, Event::Release(node)),
-                    None => {}
-                }
+            Event::Request(node, request) => {
+                self.serve(node, clock, |s, clock| s.on_request(*request, clock))
             }
-            Event::Release(node) if self.nodes[node].held.is_empty() => {}
-            Event::Release(node) => self.release(node, clock),
-            Event::Reported(client) => {
-                let view = self.answered_view(client, now);
-                self.clients[client].on_reported(view.as_ref(), clock);
+            Event::Watch { node, process } => self.serve(node, clock, |s, clock| s.watch(process, clock)),
+            Event::Leave { node, process } => self.serve(node, clock, |s, _| s.leave(process)),
+            Event::Heartbeat { node, process } => {
+                self.serve(node, clock, |s, clock| s.on_heartbeat(process, clock))
             }
-            Event::Slow(client, generation) => self.clients[client].on_slow(generation),
-            Event::Acquire(request) => {
-                let (admission, delay) = (self.acquire(request.replica, clock), latency(clock));
-                clock.after(delay, Event::Acquired(request, admission));
+            Event::Release(node) => self.serve(node, clock, |_, _| {}),
+            Event::Tick(node) => {
+                let has_quorum = self.log.has_leader(clock);
+                self.serve(node, clock, |s, clock| s.tick(has_quorum, clock));
             }
-            Event::Acquired(request, admission) => {
-                self.clients[request.replica].on_acquired(request, admission, clock)
+            Event::FastTick(node) => self.serve(node, clock, |s, _| s.fast_tick()),
+            Event::Commit(entry) => self.commit(entry, clock),
+            Event::Timer => self.log.fire_timers(clock),
+            Event::KillLeader => self.kill_leader(clock),
+            Event::Start(process) | Event::Broken(process) => {
+                let node = self.live_node(clock);
+                self.processes[process].connect(node, clock);
             }
-            Event::Push(node) => {
-                self.nodes[node].is_pushing = false;
-                let view = self.view(node, now);
-                for client in self.clients.iter_mut().skip(node).step_by(NODES) {
-                    client.on_pushed(&view, clock);
-                }
-            }
-            Event::Timer => {
-                self.timer_at = None;
-                let due = self.machine.due(cluster_time(now), MAX_FIRE);
-                let fire = (!due.is_empty()).then_some(Command::Fire { term: TERM, due });
-                self.apply(fire.into_iter().collect(), clock);
-            }
-            Event::CheckWait => {
-                let since = self.machine.waits_since(&self.name);
-                let raises =
-                    since.is_some_and(|since| since.ms_until(cluster_time(now)) >= RAISE_SHARE_AFTER_MS);
-                for node in 0..NODES {
-                    if std::mem::replace(&mut self.nodes[node].is_share_raised, raises) != raises {
-                        self.push(node, clock);
-                    }
-                }
-            }
-            Event::Tick => {
-                for node in 0..NODES {
-                    if self.nodes[node].update_share(now) {
-                        self.push(node, clock);
-                    }
-                }
-                clock.after(TICK, Event::Tick);
-            }
+            Event::Wake(process) => self.processes[process].on_wake(clock),
+            Event::Response(process, response) => self.processes[process].on_response(*response, clock),
+            Event::Message(process, message) => self.processes[process].on_message(*message, clock),
         }
     }
-}
-
-fn cluster_time(now: f64) -> ClusterTime {
-    ClusterTime::from_micros(1_700_000_000_000_000 + (now * 1e6) as u64)
-}
-
-fn latency(clock: &mut Clock<Fleet>) -> f64 {
-    LATENCY * clock.dice.random_range(0.5..1.5)
 }

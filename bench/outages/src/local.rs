@@ -3,12 +3,13 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 
+use brama_core::policy::built_in::MAX_ATTEMPTS;
 use clap::ValueEnum;
 use rand::Rng;
 
 use crate::scenario::Scenario;
-use crate::simulation::{self, Clock, Guard};
-use crate::world::{Ending, Request, World};
+use crate::simulation::{self, Clock, Ending, Guard, Load, Request};
+use crate::world::World;
 
 /// The time that [`Local::Throttle`] remembers.
 const THROTTLE_WINDOW: f64 = 3.0;
@@ -34,11 +35,20 @@ pub enum Local {
 impl Local {
     /// Runs a scenario with this guard in each replica.
     pub fn run(self, scenario: &Scenario, seed: u64) -> World {
+        let (mut world, p) = (World::new(scenario.clone(), seed), &scenario.parameters);
+        self.simulate(&mut world, seed, p.replicas, MAX_ATTEMPTS, p.expiry);
+        world
+    }
+
+    /// Runs a load with this guard in each process. `max_attempts`: the failures in a row for
+    /// [`Local::Consecutive`]. `expiry`: the open period of breakers, in seconds.
+    pub fn simulate(self, load: &mut dyn Load, seed: u64, processes: usize, max_attempts: u32, expiry: f64) {
+        let run = max_attempts as usize;
         let replica = match self {
             Self::None => Replica::Unguarded,
             Self::AllKnowing => Replica::AllKnowing,
-            Self::Consecutive => Replica::Breaker(Breaker::new(5, 5, 1, 1.0)),
-            Self::Rate => Replica::Breaker(Breaker::new(40, 20, 10, 0.5)),
+            Self::Consecutive => Replica::Breaker(Breaker::new(run, run, 1, 1.0, expiry)),
+            Self::Rate => Replica::Breaker(Breaker::new(40, 20, 10, 0.5, expiry)),
             Self::Throttle => Replica::Throttle {
                 requests: VecDeque::new(),
                 accepts: VecDeque::new(),
@@ -48,10 +58,7 @@ impl Local {
                 most: 20.0,
             },
         };
-        simulation::run(scenario, seed, |_| {
-            Replicas(vec![replica; scenario.parameters.replicas])
-        })
-        .0
+        simulation::run(load, seed, |_| Replicas(vec![replica; processes]));
     }
 }
 
@@ -82,10 +89,7 @@ impl Guard for Replicas {
         let now = clock.now;
         let ticket = match &mut self.0[request.replica] {
             Replica::Unguarded => Some(0),
-            Replica::AllKnowing => {
-                let (answer, _) = clock.world.predict(&request, now);
-                matches!(answer.ending, Ending::Success | Ending::Chance).then_some(0)
-            }
+            Replica::AllKnowing => (!clock.load.predict(&request, now).ending.is_wasted()).then_some(0),
             Replica::Breaker(breaker) => breaker.ask(now),
             Replica::Throttle { requests, accepts } => {
                 let [asked, accepted] = [&mut *requests, accepts].map(|times| {
@@ -101,19 +105,20 @@ impl Guard for Replicas {
                 0
             }),
         };
-        if let Some(ticket) = ticket {
-            clock.admit(request, ticket);
+        match ticket {
+            Some(ticket) => clock.admit(request, ticket),
+            None => clock.reject(request),
         }
     }
 
     fn end(&mut self, replica: usize, generation: u64, ending: Ending, clock: &mut Clock<Self>) {
-        let (now, has_failed) = (clock.now, ending != Ending::Success);
+        let (now, has_failed) = (clock.now, ending.is_failure());
         match &mut self.0[replica] {
             Replica::Unguarded | Replica::AllKnowing => {}
             Replica::Breaker(breaker) if breaker.generation != generation => {}
-            Replica::Breaker(breaker) => {
-                breaker.count(has_failed, now + clock.world.scenario.parameters.expiry)
-            }
+            // An ignored probe gives its permit back.
+            Replica::Breaker(breaker) if ending == Ending::Ignored => breaker.permits += 1,
+            Replica::Breaker(breaker) => breaker.count(has_failed, now),
             Replica::Throttle { requests, accepts } => {
                 requests.push_back(now);
                 accepts.extend((!has_failed).then_some(now));
@@ -141,6 +146,7 @@ struct Breaker {
     minimum: usize,
     probes: usize,
     share: f64,
+    expiry: f64,
     /// Whether each of the last calls has failed.
     last: VecDeque<bool>,
     generation: u64,
@@ -149,12 +155,13 @@ struct Breaker {
 }
 
 impl Breaker {
-    fn new(window: usize, minimum: usize, probes: usize, share: f64) -> Self {
+    fn new(window: usize, minimum: usize, probes: usize, share: f64, expiry: f64) -> Self {
         Self {
             window,
             minimum,
             probes,
             share,
+            expiry,
             ..Self::default()
         }
     }
@@ -166,8 +173,7 @@ impl Breaker {
         Some(self.generation)
     }
 
-    /// `open_until`: the end of an open period that begins now.
-    fn count(&mut self, has_failed: bool, open_until: f64) {
+    fn count(&mut self, has_failed: bool, now: f64) {
         if self.last.len() == self.window {
             self.last.pop_front();
         }
@@ -180,7 +186,7 @@ impl Breaker {
         if opens || self.open_until.is_some() {
             self.generation += 1;
             self.last.clear();
-            (self.permits, self.open_until) = (self.probes, opens.then_some(open_until));
+            (self.permits, self.open_until) = (self.probes, opens.then_some(now + self.expiry));
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The program of `scripts/bench outages`.
+//! The program of `scripts/bench outages` and of `scripts/bench cases`.
 
+mod judge;
 mod output;
 mod real;
 
@@ -14,7 +15,7 @@ use brama_outages::local::Local;
 use brama_outages::scenario::{Parameters, Scenario};
 use brama_outages::score::{Baseline, Score};
 use brama_outages::world::World;
-use clap::{Parser, ValueEnum};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::output::Results;
 
@@ -22,7 +23,10 @@ use crate::output::Results;
 /// in many ways. Brama runs in real time, with three nodes and one client for each replica. All
 /// times are seconds.
 #[derive(Parser)]
+#[command(args_conflicts_with_subcommands = true)]
 struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// The scenarios to run [default: all]
     #[arg(long, value_delimiter = ',')]
     scenarios: Vec<String>,
@@ -35,7 +39,7 @@ struct Arguments {
     /// Scenarios that run side by side. From 10 on, they reduce each other's picked calls
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..))]
     parallel: u16,
-    /// Run the state machine of Brama in simulated time, without nodes and clients
+    /// Run the logic of the nodes and of the clients in simulated time
     #[arg(long, conflicts_with = "flags")]
     simulated: bool,
     /// The policies of Brama
@@ -52,6 +56,11 @@ struct Arguments {
     /// Flags for `brama configure`
     #[arg(last = true)]
     flags: Vec<String>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Cases(judge::Arguments),
 }
 
 /// A policy of Brama.
@@ -84,6 +93,9 @@ fn name(value: &impl ValueEnum) -> String {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
+    if let Some(Command::Cases(arguments)) = &arguments.command {
+        return judge::run(arguments);
+    }
     let parameters = &arguments.parameters;
     ensure!(
         parameters.from + parameters.lasts < parameters.length,

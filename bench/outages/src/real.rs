@@ -8,7 +8,8 @@ use brama_client::{Circuit, Client, Policy};
 use brama_harness::processes::{self, Cluster, Options};
 use brama_harness::spec::ElectionTimeout;
 use brama_outages::scenario::Scenario;
-use brama_outages::world::{Ending, RETRY_PAUSE, Request, World};
+use brama_outages::simulation::{Ending, Load, RETRY_PAUSE, Request};
+use brama_outages::world::World;
 use futures::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -115,6 +116,7 @@ async fn serve(mut request: Request, world: Arc<Mutex<World>>, circuits: Arc<[Ci
         sleep(Duration::from_secs_f64(answer.took)).await;
         match answer.ending {
             Ending::Success => permit.success(),
+            Ending::Ignored => permit.ignore(),
             Ending::TimedOut => permit.failure("timed out"),
             Ending::Chance | Ending::Refused => permit.failure("refused"),
         }

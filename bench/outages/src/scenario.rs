@@ -75,7 +75,7 @@ impl Default for Parameters {
     }
 }
 
-fn positive(text: &str) -> Result<f64, &'static str> {
+pub(crate) fn positive(text: &str) -> Result<f64, &'static str> {
     let number = text
         .parse()
         .ok()

@@ -1,14 +1,13 @@
-//! The requests of a fleet, and the dependency that answers them.
+//! The requests of a [`Scenario`], and the dependency that answers them.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::scenario::{Capacity, Fault, Scenario};
+use crate::simulation::{Answer, Ending, Load, Request, exponential};
 
 /// The length of a step of the time series.
 pub const STEP: f64 = 0.1;
-/// The pause before a failed request is tried again.
-pub const RETRY_PAUSE: f64 = 0.01;
 /// The time of a refused call.
 const QUICK: f64 = 0.005;
 /// The capacity of a healthy dependency, as a share of the load.
@@ -17,41 +16,6 @@ const SPARE_CAPACITY: f64 = 1.5;
 const WARM_UP: f64 = 8.0;
 /// The time over which a thrashing dependency feels its load.
 const LOAD_MEMORY: f64 = 0.3;
-
-/// A request of a user. Each attempt is one call.
-#[derive(Clone, Copy, Debug)]
-pub struct Request {
-    /// The replica that serves it.
-    pub replica: usize,
-    /// When it arrives.
-    pub at: f64,
-    attempt: u32,
-    /// Decides which shard it needs.
-    key: f64,
-    id: u64,
-}
-
-/// How a call ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
-    /// It succeeds.
-    Success,
-    /// It fails as some calls always do.
-    Chance,
-    /// The fault makes it fail at once.
-    Refused,
-    /// The fault makes it pass its timeout.
-    TimedOut,
-}
-
-/// What a call gets.
-#[derive(Clone, Copy, Debug)]
-pub struct Answer {
-    /// How it ends.
-    pub ending: Ending,
-    /// How long that takes.
-    pub took: f64,
-}
 
 /// One run of a scenario.
 #[derive(Debug)]
@@ -87,57 +51,13 @@ impl World {
         }
     }
 
-    /// The next request. `None`: the scenario has ended.
-    pub fn next_request(&mut self) -> Option<Request> {
-        let (load, random) = (self.load(), &mut self.arrivals);
-        let replica = random.random_range(0..self.scenario.parameters.replicas);
-        let request = Request {
-            replica: if random.random_bool(self.scenario.busy) {
-                0
-            } else {
-                replica
-            },
-            at: self.next_at,
-            attempt: 0,
-            key: random.random(),
-            id: random.random(),
-        };
-        self.next_at += exponential(random) / load;
-        (request.at < self.scenario.parameters.length).then_some(request)
-    }
-
-    /// Makes a call.
-    pub fn call(&mut self, request: &Request, now: f64) -> Answer {
-        let answer;
-        (answer, self.busy_until) = self.predict(request, now);
-        self.recent_calls = (self.calls_a_second(now) * LOAD_MEMORY + 1.0, now);
-        match answer.ending {
-            Ending::Success => self.good[(request.at / STEP) as usize] += 1,
-            Ending::Chance => {}
-            _ if now >= self.scenario.parameters.length => {}
-            Ending::Refused | Ending::TimedOut => self.wasted[(now / STEP) as usize] += 1,
-        }
-        answer
-    }
-
-    /// Ends a call. Returns the next attempt, which follows after [`RETRY_PAUSE`].
-    pub fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request> {
-        let parameters = &self.scenario.parameters;
-        if ending == Ending::Success && now > parameters.from + parameters.lasts {
-            self.cached += 1.0;
-        }
-        let attempt = request.attempt + 1;
-        (ending != Ending::Success && attempt <= self.scenario.retries)
-            .then_some(Request { attempt, ..request })
-    }
-
     /// What a call would get now, and until when the dependency would then have work.
     ///
     /// The dependency serves its queue in order, also calls whose callers have left. It drops calls
     /// beyond three timeouts of work.
-    pub fn predict(&self, request: &Request, now: f64) -> (Answer, f64) {
+    fn answer(&self, request: &Request, now: f64) -> (Answer, f64) {
         let (scenario, p) = (&self.scenario, &self.scenario.parameters);
-        let mut random = SmallRng::seed_from_u64(request.id.wrapping_add(request.attempt.into()));
+        let mut random = request.dice();
         let mut took = p.latency * (1.0 + exponential(&mut random)) / 2.0;
         let (is_chance, luck) = (random.random_bool(p.noise), random.random::<f64>());
         let in_fault = (p.from..p.from + p.lasts).contains(&now);
@@ -209,7 +129,55 @@ impl World {
     }
 }
 
-/// A random time with the mean 1.
-fn exponential(random: &mut SmallRng) -> f64 {
-    -(1.0 - random.random::<f64>()).ln()
+impl Load for World {
+    fn length(&self) -> f64 {
+        self.scenario.parameters.length
+    }
+
+    fn predict(&self, request: &Request, now: f64) -> Answer {
+        self.answer(request, now).0
+    }
+
+    fn next_request(&mut self) -> Option<Request> {
+        let (load, random) = (self.load(), &mut self.arrivals);
+        let replica = random.random_range(0..self.scenario.parameters.replicas);
+        let request = Request {
+            replica: if random.random_bool(self.scenario.busy) {
+                0
+            } else {
+                replica
+            },
+            at: self.next_at,
+            attempt: 0,
+            key: random.random(),
+            id: random.random(),
+        };
+        self.next_at += exponential(random) / load;
+        (request.at < self.scenario.parameters.length).then_some(request)
+    }
+
+    fn call(&mut self, request: &Request, now: f64) -> Answer {
+        let answer;
+        (answer, self.busy_until) = self.answer(request, now);
+        self.recent_calls = (self.calls_a_second(now) * LOAD_MEMORY + 1.0, now);
+        match answer.ending {
+            Ending::Success => self.good[(request.at / STEP) as usize] += 1,
+            Ending::Ignored | Ending::Chance => {}
+            _ if now >= self.scenario.parameters.length => {}
+            Ending::Refused | Ending::TimedOut => self.wasted[(now / STEP) as usize] += 1,
+        }
+        answer
+    }
+
+    fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request> {
+        let parameters = &self.scenario.parameters;
+        if ending == Ending::Success && now > parameters.from + parameters.lasts {
+            self.cached += 1.0;
+        }
+        (ending.is_failure() && request.attempt < self.scenario.retries).then(|| request.next_attempt())
+    }
+
+    fn reject(&mut self, _: &Request, _: f64) -> Option<f64> {
+        None
+    }
 }

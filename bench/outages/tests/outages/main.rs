@@ -6,6 +6,9 @@
 
 mod adaptive;
 mod built_in;
+mod fidelity;
+mod generated;
+mod judge;
 
 /// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
 fn seeds() -> u64 {

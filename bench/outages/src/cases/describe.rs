@@ -1,0 +1,131 @@
+//! A case and its verdict in words.
+
+use std::fmt;
+
+use clap::ValueEnum;
+
+use super::{Case, Fault, Kind, Process, Property, Verdict};
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let value = self.to_possible_value().ok_or(fmt::Error)?;
+        f.pad(value.get_name())
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        write!(
+            f,
+            "{} from {:.1} to {:.1} s",
+            self.kind, self.time.start, self.time.end
+        )?;
+        let percent = 100.0 * self.share;
+        match self.kind {
+            Kind::Shard | Kind::Flaky => write!(f, ", {percent:.0} % of the calls")?,
+            Kind::Queue | Kind::Quota => write!(f, ", capacity for {percent:.0} % of the load")?,
+            _ => {}
+        }
+        f.write_str(if self.hangs { ", calls hang" } else { "" })?;
+        f.write_str(if self.cuts { ", running calls fail too" } else { "" })
+    }
+}
+
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let health = if self.is_sick { "sick" } else { "healthy" };
+        let Self {
+            host, service, rate, ..
+        } = self;
+        write!(
+            f,
+            "{health}, host {host}, service {service}, {rate:.1} requests/s"
+        )
+    }
+}
+
+/// One line for each part of the case.
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let Self {
+            clients,
+            load,
+            latency,
+            timeout,
+            ..
+        } = self;
+        write!(
+            f,
+            "fleet    {clients} clients in {} processes",
+            self.processes.len()
+        )?;
+        let sick = self.processes.iter().filter(|process| process.is_sick);
+        let lasting = sick.clone().filter(|process| process.life.end.is_infinite());
+        match (sick.count(), lasting.fold(0.0, |sum, process| sum + process.rate)) {
+            (0, _) => {}
+            (sick, 0.0) => write!(f, ", {sick} of them sick")?,
+            (sick, rate) => write!(f, ", {sick} of them sick with {rate:.1} requests/s")?,
+        }
+        if let Some(rollout) = &self.rollout {
+            write!(f, ", replaced from {:.1} to {:.1} s", rollout.start, rollout.end)?;
+        }
+        let spacing = if self.is_even {
+            "evenly spaced"
+        } else {
+            "at random times"
+        };
+        write!(
+            f,
+            "\ntraffic  {load:.1} requests/s {spacing}, {} retries",
+            self.retries
+        )?;
+        if let Some(pause) = self.processes.iter().find_map(|process| process.loop_pause) {
+            write!(
+                f,
+                ", a worker loops on rejections {:.0} times a second",
+                pause.recip()
+            )?;
+        }
+        let [noise, ignored] = [self.noise, self.ignored].map(|share| 100.0 * share);
+        write!(f, "\ncalls    {latency:.3} s, timeout {timeout:.1} s")?;
+        write!(f, ", {noise:.1} % stray errors, {ignored:.0} % ignored")?;
+        write!(
+            f,
+            "\npolicy   {} failures, expiry {} s",
+            self.max_attempts(),
+            self.expiry()
+        )?;
+        f.write_str(if self.is_adaptive() { ", adaptive" } else { "" })?;
+        if let Some(ms) = self.policy.slow_call_duration_ms {
+            write!(f, ", slow after {ms} ms")?;
+        }
+        self.faults
+            .iter()
+            .try_for_each(|fault| write!(f, "\nfault    {fault}"))
+    }
+}
+
+impl Verdict {
+    /// The figures behind a property.
+    pub fn figures(&self, property: Property) -> String {
+        match property {
+            Property::NotWorse => {
+                let [guarded, local] = self.good.map(|good| self.points(good));
+                format!("{guarded:.1} % good requests against {local:.1} %")
+            }
+            Property::Shared => match self.outage_calls {
+                Some([guarded, local]) => format!("{guarded} calls in the outage against {local}"),
+                None => "no total outage".to_owned(),
+            },
+            Property::Recovers => {
+                let (recovery, bound) = (self.recovery, self.recovery_bound);
+                format!("rejections until {recovery:.1} s after the fault, bound {bound:.1} s")
+            }
+            Property::Told => match self.untold_at {
+                Some(at) => format!("no incident at {at:.1} s"),
+                None if self.needs_incident => "an incident".to_owned(),
+                None => "no incident is needed".to_owned(),
+            },
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! The four properties that a guard must have in each case.
+
+use std::fmt;
+use std::ops::Range;
+
+use brama_core::{FeatureLevel, shedding};
+
+use super::run::{Record, Run, Step};
+use super::{Case, Kind, LONGEST_CALL};
+use crate::fleet::{self, Journal, Setup};
+use crate::local::Local;
+use crate::simulation::Ending;
+
+/// A guard is worse if it serves over this many points fewer good requests, and at least
+/// [`MIN_LOST_REQUESTS`] fewer.
+const MAX_LOST_POINTS: f64 = 5.0;
+const MIN_LOST_REQUESTS: f64 = 10.0;
+/// The time for this many requests at the mean rate has none with a probability of 1 in 22,000.
+const GAP_REQUESTS: f64 = 10.0;
+/// The round trips of an adaptive recovery: the first success, and three doublings of the share.
+const ADAPTIVE_ROUNDS: f64 = 4.0;
+/// The time for reports, views, requests for permits and an election.
+const CLUSTER_TIME: f64 = 5.0;
+/// How long a fleet may fail without an incident.
+const UNTOLD_TIME: f64 = 30.0;
+/// The shortest run of failures that stops an adaptive fleet. See docs/concepts/adaptive.md.
+const ADAPTIVE_RUN: u32 = 10;
+
+/// What must hold in a case.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Property {
+    /// The guard serves about as many good requests as a breaker in each process, or more.
+    NotWorse,
+    /// In a total outage, the dependency gets no more calls than with those breakers.
+    Shared,
+    /// All calls pass again within [`Case::recovery_bound`] after the last fault.
+    Recovers,
+    /// A fleet that has failed for 30 s longer than its policy needs has an incident.
+    Told,
+}
+
+impl Property {
+    /// All properties.
+    pub const ALL: [Self; 4] = [Self::NotWorse, Self::Shared, Self::Recovers, Self::Told];
+}
+
+impl fmt::Display for Property {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        f.pad(match self {
+            Self::NotWorse => "not worse",
+            Self::Shared => "shared",
+            Self::Recovers => "recovers",
+            Self::Told => "told",
+        })
+    }
+}
+
+impl Case {
+    /// The seconds after the last fault within which all calls must pass again:
+    ///
+    /// ```text
+    /// timeout + pause + rounds * (longest call + 10 / counted requests a second) + 5
+    /// ```
+    ///
+    /// The last failure ends at most one timeout after the fault, and begins one more pause: the
+    /// expiry, or the 3 s of an adaptive circuit. Then each round needs a request and its answer.
+    /// A breaker has one round, and an adaptive circuit four. The last 5 s are for the cluster.
+    pub fn recovery_bound(&self) -> f64 {
+        let rounds = if self.is_adaptive() { ADAPTIVE_ROUNDS } else { 1.0 };
+        let round = LONGEST_CALL * self.latency + GAP_REQUESTS / (self.load * (1.0 - self.ignored));
+        self.timeout + self.pause() + rounds * round + CLUSTER_TIME
+    }
+
+    /// The longest time between a failure and the next call that the policy allows, in seconds.
+    pub fn pause(&self) -> f64 {
+        // One client with few calls opens an adaptive circuit for its expiry.
+        if self.is_adaptive() && self.clients > 1 {
+            self.expiry().min(shedding::MAX_PAUSE_MS as f64 / 1000.0)
+        } else {
+            self.expiry()
+        }
+    }
+}
+
+/// The runs of one case.
+pub struct Trial<'a> {
+    pub(super) case: &'a Case,
+    /// With the guard that is judged.
+    pub(super) guarded: Run<'a>,
+    pub(super) journal: Journal,
+    /// With a breaker in each process.
+    pub(super) local: Run<'a>,
+    unguarded_good: u32,
+}
+
+/// The figures of a case. Each pair has the judged guard first, and then the local breakers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Verdict {
+    /// The kind of the first fault.
+    pub kind: Kind,
+    /// The good requests.
+    pub good: [u32; 2],
+    /// The most good requests of these two and of no guard. A point is 1 % of them.
+    pub possible: u32,
+    /// The calls that began in a total outage. `None`: the case has none.
+    pub outage_calls: Option<[u32; 2]>,
+    /// The seconds from the end of the last fault to the last rejection.
+    pub recovery: f64,
+    /// See [`Case::recovery_bound`].
+    pub recovery_bound: f64,
+    /// Whether the fleet has failed for so long that it needs an incident.
+    pub needs_incident: bool,
+    /// The first time at which that incident was missing, in seconds.
+    pub untold_at: Option<f64>,
+}
+
+impl<'a> Trial<'a> {
+    /// Judges Brama at its newest feature level.
+    pub fn of_brama(case: &'a Case) -> Self {
+        let setup = Setup {
+            level: FeatureLevel::NEWEST,
+            policy: case.policy.clone(),
+            lives: case
+                .processes
+                .iter()
+                .map(|process| process.life.clone())
+                .collect(),
+            leader_dies_at: case.leader_dies_at,
+        };
+        Self::new(case, |run| fleet::simulate(run, case.seed, &setup))
+    }
+
+    /// Judges any guard. `play` sends the run through it.
+    pub fn new(case: &'a Case, play: impl FnOnce(&mut Run) -> Journal) -> Self {
+        let [mut guarded, mut local, mut unguarded] = [(); 3].map(|()| Run::new(case));
+        let journal = play(&mut guarded);
+        for (guard, run) in [(Local::Consecutive, &mut local), (Local::None, &mut unguarded)] {
+            guard.simulate(
+                run,
+                case.seed,
+                case.processes.len(),
+                case.max_attempts(),
+                case.expiry(),
+            );
+        }
+        Self {
+            case,
+            guarded,
+            journal,
+            local,
+            unguarded_good: unguarded.good,
+        }
+    }
+
+    /// Whether the judged guard has made the same decisions in both trials.
+    pub fn repeats(&self, other: &Self) -> bool {
+        self.guarded.repeats(&other.guarded) && self.journal.notes == other.journal.notes
+    }
+
+    /// Computes the figures.
+    pub fn verdict(&self) -> Verdict {
+        let (case, runs) = (self.case, [&self.guarded, &self.local]);
+        let has_outage = case.faults.iter().any(|fault| fault.kind.is_outage());
+        let failing = failing_times(case, &self.guarded.records);
+        let is_told = |time: &&Range<f64>| {
+            let mut incidents = self.journal.incidents.iter();
+            incidents.any(|incident| incident.start <= time.end && time.start <= incident.end)
+        };
+        Verdict {
+            kind: case.kind(),
+            good: runs.map(|run| run.good),
+            possible: self.unguarded_good.max(self.guarded.good).max(self.local.good),
+            outage_calls: has_outage.then(|| runs.map(|run| outage_calls(case, &run.records))),
+            recovery: (last_rejection(case, &self.guarded) - case.healthy_at()).max(0.0),
+            recovery_bound: case.recovery_bound(),
+            needs_incident: !failing.is_empty(),
+            untold_at: failing.iter().find(|time| !is_told(time)).map(|time| time.end),
+        }
+    }
+}
+
+impl Verdict {
+    /// Whether the case has this property. `None`: the property does not apply to it.
+    pub fn holds(&self, property: Property) -> Option<bool> {
+        match property {
+            Property::NotWorse => Some(!self.is_behind(self.good)),
+            Property::Shared => self.outage_calls.map(|[guarded, local]| guarded <= local),
+            Property::Recovers => Some(self.recovery <= self.recovery_bound),
+            Property::Told => self.needs_incident.then_some(self.untold_at.is_none()),
+        }
+    }
+
+    /// The properties that the case breaks.
+    pub fn broken(&self) -> impl Iterator<Item = Property> {
+        (Property::ALL.into_iter()).filter(|property| self.holds(*property) == Some(false))
+    }
+
+    /// Whether the local breakers would break [`Property::NotWorse`] against the judged guard.
+    pub fn is_better(&self) -> bool {
+        self.is_behind([self.good[1], self.good[0]])
+    }
+
+    /// These good requests in points.
+    pub(super) fn points(&self, good: u32) -> f64 {
+        100.0 * f64::from(good) / f64::from(self.possible.max(1))
+    }
+
+    fn is_behind(&self, [own, other]: [u32; 2]) -> bool {
+        let lost = other.saturating_sub(own);
+        f64::from(lost) >= MIN_LOST_REQUESTS && self.points(lost) > MAX_LOST_POINTS
+    }
+}
+
+fn outage_calls(case: &Case, records: &[Record]) -> u32 {
+    let in_outage = |at| (case.faults.iter()).any(|fault| fault.kind.is_outage() && fault.time.contains(at));
+    let calls = records
+        .iter()
+        .filter(|record| matches!(record.step, Step::Began(_)));
+    calls.filter(|record| in_outage(&record.at)).count() as u32
+}
+
+/// A quiet process makes its probe late, and rejects other calls while that runs. So a rejection
+/// does not count if a call of its process runs, and the last counted one has failed.
+fn last_rejection(case: &Case, run: &Run) -> f64 {
+    let mut running = vec![0_u32; case.processes.len()];
+    let mut has_failed = vec![false; case.processes.len()];
+    let mut last = 0.0;
+    for &Record { at, process, step } in &run.records {
+        match step {
+            Step::Began(_) => running[process] += 1,
+            Step::Ended(ending) => {
+                running[process] -= 1;
+                has_failed[process] =
+                    ending.is_failure() || (has_failed[process] && ending == Ending::Ignored);
+            }
+            Step::Rejected(_) if running[process] > 0 && has_failed[process] => {}
+            Step::Rejected(_) => last = at,
+        }
+    }
+    // A request that waits for ever has not passed either.
+    let is_stuck = run
+        .undecided()
+        .any(|request| request.at + CLUSTER_TIME < case.length);
+    if is_stuck { case.length } else { last }
+}
+
+/// The times in which the fleet needs an incident. Each begins with a run of failures that has no
+/// success of any process, and ends [`UNTOLD_TIME`] after that run has met the policy.
+fn failing_times(case: &Case, records: &[Record]) -> Vec<Range<f64>> {
+    let needed = (case.max_attempts()).max(if case.is_adaptive() { ADAPTIVE_RUN } else { 0 }) as usize;
+    let is_failure = |record: &&Record| matches!(record.step, Step::Ended(ending) if ending.is_failure());
+    let without_success = records.split(|record| record.step == Step::Ended(Ending::Success));
+    let failing_time = |run: &[Record]| {
+        let began_at = run.iter().find(is_failure)?.at;
+        let met_at = run.iter().filter(is_failure).nth(needed - 1)?.at;
+        let later = run.iter().filter(|record| record.at > met_at + UNTOLD_TIME);
+        // The first time at which the last 30 s show an outage. One try a second is enough.
+        let mut tried_at = 0.0;
+        let end = later.map(|record| record.at).find(|&end| {
+            let is_due = end >= tried_at + 1.0;
+            tried_at = if is_due { end } else { tried_at };
+            is_due && keeps_failing(case, run, end - UNTOLD_TIME..end, needed)
+        })?;
+        Some(began_at..end)
+    };
+    without_success.filter_map(failing_time).collect()
+}
+
+/// Whether the fleet has `needed` failed or rejected calls in this time. A process that works is no
+/// part of an outage because it is quiet or its calls are long: it must have such a call, too.
+fn keeps_failing(case: &Case, records: &[Record], time: Range<f64>, needed: usize) -> bool {
+    let [first, end] = [time.start, time.end].map(|at| records.partition_point(|record| record.at < at));
+    let (mut has_trouble, mut calls) = (vec![false; case.processes.len()], 0);
+    for record in &records[first..end] {
+        match record.step {
+            Step::Began(ending) | Step::Ended(ending) if !ending.is_failure() => return false,
+            Step::Began(_) => continue,
+            Step::Ended(_) => calls += 1,
+            Step::Rejected(rejected) => calls += rejected as usize,
+        }
+        has_trouble[record.process] = true;
+    }
+    let is_failing = |(index, process): (usize, &super::Process)| {
+        let is_there = process.life.start < time.end && time.start < process.life.end;
+        !is_there || has_trouble[index] || [time.start, time.end].iter().all(|at| case.is_dead(index, *at))
+    };
+    calls >= needed && case.processes.iter().enumerate().all(is_failing)
+}

@@ -1,0 +1,188 @@
+//! The requests of a case with one guard: the model of its dependency, and what has happened.
+
+use rand::Rng;
+
+use super::{Case, Fault, Kind, LONGEST_CALL};
+use crate::simulation::{Answer, Ending, Load, Request};
+
+/// The time of a call that is refused or ignored.
+const QUICK: f64 = 0.003;
+/// A dependency drops the calls beyond a queue of this many timeouts.
+const QUEUE_TIMEOUTS: f64 = 3.0;
+/// A quota allows a burst of the calls of this time.
+const QUOTA_BURST: f64 = 1.0;
+/// The rejections of one process within this time can share a record.
+const RECORD_TIME: f64 = 0.05;
+
+/// What has happened to a call.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Step {
+    /// It has begun, and will end like this.
+    Began(Ending),
+    Ended(Ending),
+    /// This number of calls was rejected.
+    Rejected(u32),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Record {
+    pub(super) at: f64,
+    pub(super) process: usize,
+    pub(super) step: Step,
+}
+
+/// One run of a case.
+#[derive(Clone, Debug)]
+pub struct Run<'a> {
+    case: &'a Case,
+    /// By their time.
+    pub(super) records: Vec<Record>,
+    /// The scored requests that have got an answer.
+    pub(super) good: u32,
+    /// Whether the guard has admitted or rejected each request.
+    is_decided: Vec<bool>,
+    arrived: usize,
+    /// Until when the dependency has work, or has used its quota.
+    busy_until: f64,
+    /// When each process has started, or has begun its last call.
+    called_at: Vec<f64>,
+    /// The id of the request on which the worker of each process loops.
+    looping: Vec<Option<u64>>,
+}
+
+impl<'a> Run<'a> {
+    /// A run that has not begun.
+    pub fn new(case: &'a Case) -> Self {
+        Self {
+            case,
+            records: Vec::new(),
+            good: 0,
+            is_decided: vec![false; case.requests.len()],
+            arrived: 0,
+            busy_until: 0.0,
+            called_at: case.processes.iter().map(|process| process.life.start).collect(),
+            looping: vec![None; case.processes.len()],
+        }
+    }
+
+    /// Whether both runs have the same calls and rejections, at the same times.
+    pub fn repeats(&self, other: &Self) -> bool {
+        self.records == other.records
+    }
+
+    /// The requests that the guard has neither admitted nor rejected.
+    pub(super) fn undecided(&self) -> impl Iterator<Item = &Request> {
+        let requests = self.case.requests.iter().zip(&self.is_decided);
+        requests.filter_map(|(request, is_decided)| (!is_decided).then_some(request))
+    }
+
+    fn record(&mut self, request: &Request, step: Step, at: f64) {
+        let process = request.replica;
+        self.records.push(Record { at, process, step });
+        let index = self.case.requests.partition_point(|other| other.at < request.at);
+        self.is_decided[index] = true;
+    }
+
+    /// What a call would get now, and the next `busy_until`.
+    fn answer(&self, request: &Request, now: f64) -> (Answer, f64) {
+        let (case, mut dice) = (self.case, request.dice());
+        let answer = |ending, took| Answer { ending, took };
+        let failure = |fault: &Fault, after: f64| match fault.hangs {
+            true => answer(Ending::TimedOut, case.timeout),
+            false => answer(Ending::Refused, after + QUICK),
+        };
+        let mut took = case.latency * dice.random_range(2.0 - LONGEST_CALL..LONGEST_CALL);
+        let [stray, ignored, luck] = [(); 3].map(|()| dice.random::<f64>());
+        let mut busy_until = self.busy_until;
+        for fault in case.faults.iter().filter(|fault| fault.time.contains(&now)) {
+            let (wait, work) = ((busy_until - now).max(0.0), 1.0 / (fault.share * case.load));
+            let is_hit = match fault.kind {
+                Kind::Once if self.called_at[request.replica] < fault.time.start => {
+                    return (answer(Ending::Chance, QUICK), busy_until);
+                }
+                Kind::None | Kind::Once => false,
+                Kind::Quota if wait >= QUOTA_BURST => true,
+                Kind::Quota => {
+                    busy_until = now + wait + work;
+                    false
+                }
+                // It also serves the calls whose callers have left.
+                Kind::Queue => {
+                    took += wait;
+                    if wait < QUEUE_TIMEOUTS * case.timeout {
+                        busy_until = now + wait + work;
+                    }
+                    false
+                }
+                kind if kind.hits_sick() => case.processes[request.replica].is_sick,
+                _ => luck < fault.share,
+            };
+            if is_hit {
+                return (failure(fault, 0.0), busy_until);
+            }
+        }
+        let is_cut = |fault: &&Fault| fault.cuts && (now..now + took).contains(&fault.time.start);
+        let answer = match case.faults.iter().find(is_cut) {
+            _ if took > case.timeout => answer(Ending::TimedOut, case.timeout),
+            _ if ignored < case.ignored => answer(Ending::Ignored, QUICK),
+            Some(fault) => failure(fault, fault.time.start - now),
+            None if stray < case.noise && now < case.healthy_at() => answer(Ending::Chance, took),
+            None => answer(Ending::Success, took),
+        };
+        (answer, busy_until)
+    }
+
+    fn is_alive(&self, request: &Request, now: f64) -> bool {
+        now < self.case.processes[request.replica].life.end
+    }
+}
+
+impl Load for Run<'_> {
+    fn length(&self) -> f64 {
+        self.case.length
+    }
+
+    fn next_request(&mut self) -> Option<Request> {
+        self.arrived += 1;
+        self.case.requests.get(self.arrived - 1).copied()
+    }
+
+    fn predict(&self, request: &Request, now: f64) -> Answer {
+        self.answer(request, now).0
+    }
+
+    fn call(&mut self, request: &Request, now: f64) -> Answer {
+        let answer;
+        (answer, self.busy_until) = self.answer(request, now);
+        self.called_at[request.replica] = now;
+        self.good += u32::from(!answer.ending.is_failure() && request.at < self.case.scored_until);
+        self.record(request, Step::Began(answer.ending), now);
+        answer
+    }
+
+    fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request> {
+        self.record(&request, Step::Ended(ending), now);
+        let looping = &mut self.looping[request.replica];
+        looping.take_if(|id| *id == request.id && !ending.is_failure());
+        let may_retry = *looping == Some(request.id) || request.attempt < self.case.retries;
+        (ending.is_failure() && may_retry && self.is_alive(&request, now)).then(|| request.next_attempt())
+    }
+
+    /// A worker takes the first rejected request of its process, and tries until it has an answer.
+    fn reject(&mut self, request: &Request, now: f64) -> Option<f64> {
+        let looping = self.looping[request.replica];
+        match self.records.last_mut() {
+            Some(Record {
+                at,
+                process,
+                step: Step::Rejected(calls),
+            }) if looping == Some(request.id) && *process == request.replica && now < *at + RECORD_TIME => {
+                *calls += 1;
+            }
+            _ => self.record(request, Step::Rejected(1), now),
+        }
+        let pause = self.case.processes[request.replica].loop_pause?;
+        let is_taken = *self.looping[request.replica].get_or_insert(request.id) == request.id;
+        (is_taken && self.is_alive(request, now)).then_some(pause)
+    }
+}

@@ -1,0 +1,163 @@
+//! The model of Raft: one state machine, which all nodes see change at the same time.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use brama_core::command::{Bootstrap, Caller, IfExists, Register};
+use brama_core::limits::MAX_FIRE;
+use brama_core::reply::Reply;
+use brama_core::{Batch, ClusterTime, Command, Machine, Metadata};
+use brama_node::fleet::LocalState;
+use rand::Rng;
+
+use super::network::{self, Alarm, CIRCUIT};
+use super::{Event, Fleet, Journal, Setup};
+use crate::simulation::Clock;
+
+/// The mean time from a proposal until all nodes have applied it.
+const COMMIT_TIME: f64 = 0.003;
+/// The default election timeouts of a node.
+const ELECTION_TIME: std::ops::Range<f64> = 0.5..1.0;
+
+/// The state machine and the cluster time. Cheap to clone.
+#[derive(Clone)]
+pub(super) struct State(Rc<(RefCell<Machine>, Cell<ClusterTime>)>);
+
+impl LocalState for State {
+    fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
+        read(&self.0.0.borrow())
+    }
+
+    fn now(&self) -> ClusterTime {
+        self.0.1.get()
+    }
+}
+
+pub(super) struct Entry {
+    /// The node that waits for the replies. `None`: the entry fires timers.
+    proposer: Option<usize>,
+    commands: Vec<Command>,
+}
+
+pub(super) struct Log {
+    pub(super) journal: Journal,
+    state: State,
+    term: u64,
+    /// When the last election ends, and when the last entry is applied, in nanoseconds.
+    elected_at: u64,
+    applied_at: u64,
+    timer: Alarm,
+    /// Whether an entry that fires timers is on its way.
+    is_firing: bool,
+}
+
+impl Log {
+    /// A cluster that has the circuit.
+    pub(super) fn new(setup: &Setup, clock: &mut Clock<Fleet>) -> Self {
+        let state = (
+            RefCell::new(Machine::new()),
+            Cell::new(network::cluster_time(clock)),
+        );
+        let mut log = Self {
+            journal: Journal::default(),
+            state: State(Rc::new(state)),
+            term: 1,
+            elected_at: 0,
+            applied_at: 0,
+            timer: Alarm::default(),
+            is_firing: false,
+        };
+        let bootstrap = Bootstrap {
+            feature_level: setup.level,
+            ..Bootstrap::default()
+        };
+        let register = Register {
+            name: CIRCUIT.clone(),
+            policy: setup.policy.clone(),
+            metadata: Metadata::new(),
+            if_exists: IfExists::Refuse,
+            knows_added_options: true,
+            caller: Caller::default(),
+            is_restricted: false,
+        };
+        let commands = vec![
+            Command::Bootstrap(bootstrap.into()),
+            Command::Register(register.into()),
+        ];
+        log.apply(
+            Entry {
+                proposer: None,
+                commands,
+            },
+            clock,
+        );
+        log
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state.clone()
+    }
+
+    pub(super) fn set_time(&self, clock: &Clock<Fleet>) {
+        self.state.0.1.set(network::cluster_time(clock));
+    }
+
+    pub(super) fn has_leader(&self, clock: &Clock<Fleet>) -> bool {
+        clock.nanos() >= self.elected_at
+    }
+
+    /// Begins the next term. New entries wait for its leader.
+    pub(super) fn elect(&mut self, clock: &mut Clock<Fleet>) {
+        self.term += 1;
+        self.elected_at = clock.nanos() + (1e9 * clock.dice.random_range(ELECTION_TIME)) as u64;
+    }
+
+    /// Entries are applied in the order in which they are proposed.
+    pub(super) fn propose(
+        &mut self,
+        proposer: Option<usize>,
+        commands: Vec<Command>,
+        clock: &mut Clock<Fleet>,
+    ) {
+        let election = self.elected_at.saturating_sub(clock.nanos());
+        self.applied_at = self
+            .applied_at
+            .max(network::after_about(COMMIT_TIME, clock) + election);
+        clock.at_nanos(self.applied_at, Event::Commit(Entry { proposer, commands }));
+    }
+
+    /// Returns the proposer of the entry, and a reply for each of its commands.
+    pub(super) fn apply(&mut self, entry: Entry, clock: &mut Clock<Fleet>) -> (Option<usize>, Vec<Reply>) {
+        let batch = Batch {
+            time: self.state.now(),
+            random: clock.dice.random(),
+            commands: entry.commands,
+        };
+        let answers = self.state.0.0.borrow_mut().apply(self.term, &batch);
+        let replies = answers.into_iter().collect::<Result<_, _>>();
+        self.state.read(|machine| self.journal.follow(machine, clock.now));
+        self.is_firing &= entry.proposer.is_some();
+        self.await_timers(clock);
+        (
+            entry.proposer,
+            replies.expect("the state machine refuses no command of a client"),
+        )
+    }
+
+    /// Proposes the timers that are due, as `brama_node::timers` does.
+    pub(super) fn fire_timers(&mut self, clock: &mut Clock<Fleet>) {
+        let due = self.state.read(|machine| machine.due(self.state.now(), MAX_FIRE));
+        if due.is_empty() {
+            self.await_timers(clock);
+        } else if !std::mem::replace(&mut self.is_firing, true) {
+            self.propose(None, vec![Command::Fire { term: self.term, due }], clock);
+        }
+    }
+
+    fn await_timers(&mut self, clock: &mut Clock<Fleet>) {
+        if let Some(due) = self.state.read(Machine::next_due).filter(|_| !self.is_firing) {
+            let nanos = network::nanos(network::instant(clock) + due.since(self.state.now()));
+            self.timer.set(nanos, Event::Timer, clock);
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The generator and the four properties, with guards whose faults are known.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::ops::Range;
+
+use brama_harness::size::size;
+use brama_outages::cases::{Case, Kind, Limits, Property, Tally, Trial};
+use brama_outages::fleet::Journal;
+use brama_outages::local::Local;
+use brama_outages::simulation::{self, Clock, Ending, Guard, Request};
+
+const LIMITS: Limits = Limits {
+    clients: 40,
+    load: 20.0,
+    basic: false,
+};
+
+/// One breaker for all processes, without any delay.
+struct SharedBreaker {
+    max_attempts: u32,
+    pause: f64,
+    failures: u32,
+    generation: u64,
+    /// Infinite while a probe runs.
+    open_until: Option<f64>,
+    incidents: Vec<Range<f64>>,
+}
+
+impl Guard for SharedBreaker {
+    type Ticket = u64;
+    type Event = Infallible;
+
+    fn ask(&mut self, request: Request, clock: &mut Clock<Self>) {
+        match &mut self.open_until {
+            Some(until) if clock.now < *until => return clock.reject(request),
+            Some(until) => *until = f64::INFINITY,
+            None => {}
+        }
+        clock.admit(request, self.generation);
+    }
+
+    fn end(&mut self, _: usize, generation: u64, ending: Ending, clock: &mut Clock<Self>) {
+        match ending {
+            _ if generation != self.generation => {}
+            Ending::Ignored => self.open_until = self.open_until.and(Some(clock.now)),
+            Ending::Success => {
+                self.failures = 0;
+                if self.open_until.take().is_some() {
+                    self.incidents.last_mut().unwrap().end = clock.now;
+                }
+            }
+            _ if self.failures + 1 < self.max_attempts => self.failures += 1,
+            _ => {
+                self.generation += 1;
+                if self.open_until.replace(clock.now + self.pause).is_none() {
+                    self.incidents.push(clock.now..f64::INFINITY);
+                }
+            }
+        }
+    }
+
+    fn handle(&mut self, event: Infallible, _: &mut Clock<Self>) {
+        match event {}
+    }
+}
+
+/// Neither admits nor rejects.
+struct Stuck;
+
+impl Guard for Stuck {
+    type Ticket = ();
+    type Event = ();
+
+    fn ask(&mut self, _: Request, _: &mut Clock<Self>) {}
+    fn end(&mut self, _: usize, (): (), _: Ending, _: &mut Clock<Self>) {}
+    fn handle(&mut self, (): (), _: &mut Clock<Self>) {}
+}
+
+fn shared_breaker(case: &Case, pause: f64) -> Trial<'_> {
+    Trial::new(case, |run| {
+        let breaker = simulation::run(run, case.seed, |_| SharedBreaker {
+            max_attempts: case.max_attempts(),
+            pause,
+            failures: 0,
+            generation: 0,
+            open_until: None,
+            incidents: Vec::new(),
+        });
+        Journal::of_incidents(breaker.incidents)
+    })
+}
+
+/// A guard in each process, with these incidents.
+fn local(case: &Case, guard: Local, incidents: Vec<Range<f64>>) -> Trial<'_> {
+    Trial::new(case, |run| {
+        guard.simulate(
+            run,
+            case.seed,
+            case.processes.len(),
+            case.max_attempts(),
+            case.pause(),
+        );
+        Journal::of_incidents(incidents)
+    })
+}
+
+/// The cases have both policies, in turn.
+fn tally(cases: u64, trial: impl Fn(&Case) -> Trial) -> Tally {
+    let mut tally = Tally::default();
+    for seed in 0..cases {
+        tally.add(&trial(&Case::generate(seed, &LIMITS, seed % 2 == 0)).verdict());
+    }
+    tally
+}
+
+fn broken(tally: &Tally) -> [u32; 4] {
+    Property::ALL.map(|property| tally.broken(property))
+}
+
+#[test]
+fn a_guard_that_knows_the_faults_has_all_properties() {
+    let cases = (0..size(150, 1000)).map(|seed| Case::generate(seed, &LIMITS, seed % 2 == 0));
+    // This guard also rejects a call whose retry would succeed.
+    for case in cases.filter(|case| case.retries == 0) {
+        let incidents = case.faults.iter().map(|fault| fault.time.start..f64::INFINITY);
+        let trial = local(&case, Local::AllKnowing, incidents.collect());
+        assert_eq!(trial.verdict().broken().next(), None, "{trial}");
+    }
+}
+
+#[test]
+fn a_shared_breaker_without_delays_recovers_and_tells() {
+    let tally = tally(size(150, 1000), |case| shared_breaker(case, case.pause()));
+    assert!(matches!(broken(&tally), [(1..), _, 0, 0]), "{tally:?}");
+    assert!(tally.applies(Property::Told) > 20, "{tally:?}");
+}
+
+#[test]
+fn breakers_in_the_processes_recover_but_never_tell() {
+    let tally = tally(size(150, 1000), |case| {
+        local(case, Local::Consecutive, Vec::new())
+    });
+    assert_eq!(tally.broken(Property::Recovers), 0);
+    assert_eq!(tally.broken(Property::Told), tally.applies(Property::Told));
+    assert!(tally.applies(Property::Told) > 5, "{tally:?}");
+}
+
+#[test]
+fn a_guard_that_admits_all_calls_is_not_shared() {
+    let tally = tally(60, |case| local(case, Local::None, Vec::new()));
+    assert!(
+        tally.broken(Property::Shared) > tally.applies(Property::Shared) / 2,
+        "{tally:?}"
+    );
+}
+
+#[test]
+fn a_guard_that_pauses_for_too_long_does_not_recover() {
+    let outages = (0..150).map(|seed| Case::generate(seed, &LIMITS, seed % 2 == 0));
+    for case in outages.filter(|case| case.kind() == Kind::Refuse && case.load > 1.0) {
+        let pause = case.healthy_at() - case.faults[0].time.start + case.recovery_bound() + 10.0;
+        let verdict = shared_breaker(&case, pause).verdict();
+        assert_eq!(
+            verdict.holds(Property::Recovers),
+            Some(false),
+            "{case}\n{verdict:?}"
+        );
+    }
+}
+
+#[test]
+fn a_guard_that_lets_calls_wait_for_ever_does_not_recover() {
+    let stuck = tally(15, |case| {
+        Trial::new(case, |run| {
+            simulation::run(run, case.seed, |_| Stuck);
+            Journal::default()
+        })
+    });
+    assert_eq!(stuck.broken(Property::Recovers), stuck.cases);
+}
+
+#[test]
+fn an_incident_that_has_ended_tells_nothing_of_a_later_outage() {
+    let early = tally(60, |case| local(case, Local::None, vec![0.0..1.0, 2.0..3.0]));
+    assert!(early.applies(Property::Told) > 0, "{early:?}");
+    assert_eq!(early.broken(Property::Told), early.applies(Property::Told));
+}
+
+#[test]
+fn the_cases_have_each_kind_and_feature() {
+    let limits = Limits {
+        clients: 3000,
+        ..LIMITS
+    };
+    let cases: Vec<_> = (0..120).map(|seed| Case::generate(seed, &limits, true)).collect();
+    let kinds: BTreeSet<_> = cases.iter().map(Case::kind).collect();
+    assert_eq!(kinds.len(), limits.kinds().len());
+    let texts: String = cases.iter().map(Case::to_string).collect();
+    for feature in [
+        "evenly spaced",
+        "loops on rejections",
+        "replaced from",
+        "slow after",
+        "3 failures",
+    ] {
+        assert!(texts.contains(feature), "{feature}");
+    }
+    let has = |feature: fn(&Case) -> bool| cases.iter().any(feature);
+    assert!(has(|case| case.clients == 1) && has(|case| case.clients > 2000));
+    assert!(has(|case| case.faults.len() == 2) && has(|case| case.leader_dies_at.is_some()));
+}
