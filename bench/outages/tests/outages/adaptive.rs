@@ -1,4 +1,4 @@
-//! The option `adaptive` against the real state machine, in simulated time.
+//! The option `adaptive` in the outages, in simulated time.
 
 use std::time::Duration;
 

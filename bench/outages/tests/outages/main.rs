@@ -1,4 +1,4 @@
-//! Outages against the real state machine, in simulated time.
+//! Outages against the logic of the clients and of the nodes, in simulated time.
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
