@@ -95,9 +95,21 @@ pub struct Fault {
     share: f64,
 }
 
+/// When the requests arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Spacing {
+    Random,
+    /// Each process has a timer of its own.
+    Even,
+    /// The fleet gets them at equal intervals, and a balancer gives them to the clients in turn.
+    InTurn,
+}
+
 /// One life of a client.
 #[derive(Clone, Debug)]
 pub struct Process {
+    /// The number of its client, which all lives share.
+    client: usize,
     /// The number of its host.
     pub host: usize,
     /// The number of its service.
@@ -135,8 +147,7 @@ pub struct Case {
     noise: f64,
     /// The share of the answers that guards ignore.
     ignored: f64,
-    /// Whether each process makes its requests at equal intervals.
-    is_even: bool,
+    spacing: Spacing,
     /// How often a failed request is tried again. A rejected one is not.
     pub retries: u32,
     /// When healthy processes are replaced.

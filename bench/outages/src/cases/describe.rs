@@ -4,7 +4,7 @@ use std::fmt;
 
 use clap::ValueEnum;
 
-use super::{Case, Fault, Kind, Process, Property, Verdict};
+use super::{Case, Fault, Kind, Process, Property, Spacing, Verdict};
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -69,10 +69,10 @@ impl fmt::Display for Case {
         if let Some(rollout) = &self.rollout {
             write!(f, ", replaced from {:.1} to {:.1} s", rollout.start, rollout.end)?;
         }
-        let spacing = if self.is_even {
-            "evenly spaced"
-        } else {
-            "at random times"
+        let spacing = match self.spacing {
+            Spacing::Random => "at random times",
+            Spacing::Even => "evenly spaced in each process",
+            Spacing::InTurn => "evenly spaced, to the clients in turn",
         };
         write!(
             f,

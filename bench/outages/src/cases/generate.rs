@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-use super::{Case, Fault, Kind, LONGEST_CALL, Process};
+use super::{Case, Fault, Kind, LONGEST_CALL, Process, Spacing};
 use crate::scenario::positive;
 use crate::simulation::{Request, exponential};
 
@@ -125,7 +125,11 @@ impl Case {
             } else {
                 0.0
             },
-            is_even: dice.feature(0.25),
+            spacing: if dice.feature(0.25) {
+                Spacing::Even
+            } else {
+                Spacing::Random
+            },
             retries: if retries {
                 dice.random.random_range(2..=4)
             } else {
@@ -138,6 +142,12 @@ impl Case {
             faults,
         };
         case.load = case.processes.iter().map(|process| process.rate).sum();
+        if case.spacing == Spacing::Even && dice.chance(0.5) {
+            case.spacing = Spacing::InTurn;
+            for process in &mut case.processes {
+                process.rate = case.load / clients as f64;
+            }
+        }
         case.replace_processes(dice);
         let observed = (OBSERVED / case.load.min(1.0)).max(LONGEST_CALL * latency);
         case.length = (case.healthy_at() + case.recovery_bound() + observed).max(case.scored_until);
@@ -178,6 +188,7 @@ impl Case {
             let (life, calls) = (dice.log_uniform(0.01, 2.0), dice.uniform(5.0, 20.0));
             let starts = times(start, dice.uniform(10.0, 30.0)).take_while(|at| at + life < end);
             self.processes.extend(starts.map(|at| Process {
+                client: self.clients,
                 host: self.clients,
                 service: 2,
                 life: at..at + life,
@@ -192,10 +203,13 @@ impl Case {
         for (replica, process) in self.processes.iter().enumerate() {
             // Its own dice, so that a longer case begins with the same requests.
             let random = &mut SmallRng::seed_from_u64(dice.random.random());
-            let first = if self.is_even {
-                random.random()
-            } else {
-                exponential(random)
+            let first = match self.spacing {
+                Spacing::Random => exponential(random),
+                Spacing::Even => random.random(),
+                Spacing::InTurn => {
+                    let turn = process.client as f64 / self.clients as f64;
+                    (turn - process.life.start * process.rate).rem_euclid(1.0)
+                }
             };
             let mut at = process.life.start + first / process.rate;
             while at < process.life.end.min(self.length) {
@@ -206,7 +220,8 @@ impl Case {
                     key: 0.0,
                     id: random.random(),
                 });
-                at += if self.is_even { 1.0 } else { exponential(random) } / process.rate;
+                let is_random = self.spacing == Spacing::Random;
+                at += if is_random { exponential(random) } else { 1.0 } / process.rate;
             }
         }
         self.requests.sort_by(|a, b| a.at.total_cmp(&b.at));
@@ -289,6 +304,7 @@ fn fleet(kind: Kind, clients: usize, max_load: f64, dice: &mut Dice) -> Vec<Proc
             false => usual_rates[service] * dice.log_uniform(1.0 / 3.0, 3.0),
         };
         Process {
+            client,
             host,
             service,
             life: 0.0..f64::INFINITY,

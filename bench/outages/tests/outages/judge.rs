@@ -198,7 +198,8 @@ fn the_cases_have_each_kind_and_feature() {
     assert_eq!(kinds.len(), limits.kinds().len());
     let texts: String = cases.iter().map(Case::to_string).collect();
     for feature in [
-        "evenly spaced",
+        "evenly spaced in",
+        "in turn",
         "loops on rejections",
         "replaced from",
         "slow after",
