@@ -1,4 +1,4 @@
-//! Outages against the real state machine, in simulated time.
+//! Outages against the logic of the clients and of the nodes, in simulated time.
 //!
 //! The files are one program: linking a program for each of them takes minutes.
 
@@ -6,6 +6,9 @@
 
 mod adaptive;
 mod built_in;
+mod fidelity;
+mod generated;
+mod judge;
 
 /// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
 fn seeds() -> u64 {
