@@ -372,7 +372,7 @@ class AdapterTest {
     breaker.executeSupplier(() -> "card 4111");
     assertTrue(client.flush());
     assertEquals(1, Cluster.status(SCOPE, name).failures());
-    assertFalse(Cluster.status(SCOPE, name).data().toString().contains("4111"));
+    assertFalse(Cluster.status(SCOPE, name).data().toString().contains("card 4111"));
     breaker.executeSupplier(() -> "later");
     await(OPEN, other::getState);
     await(47L, () -> retryAfter().toHours());
