@@ -81,6 +81,8 @@ const pageOf = (name) => `/circuit?${new URLSearchParams(name)}`;
 async function act(page, button, fields) {
   await page.getByRole("button", { name: button }).click();
   const dialog = page.getByRole("dialog");
+  // The page shows a dialog one frame after the click, and `count` does not wait.
+  await dialog.waitFor();
   const folded = dialog.locator("details:not([open]) summary");
   while ((await folded.count()) > 0) await folded.first().click();
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label).fill(value);
