@@ -79,6 +79,8 @@ type Policy struct {
 	HonorRetryAfter Switch
 	// Adaptive sheds load by the results of the whole fleet, instead of opening for all.
 	Adaptive Switch
+	// WindowPerClient lets MinimumCalls and a window of calls grow with the number of clients (off).
+	WindowPerClient Switch
 }
 
 // encode is the message Policy of types.proto.
@@ -106,6 +108,7 @@ func (p Policy) encode() (object, error) {
 	e.choice("slow_as_failure", p.SlowAsFailure, true, false)
 	e.choice("honor_retry_after", p.HonorRetryAfter, true, false)
 	e.choice("adaptive", p.Adaptive, true, false)
+	e.choice("window_per_client", p.WindowPerClient, true, false)
 	setOption(&e, "expiry", p.Expiry, p.Expiry >= time.Millisecond, object{"ms": p.Expiry.Milliseconds()},
 		object{"never": true}, durationRule)
 	setOption(&e, "window", p.Window, p.Window >= time.Millisecond, object{"ms": p.Window.Milliseconds()},

@@ -42,6 +42,8 @@ export interface Policy {
   honorRetryAfter?: boolean | undefined;
   /** Sheds load by the results of the whole fleet, instead of opening for all. */
   adaptive?: boolean | undefined;
+  /** Lets `minimumCalls` and a window of calls grow with the number of clients. */
+  windowPerClient?: boolean | undefined;
 }
 
 type Encoder = (name: string, value: unknown) => [field: string, value: unknown];
@@ -81,6 +83,7 @@ const ENCODERS: Record<keyof Policy, Encoder> = {
   rampMin: share,
   honorRetryAfter: oneOf(false, true),
   adaptive: oneOf(false, true),
+  windowPerClient: oneOf(false, true),
 };
 /** The fields that the local breaker obeys. `rulesOf` reads them. */
 const LOCAL_FIELDS = ["max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "classes"];

@@ -61,6 +61,7 @@ commands! {
     SetLimits = "set_limits",
     Declare = "declare",
     Apply = "apply",
+    Decide = "decide",
 }
 
 /// Results of report items.

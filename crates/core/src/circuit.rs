@@ -20,15 +20,15 @@
 //! transition is recognised as late.
 //!
 //! [`counting`] counts outcomes, and [`rules`] applies the rules beyond `max_attempts`.
-//! [`fleet_rules`] and [`probe_rules`] keep one sick client from deciding for all.
-//! [`adaptive_rules`] lets a closed circuit admit only a share of the calls.
+//! [`controlled`] and [`decisions`] let the controller judge the circuit of a fleet.
 
-mod adaptive_rules;
+mod controlled;
 pub(crate) mod controls;
 mod counting;
-pub(crate) mod fleet_rules;
+mod decisions;
 mod incidents;
 mod layers;
+pub(crate) mod level_8;
 mod policy_changes;
 pub(crate) mod policy_source;
 pub(crate) mod probe_rules;
@@ -47,7 +47,7 @@ pub use crate::state::StateName;
 
 pub(crate) use self::counting::ReportEffect;
 pub(crate) use self::rule_input::Reporter;
-pub(crate) use self::rules::{Decision, RuleEffect};
+pub(crate) use self::rules::{MetRule, RuleEffect};
 pub(crate) use self::shown::ShownState;
 use crate::circuit::controls::Controls;
 use crate::circuit::policy_source::PolicySource;
@@ -162,6 +162,9 @@ pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a EffectivePolicy,
     /// Those of the policy.
     pub(crate) rule_set: RuleSet,
+    /// Whether no layer sets `expiry`, `initial_expiry` or the strategy. The controller can then
+    /// choose the open periods.
+    pub(crate) has_built_in_expiry: bool,
     pub(crate) level: FeatureLevel,
     pub(crate) now: ClusterTime,
     pub(crate) draw: Draw,
@@ -271,10 +274,14 @@ impl Circuit {
         } else {
             rules.draw.fraction()
         };
+        let short_ms = self.next_short_period(rules.has_built_in_expiry && cause != Cause::Manual);
         let duration_ms = match expiry {
             Some(Expiry::Ms(ms)) => Some(ms),
             Some(Expiry::Never) => None,
-            None => self.period_ms(policy, jitter),
+            None => match short_ms {
+                Some(ms) => Some(lengthened(ms, policy.expiry_jitter, jitter)),
+                None => self.period_ms(policy, jitter),
+            },
         };
         let expires_at = duration_ms.map(|ms| now.plus_ms(ms));
         self.enter(
@@ -404,11 +411,11 @@ impl Circuit {
         let previous = self.state_name();
         self.openings_in_a_row = 0;
         if previous != StateName::Closed || self.shedding().is_some() {
-            self.enter(State::Closed, now);
+            self.close_for_all(now);
         } else {
             self.change_rule_state(|state| state.ramp = None);
             if let Some(fleet) = self.fleet_mut() {
-                fleet.wait = None;
+                fleet.end_wait();
             }
         }
         self.transition(EventKind::CircuitClosed, Cause::Manual, previous, None)
@@ -424,7 +431,7 @@ impl Circuit {
         self.is_closed_without_ramp(now)
             && self.longest_run() == 0
             && self.openings_in_a_row == 0
-            && !self.has_stops(now)
+            && !self.has_suspensions(now)
             && self.window_figures(policy, now) == WindowFigures::default()
     }
 
@@ -436,20 +443,24 @@ impl Circuit {
         self.failure_count = 0;
         self.openings_in_a_row = 0;
         if !is_fresh {
-            self.enter(State::Closed, now);
+            self.close_for_all(now);
         }
         self.transition(EventKind::CircuitReset, Cause::Manual, previous, None)
+    }
+
+    /// A manual command also ends the suspensions.
+    fn close_for_all(&mut self, now: ClusterTime) {
+        self.enter(State::Closed, now);
+        if let Some(fleet) = self.fleet_mut() {
+            fleet.end_suspensions();
+        }
     }
 
     fn enter(&mut self, state: State, now: ClusterTime) {
         if std::mem::discriminant(&state) != std::mem::discriminant(&self.state) {
             self.changed_at = now;
         }
-        match self.fleet_mut() {
-            Some(fleet) if state == State::Closed => fleet.on_closed(),
-            Some(fleet) => fleet.on_outage(),
-            None => {}
-        }
+        self.end_fleet_state(state == State::Closed, now);
         self.state = state;
         self.generation += 1;
         self.change_rule_state(RuleState::on_transition);

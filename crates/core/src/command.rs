@@ -11,6 +11,7 @@ pub use crate::ids::{CircuitId, ClusterId, PermitId};
 
 use crate::access::{Credential, Rights};
 use crate::bulk::{Bulk, BulkAction};
+use crate::decision::Decision;
 use crate::deployment::Declare;
 use crate::entries::Apply;
 use crate::feature_level::FeatureLevel;
@@ -136,6 +137,13 @@ pub enum Command {
     Declare(Box<Declare>),
     /// Stores the entries of files: all or none.
     Apply(Box<Apply>),
+    /// Decisions of the leader's controller. A command of another term has no effect.
+    Decide {
+        /// The term in which the leader proposed the command.
+        term: u64,
+        /// At most [`MAX_FIRE`](crate::limits::MAX_FIRE) decisions, applied in order.
+        decisions: Vec<Decision>,
+    },
 }
 
 impl Command {
@@ -143,6 +151,7 @@ impl Command {
     pub fn needs(&self) -> FeatureLevel {
         let own = match self {
             Self::Bootstrap(first) => first.feature_level.max(first.needs()),
+            Self::Decide { .. } => FeatureLevel::NINTH,
             Self::SetLimits(_) | Self::Declare(_) | Self::Apply(_) => FeatureLevel::EIGHTH,
             Self::Configure(configure) if configure.release => FeatureLevel::EIGHTH,
             Self::CreateToken(create) if create.rights.first_limit().is_some() => FeatureLevel::EIGHTH,
@@ -172,18 +181,21 @@ impl Command {
             | Self::Close { .. }
             | Self::Reset { .. } => FeatureLevel::FIRST,
         };
-        // Older nodes cannot decode the name of this option.
-        let clears_adaptive = self.cleared_options().contains(&AddedOption::Adaptive);
-        let own = if clears_adaptive {
-            FeatureLevel::EIGHTH
-        } else {
-            own
-        };
-        self.policy().map_or(own, |policy| own.max(policy.needs()))
+        let own = self.policies().map(Policy::needs).fold(own, FeatureLevel::max);
+        own.max(self.needs_to_clear())
+    }
+
+    /// Older nodes cannot decode the name of a newer option. Below level 3, the list is left out.
+    pub(crate) fn needs_to_clear(&self) -> FeatureLevel {
+        let levels = self.cleared_options().iter().map(|option| option.level());
+        levels
+            .filter(|level| *level > FeatureLevel::THIRD)
+            .max()
+            .unwrap_or(FeatureLevel::FIRST)
     }
 
     /// The added options that the command clears.
-    pub(crate) fn cleared_options(&self) -> &[AddedOption] {
+    fn cleared_options(&self) -> &[AddedOption] {
         match self {
             Self::Configure(configure) => &configure.clear_added,
             Self::Bulk(bulk) => match &bulk.action {
@@ -195,18 +207,25 @@ impl Command {
     }
 
     /// The options that the command sets.
-    pub(crate) fn policy(&self) -> Option<&Policy> {
-        match self {
+    pub(crate) fn policies(&self) -> impl Iterator<Item = &Policy> {
+        let entries = match self {
+            Self::Apply(apply) => apply.entries.as_slice(),
+            _ => &[],
+        };
+        let own = match self {
+            Self::Declare(declare) => Some(&declare.register.policy),
             Self::Bootstrap(first) => Some(&first.defaults),
             Self::Register(register) => Some(&register.policy),
             Self::Configure(configure) => Some(&configure.set),
             Self::PutProfile(put) => Some(&put.profile.policy),
             Self::Bulk(bulk) => match &bulk.action {
-                BulkAction::Configure { set, .. } => Some(set),
+                BulkAction::Configure { set, .. } => Some(&**set),
                 _ => None,
             },
             _ => None,
-        }
+        };
+        own.into_iter()
+            .chain(entries.iter().map(|entry| &entry.settings.policy))
     }
 
     /// Who sent the request. `None`: events do not say it.
@@ -233,6 +252,7 @@ impl Command {
             | Self::Report(_)
             | Self::Acquire { .. }
             | Self::Fire { .. }
+            | Self::Decide { .. }
             | Self::RaiseFeatureLevel { .. } => None,
         }
     }
@@ -429,7 +449,7 @@ pub struct ReportBatch {
     /// 1 to [`MAX_REPORT_ITEMS`](crate::limits::MAX_REPORT_ITEMS) items, applied in order.
     pub items: Vec<ReportItem>,
     /// Whether the session is that of a deciding client, which obeys views. Only such a client can
-    /// be stopped.
+    /// be suspended.
     #[serde(with = "crate::feature_level::since_8_or_left_out")]
     pub is_deciding: bool,
 }
@@ -461,6 +481,16 @@ pub struct ReportItem {
     /// Classes of failures, and figures for rates. Most items have none.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub details: Option<Box<ReportDetails>>,
+}
+
+impl ReportItem {
+    /// Whether it has a failed or a slow call.
+    pub fn has_failures(&self) -> bool {
+        let results = self.details.as_ref().and_then(|details| details.results.as_ref());
+        self.summary.failures > 0
+            || self.summary.slow > 0
+            || results.is_some_and(|ended| ended.summary.failures > 0)
+    }
 }
 
 /// A due timer. It has an effect only if it is still due at the time of the log entry.

@@ -82,8 +82,7 @@ impl FeatureLevel {
     pub const SEVENTH: Self = Self(7);
     /// Differences to the seventh level:
     ///
-    /// - The [rules for fleets](crate::circuit::fleet_rules), and for their
-    ///   [probes](crate::circuit::probe_rules).
+    /// - The [rules for fleets](crate::circuit::level_8), and the option `adaptive`.
     /// - With `min_reporters`, a rate must be reached without the worst clients.
     /// - If the table of sessions is full, reports of new sessions count at least once.
     /// - The state machine, not the node, counts unpicked failures in a long run.
@@ -98,6 +97,8 @@ impl FeatureLevel {
     ///
     /// - The success of a probe counts also [after its permit has
     ///   expired](crate::circuit::probe_rules).
+    /// - The [decisions](crate::decision) of a controller replace the rules for fleets.
+    /// - The option `window_per_client`.
     pub const NINTH: Self = Self(9);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::NINTH;
@@ -181,7 +182,7 @@ features! {
     keeps_older_changes: SEVENTH,
     /// Circuits and events have incidents.
     has_incidents: SEVENTH,
-    /// Single clients are stopped, and decisions can wait for the outcomes of other clients.
+    /// Single clients are suspended, and decisions can wait for the outcomes of other clients.
     has_fleet_rules: EIGHTH,
     /// With `min_reporters`, a rate must be reached without the worst clients.
     rates_exclude_worst: EIGHTH,
@@ -193,6 +194,8 @@ features! {
     has_layers: EIGHTH,
     /// The success of a probe counts also after its permit has expired.
     counts_overdue_probes: NINTH,
+    /// The controller judges fleets, and the state machine applies its decisions.
+    has_controller: NINTH,
 }
 
 impl Default for FeatureLevel {
@@ -211,6 +214,11 @@ thread_local! {
     /// The level at which a value is encoded or decoded now. serde passes no context to derived
     /// implementations.
     static CODING_LEVEL: Cell<FeatureLevel> = const { Cell::new(FeatureLevel::NEWEST) };
+}
+
+/// The level at which a value is encoded or decoded now.
+pub(crate) fn coding_level() -> FeatureLevel {
+    CODING_LEVEL.get()
 }
 
 /// Appends the encoding of `value` at `level` to `bytes`.

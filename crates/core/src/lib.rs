@@ -16,6 +16,7 @@ pub mod circuit_counts;
 pub mod codec;
 pub mod command;
 pub mod cursor;
+pub mod decision;
 pub mod deployment;
 pub mod entries;
 pub mod event;
@@ -32,6 +33,7 @@ pub mod mode;
 pub mod mutants;
 pub mod name;
 mod named_enum;
+pub mod observation;
 #[cfg(test)]
 mod pinned;
 pub mod policy;

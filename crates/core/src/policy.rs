@@ -162,6 +162,10 @@ pub struct Policy {
     /// instead of opening at `max_attempts`.
     #[serde(with = "crate::feature_level::since_8")]
     pub adaptive: Option<bool>,
+    /// Whether `minimum_calls` and a window of calls are meant for one client. Rates then need that
+    /// many calls for each client that makes calls, and a client that reaches a rate is suspended.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub window_per_client: Option<bool>,
 }
 
 /// Options that exist only for the whole cluster. Options that are `None` are inherited.

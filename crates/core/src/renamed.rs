@@ -4,6 +4,8 @@ use crate::Machine;
 use crate::apply_counters::ApplyCounters;
 use crate::circuit_counts::CircuitCounts;
 use crate::event_log::KeptEvent;
+use crate::ids::CircuitName;
+use crate::machine::{CircuitHealth, SuspendedClient};
 use crate::time::ClusterTime;
 
 /// Now [`circuit_counts`](crate::circuit_counts).
@@ -36,6 +38,24 @@ impl Machine {
     #[deprecated(note = "use `expired_deadlines`")]
     pub fn deadlines_met(&self) -> &[ClusterTime] {
         self.expired_deadlines()
+    }
+
+    #[deprecated(note = "use `suspended_clients`")]
+    pub fn stopped_clients(&self, name: &CircuitName, now: ClusterTime) -> Vec<SuspendedClient> {
+        self.suspended_clients(name, now)
+    }
+
+    #[deprecated(note = "use `has_suspended_clients`")]
+    pub fn has_stopped_clients(&self, name: &CircuitName) -> bool {
+        self.has_suspended_clients(name)
+    }
+}
+
+#[doc(hidden)]
+impl CircuitHealth<'_> {
+    #[deprecated(note = "use `suspended_clients`")]
+    pub fn stopped_clients(self) -> usize {
+        self.suspended_clients()
     }
 }
 

@@ -8,7 +8,7 @@ use crate::bulk::BulkStatus;
 use crate::entries::EntryChange;
 use crate::ids::PermitId;
 use crate::policy::{EffectivePolicy, Policy};
-use crate::query::CircuitStatus;
+use crate::query::{Availability, CircuitStatus};
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -257,6 +257,21 @@ impl Refusal {
         match self {
             Self::InvalidArgument { field, problem } => Self::invalid(format!("{path}.{field}"), problem),
             other => other,
+        }
+    }
+}
+
+/// The answer to a caller that gets no permit.
+impl From<Availability> for Admission {
+    fn from(availability: Availability) -> Self {
+        Self {
+            admitted: availability.state == StateName::Closed,
+            state: availability.state,
+            generation: availability.generation,
+            permit: None,
+            retry_after_ms: availability.retry_after_ms,
+            reason: availability.reason,
+            opened_at: availability.opened_at,
         }
     }
 }

@@ -11,6 +11,7 @@ pub mod api;
 mod background;
 pub mod backup;
 pub mod config;
+pub mod control;
 mod errors;
 mod events;
 pub mod filter;

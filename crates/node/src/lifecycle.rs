@@ -43,6 +43,7 @@ use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName};
 use crate::backup::{self, Schedule};
 use crate::config::{Config, DefaultsConfig, OriginConfig};
+use crate::control::{Control, Tuning};
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::fleet::Fleet;
@@ -228,9 +229,11 @@ impl Node {
         };
         let (set_quorum, quorum) = watch::channel(false);
         let notifier = EventNotifier::new();
+        let control = Control::new(replica.clone(), Tuning::default());
         // It stops with the timers, after the calls in flight.
         let (fleet, serve_fleet) = Fleet::new(
             replica.clone(),
+            control.clone(),
             quorum.clone(),
             config.limits.max_watch_bytes,
             node.stop_timers.clone(),
@@ -304,7 +307,7 @@ impl Node {
         }
         node.tasks
             .spawn(replica.supervise("fleet", node.stop_timers.clone(), serve_fleet));
-        let timers = timers::run(replica.clone(), node.stop_timers.clone());
+        let timers = timers::run_with(replica.clone(), control, node.stop_timers.clone());
         node.tasks
             .spawn(replica.supervise("timers", node.stop_timers.clone(), timers));
         let monitor = monitor_health(checks, health, set_ready, set_quorum, node.stop_monitors.clone());

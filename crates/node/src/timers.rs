@@ -1,5 +1,5 @@
 //! Fires the timers while this node is the leader. They end open periods, expire probes, and remove
-//! idle sessions and circuits.
+//! idle sessions and circuits. The same loop proposes the decisions of the controller.
 //!
 //! This loop only reads which timers are due, and proposes them. The state machine then decides
 //! what happens. A timer stays due until its effect is applied, so the loop repeats a lost
@@ -20,6 +20,8 @@ use brama_core::mutants::{self, Mutant};
 use brama_raft::Replica;
 use brama_raft::failpoints::{self, Point};
 
+use crate::control::{Control, Tuning};
+
 /// Sleeps end this much early, and the rest is waited for in short steps, because tokio's timer
 /// rounds up to the next millisecond.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
@@ -36,13 +38,18 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// Fires due timers while this node is the leader. Ends with `stop`.
 pub async fn run(replica: Replica, stop: CancellationToken) {
+    run_with(replica.clone(), Control::new(replica, Tuning::default()), stop).await;
+}
+
+/// As [`run`], with this controller.
+pub async fn run_with(replica: Replica, control: Control, stop: CancellationToken) {
     let mut leadership = replica.leadership();
     loop {
         let term = leadership.borrow_and_update().term;
         let lead = async {
             match term {
-                Some(term) => fire_while_leading(&replica, term).await,
-                None => std::future::pending().await,
+                Some(term) => fire_while_leading(&replica, &control, term).await,
+                None => control.follow().await,
             }
         };
         tokio::select! {
@@ -54,7 +61,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     }
 }
 
-async fn fire_while_leading(replica: &Replica, term: u64) {
+async fn fire_while_leading(replica: &Replica, control: &Control, term: u64) {
     let mut applied = replica.applied();
     // When bulk commands and timers may change circuits again.
     let (mut next_bulk, mut next_timers) = (Instant::now(), Instant::now());
@@ -67,12 +74,20 @@ async fn fire_while_leading(replica: &Replica, term: u64) {
     loop {
         applied.borrow_and_update();
         let next = replica.read(|machine| machine.next_due());
+        let next = next.into_iter().chain(control.next_due()).min();
         if !wait_until_due(replica, next, &mut applied).await {
             continue;
         }
         let now = replica.now();
         let (mut due, changes) =
             replica.read(|machine| (machine.due(now, MAX_TIMERS), machine.bulk_changes()));
+        // Decisions come first. Otherwise the timer of a wait would overtake them on a new or a
+        // busy leader, and open the circuit for the whole expiry.
+        if let Err(error) = control.propose(term).await {
+            tracing::debug!(term, %error, "cannot propose decisions; retrying");
+            tokio::time::sleep(RETRY_DELAY).await;
+            continue;
+        }
         let began = Instant::now();
         due.retain(|due| began >= if *due == Due::Bulk { next_bulk } else { next_timers });
         if mutants::active(Mutant::TimerForgottenWhenDue) {

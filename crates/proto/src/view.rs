@@ -223,7 +223,7 @@ pub fn missing(defaults: &EffectivePolicy) -> v1::CircuitView {
     }
 }
 
-/// Adds a suspension to a view of the same generation. `is_own`: the view is for the stopped
+/// Adds a suspension to a view of the same generation. `is_own`: the view is for the suspended
 /// client. That client then reports each probe before the next one is due.
 pub fn suspend(view: &mut v1::CircuitView, suspension: &Suspension, is_own: bool, now: ClusterTime) {
     view.suspension = Some(v1::Suspension {

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use brama_core::command::{ClusterId, Due};
+use brama_core::decision::Decision;
 use brama_core::mutants::{self, Mutant};
 use brama_core::reply::Reply;
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine};
@@ -243,7 +244,21 @@ impl Replica {
     /// [`ProposeError`]. The timers may have ended or not, so call this again with those that are
     /// due.
     pub async fn expire_timers(&self, term: u64, due: Vec<Due>) -> Result<(), ProposeError> {
-        self.parts.proposer.expire_timers(term, due).await
+        self.parts
+            .proposer
+            .propose_as_leader(term, Command::Fire { term, due })
+            .await
+    }
+
+    /// Applies decisions of the controller, under the conditions of [`Replica::expire_timers`].
+    ///
+    /// # Errors
+    /// [`ProposeError`]. They may be applied or not, so ask the controller again.
+    pub async fn decide(&self, term: u64, decisions: Vec<Decision>) -> Result<(), ProposeError> {
+        self.parts
+            .proposer
+            .propose_as_leader(term, Command::Decide { term, decisions })
+            .await
     }
 
     /// Waits until the local state contains everything that any node acknowledged before this call.

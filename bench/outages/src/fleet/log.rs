@@ -3,7 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use brama_control::Controller;
 use brama_core::command::{Bootstrap, Caller, IfExists, Register};
+use brama_core::decision::Decision;
 use brama_core::limits::MAX_FIRE;
 use brama_core::reply::Reply;
 use brama_core::{Batch, ClusterTime, Command, Machine, Metadata};
@@ -42,6 +44,8 @@ pub(super) struct Entry {
 pub(super) struct Log {
     pub(super) journal: Journal,
     state: State,
+    /// All nodes apply the same entries at the same time, so they share one.
+    controller: Controller,
     term: u64,
     /// When the last election ends, and when the last entry is applied, in nanoseconds.
     elected_at: u64,
@@ -61,6 +65,7 @@ impl Log {
         let mut log = Self {
             journal: Journal::default(),
             state: State(Rc::new(state)),
+            controller: Controller::default(),
             term: 1,
             elected_at: 0,
             applied_at: 0,
@@ -135,7 +140,10 @@ impl Log {
         };
         let answers = self.state.0.0.borrow_mut().apply(self.term, &batch);
         let replies = answers.into_iter().collect::<Result<_, _>>();
-        self.state.read(|machine| self.journal.follow(machine, clock.now));
+        self.state.read(|machine| {
+            self.journal.follow(machine, clock.now);
+            self.controller.follow(machine);
+        });
         self.is_firing &= entry.proposer.is_some();
         self.await_timers(clock);
         (
@@ -144,18 +152,43 @@ impl Log {
         )
     }
 
-    /// Proposes the timers that are due, as `brama_node::timers` does.
+    /// The decisions that are due.
+    pub(super) fn decisions(&mut self) -> Vec<Decision> {
+        let decide = |machine: &Machine| {
+            Some(
+                self.controller
+                    .decide(machine, machine.circuit_id(&CIRCUIT)?, self.state.now()),
+            )
+        };
+        self.state.read(decide).unwrap_or_default()
+    }
+
+    /// Proposes the decisions and the timers that are due, as `brama_node::timers` does.
     pub(super) fn fire_timers(&mut self, clock: &mut Clock<Fleet>) {
+        if !self.has_leader(clock) {
+            return self.timer.set(self.elected_at, Event::Timer, clock);
+        } else if self.is_firing {
+            return;
+        }
+        let term = self.term;
+        let decide = |part: &[Decision]| Command::Decide {
+            term,
+            decisions: part.to_vec(),
+        };
+        let mut commands: Vec<_> = self.decisions().chunks(MAX_FIRE).map(decide).collect();
         let due = self.state.read(|machine| machine.due(self.state.now(), MAX_FIRE));
-        if due.is_empty() {
+        commands.extend((!due.is_empty()).then_some(Command::Fire { term, due }));
+        if commands.is_empty() {
             self.await_timers(clock);
-        } else if !std::mem::replace(&mut self.is_firing, true) {
-            self.propose(None, vec![Command::Fire { term: self.term, due }], clock);
+        } else {
+            self.is_firing = true;
+            self.propose(None, commands, clock);
         }
     }
 
     fn await_timers(&mut self, clock: &mut Clock<Fleet>) {
-        if let Some(due) = self.state.read(Machine::next_due).filter(|_| !self.is_firing) {
+        let deadlines = [self.state.read(Machine::next_due), self.controller.next_due()];
+        if let Some(due) = deadlines.into_iter().flatten().min().filter(|_| !self.is_firing) {
             let nanos = network::nanos(network::instant(clock) + due.since(self.state.now()));
             self.timer.set(nanos, Event::Timer, clock);
         }

@@ -51,6 +51,8 @@ struct Caller {
     session: u128,
     wanted: Option<v1::WantedCircuit>,
     permit: Option<PermitId>,
+    /// Whether the response waits for the decisions that the report causes.
+    settles: bool,
 }
 
 struct Watcher {
@@ -72,6 +74,8 @@ pub(super) struct Server {
     delayed: Option<Group<Caller>>,
     release: Alarm,
     has_fast_tick: bool,
+    /// The callers whose reports are applied, and who may wait for a decision.
+    settling: Vec<Caller>,
     /// The requests for permits that go into the log next.
     acquires: Vec<(Caller, Command)>,
     /// The callers of each proposed entry. Those of reports have their [`Queued::due_at`].
@@ -100,6 +104,7 @@ impl Server {
             delayed: None,
             release: Alarm::default(),
             has_fast_tick: false,
+            settling: Vec::new(),
             acquires: Vec::new(),
             proposed: VecDeque::new(),
         }
@@ -150,9 +155,11 @@ impl Server {
             session: *session,
             wanted: request.wanted,
             permit: None,
+            settles: false,
         };
         match request.body {
             Body::Report { batch, can_wait } => {
+                caller.settles = !can_wait && batch.items.iter().any(|item| item.has_failures());
                 let options = BatchOptions {
                     can_wait,
                     bytes: REPORT_BYTES,
@@ -191,22 +198,15 @@ impl Server {
         }
     }
 
-    /// Only a half-open circuit needs the log, and in a large fleet only while it has a permit.
+    /// Only a half-open circuit needs the log.
     fn admission_without_log(&self, permit: PermitId, session: u128) -> Option<Admission> {
-        let is_large = self.logic.is_large(&CIRCUIT);
-        self.state.read(|machine| {
-            let availability = machine.available_to(&CIRCUIT, Some(session), self.state.now())?;
-            let is_refused = is_large && !availability.available && !machine.has_permit(&CIRCUIT, permit);
-            (is_refused || availability.state != StateName::HalfOpen).then(|| Admission {
-                admitted: availability.state == StateName::Closed,
-                state: availability.state,
-                generation: availability.generation,
-                permit: None,
-                retry_after_ms: availability.retry_after_ms,
-                reason: availability.reason,
-                opened_at: availability.opened_at,
-            })
-        })
+        let availability = self
+            .state
+            .read(|machine| machine.available(&CIRCUIT, self.state.now()))?;
+        if availability.state != StateName::HalfOpen {
+            return Some(availability.into());
+        }
+        Some(self.logic.refusal(&CIRCUIT, Some(permit), Some(session))?.0)
     }
 
     pub(super) fn on_applied(&self, clock: &Clock<Fleet>) {
@@ -222,7 +222,11 @@ impl Server {
                 Reply::Admission(admission) => Some(admission),
                 _ => None,
             };
-            self.respond(caller, admission, clock);
+            if caller.settles {
+                self.settling.push(caller);
+            } else {
+                self.respond(caller, admission, clock);
+            }
         }
     }
 
@@ -269,6 +273,17 @@ impl Server {
 
     /// Does what follows from any event: runs the woken tasks, and proposes what is due.
     pub(super) fn finish(&mut self, log: &mut Log, clock: &mut Clock<Fleet>) {
+        for caller in std::mem::take(&mut self.settling) {
+            if log
+                .decisions()
+                .iter()
+                .any(|decision| decision.stops(caller.session))
+            {
+                self.settling.push(caller);
+            } else {
+                self.respond(caller, None, clock);
+            }
+        }
         let woken = std::mem::take(&mut *self.woken.lock());
         for task in woken {
             match task {

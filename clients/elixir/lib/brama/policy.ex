@@ -40,7 +40,7 @@ defmodule Brama.Policy do
              half_open_max_probes half_open_successes probe_timeout_ms window minimum_calls
              failure_count_threshold slow_call_duration_ms slow_as_failure min_reporters classes
              half_open_failures half_open_timeout_ms half_open_timeout_to ramp_duration_ms
-             honor_retry_after adaptive) ++ @shares
+             honor_retry_after adaptive window_per_client) ++ @shares
   # What else functions take beside a policy.
   @others ~w(identifier scope metadata error_handler fallback timeout drop_limit reason classify
              follow_deployment cleanup_interval inactive_threshold)a

@@ -18,6 +18,7 @@ _CHOICES = {
     "slow_as_failure": (False, True),
     "honor_retry_after": (False, True),
     "adaptive": (False, True),
+    "window_per_client": (False, True),
 }
 _LOCAL_OPTIONS = ("max_attempts", "expiry", "window", "minimum_calls", "failure_rate_threshold", "classes")
 
@@ -58,6 +59,8 @@ class Policy:
     honor_retry_after: bool | None = None
     # Sheds load by the results of the whole fleet, instead of opening for all.
     adaptive: bool | None = None
+    # Lets minimum_calls and a window of calls grow with the number of clients.
+    window_per_client: bool | None = None
 
     def __post_init__(self) -> None:
         if self.window is not None and self.window_calls is not None:

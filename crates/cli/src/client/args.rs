@@ -147,6 +147,9 @@ pub(crate) struct PolicyArgs {
     /// Whether to shed calls by the results of the whole fleet, instead of opening for all
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     adaptive: Option<bool>,
+    /// Whether --minimum-calls and a window of calls grow with the number of clients
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    window_per_client: Option<bool>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -211,6 +214,7 @@ impl PolicyArgs {
             expiry_jitter: self.expiry_jitter,
             honor_retry_after: self.honor_retry_after,
             adaptive: self.adaptive,
+            window_per_client: self.window_per_client,
         }
     }
 }

@@ -16,6 +16,7 @@ use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
+use crate::observation::Observations;
 use crate::policy::Expiry;
 use crate::report::Summary;
 use crate::time::ClusterTime;
@@ -88,7 +89,13 @@ impl Run {
 
 impl Circuit {
     /// Applies the outcomes of a report item.
-    pub(crate) fn report(&mut self, item: &ReportItem, reporter: Reporter, rules: Rules<'_>) -> ReportEffect {
+    pub(crate) fn report(
+        &mut self,
+        item: &ReportItem,
+        reporter: Reporter,
+        rules: Rules<'_>,
+        observations: &mut Observations,
+    ) -> ReportEffect {
         let has_more = !rules.rule_set.is_empty
             || reporter.decides
             || item.details.is_some()
@@ -119,7 +126,7 @@ impl Circuit {
             rules: None,
         };
         if next_pause.is_some() {
-            effect.rules.get_or_insert_default().suspicion = next_pause;
+            effect.rules.get_or_insert_default().pause = next_pause;
         }
         if shedding.is_some() {
             effect.rules.get_or_insert_default().shedding = shedding;
@@ -147,7 +154,7 @@ impl Circuit {
                     {
                         effect.transitions[0] = Some(transition);
                         if let Some(ms) = probe_ms.filter(|_| self.state == State::Closed) {
-                            self.begin_grace(reporter.id, ms, rules.now);
+                            self.begin_grace(reporter, ms, rules.now);
                         }
                         // If the item names a generation, the outcomes after the transition are
                         // late.
@@ -161,6 +168,10 @@ impl Circuit {
                     }
                 }
             }
+        }
+        if let Some((more, fleet)) = more.as_ref().zip(self.controlled()) {
+            let calls = more.observed(item, effect.late, fleet, rules);
+            observations.add(rules.draw.circuit, self, Some(calls), rules.now);
         }
         if more.is_some_and(|more| more.calls.ignores_failures()) {
             effect.rules.get_or_insert_default().ignores_failures = true;

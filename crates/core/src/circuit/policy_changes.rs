@@ -90,10 +90,13 @@ impl Circuit {
         (changed != expires_at).then_some(changed)
     }
 
-    /// Changes when an open circuit half-opens.
+    /// Changes when an open circuit half-opens. The policy then decides the open periods.
     pub(crate) fn set_expiry(&mut self, changed: Option<ClusterTime>) {
         if let State::Open { expires_at, .. } = &mut self.state {
             *expires_at = changed;
+        }
+        if let Some(fleet) = self.controlled_mut() {
+            (fleet.period_ms, fleet.probe_order) = (None, None);
         }
     }
 

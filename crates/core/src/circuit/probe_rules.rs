@@ -1,25 +1,15 @@
-//! Keeps long calls, and the probes of a sick client, from prolonging an outage.
+//! Keeps long calls from prolonging an outage.
 //!
 //! `probe_timeout` frees the place of a probe for the next one. The probe is then **overdue**, and
 //! its success still counts. Its failure does not: the call began before the probes that are now in
 //! flight, and an opening would discard their newer results.
-//!
-//! A busy client asks for permits most often, so it gets most of them. If that client is sick, its
-//! probes fail although the dependency has recovered, and the circuit stays open for all.
-//!
-//! So a [doubtful](crate::rules::fleet::Doubts) client must let other clients probe first. If it
-//! gets a permit anyway and its probe fails, the circuit stays half-open, and another client probes
-//! next.
 
-use super::rule_input::Reporter;
 use super::{Circuit, Probes, Rules, State};
 use crate::feature_level::FeatureLevel;
 use crate::ids::PermitId;
 use crate::limits::MAX_PROBES;
 use crate::time::ClusterTime;
 
-/// How long only clients that are not doubtful get permits, in milliseconds.
-const HEAD_START_MS: u64 = 500;
 /// The most overdue probes that a circuit remembers.
 const MAX_OVERDUE: usize = MAX_PROBES as usize;
 /// An overdue probe counts as at most this long, in milliseconds, or as `probe_timeout` if that is
@@ -61,44 +51,6 @@ impl Circuit {
             return false;
         };
         probes.permits.remove(&permit).is_some() || (probes.take_overdue(permit) && has_succeeded)
-    }
-
-    /// Until when a client gets no permit of the half-open circuit. `Some(None)`: until the state
-    /// ends. `None`: it can have one.
-    pub(crate) fn barred_until(&self, client: u128, now: ClusterTime) -> Option<Option<ClusterTime>> {
-        let (State::HalfOpen { opened_at, .. }, Some(fleet)) = (&self.state, self.fleet()) else {
-            return None;
-        };
-        let doubts = &fleet.doubts;
-        let others_go_first = || {
-            let is_trusted = |other| !doubts.is_doubtful(other);
-            doubts.is_doubtful(client) && fleet.callers.were_busy_after(*opened_at, is_trusted)
-        };
-        let head_start = || others_go_first().then(|| Some(self.changed_at.plus_ms(HEAD_START_MS)));
-        let until = doubts.excuse_of(client).or_else(head_start)?;
-        until.is_none_or(|until| now < until).then_some(until)
-    }
-
-    /// Follows a failed probe. Returns whether another client must confirm it. This client then
-    /// waits for an open period, as it would with a breaker of its own.
-    pub(super) fn excuse_probe(&mut self, reporter: Reporter, rules: Rules<'_>) -> bool {
-        let (State::HalfOpen { opened_at, .. }, true) = (&self.state, reporter.decides) else {
-            return false;
-        };
-        let (opened_at, client) = (*opened_at, reporter.id);
-        let period_ms = rules.policy.opening_ms(self.openings_in_a_row);
-        let Some(fleet) = self.fleet_mut() else {
-            return false;
-        };
-        let can_probe = |other| other != client && fleet.doubts.excuse_of(other).is_none();
-        let is_excused = fleet.doubts.can_excuse(client) && fleet.callers.any_after(opened_at, can_probe);
-        fleet.doubts.on_failed_probe(client);
-        if is_excused {
-            fleet
-                .doubts
-                .excuse(client, period_ms.map(|ms| rules.now.plus_ms(ms)));
-        }
-        is_excused
     }
 
     /// How long the probe with this permit has taken, in milliseconds. `None`: there is none.

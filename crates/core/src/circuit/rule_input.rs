@@ -8,9 +8,12 @@ use crate::command::ReportItem;
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
+use crate::observation::ReportedCalls;
 use crate::policy::{EffectivePolicy, Expiry};
+use crate::relevance::has_rate_rules;
 use crate::report::{Order, Sample, Summary};
 use crate::rules::classes::{FailuresCount, without_failures};
+use crate::rules::fleet::Controlled;
 
 /// Who sends a report.
 #[derive(Clone, Copy, Debug)]
@@ -194,6 +197,41 @@ impl<'a> RuleInput<'a> {
         match self.ended().failures_count {
             FailuresCount::ForClass(class, max) => (Some(class), run_limit(max)),
             _ => (None, rules.max_attempts()),
+        }
+    }
+
+    /// What the controller learns of the item.
+    pub(super) fn observed(
+        &self,
+        item: &ReportItem,
+        is_late: bool,
+        fleet: &Controlled,
+        rules: Rules<'_>,
+    ) -> ReportedCalls {
+        let (class, limit) = self.run_and_limit(rules);
+        let Summary {
+            slow,
+            ignored,
+            rejected,
+            ..
+        } = self.calls.summary;
+        ReportedCalls {
+            client: self.reporter.decides.then_some(self.reporter.id),
+            is_late,
+            is_suspended: fleet.suspended.contains_key(&self.reporter.id),
+            is_probe: item.permit.is_some(),
+            summary: Summary {
+                slow,
+                ignored,
+                rejected,
+                ..self.ended().summary
+            },
+            picked: self.picked().map(|picked| picked.sample()),
+            class: class.cloned(),
+            limit,
+            reason: item.reason.clone(),
+            window: has_rate_rules(rules.policy).then_some(rules.policy.window),
+            window_per_client: rules.policy.window_per_client,
         }
     }
 

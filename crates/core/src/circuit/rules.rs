@@ -1,16 +1,19 @@
 //! Decides whether a closed circuit opens, if its policy has more rules than `max_attempts`.
 //!
-//! After each report item, this module checks the rules in the order of [`RuleKind`]. The first
-//! rule that is met opens the circuit.
+//! Each report item takes three steps:
 //!
-//! There are two exceptions. With `min_reporters`, a rule that is met by the failures of too few
-//! reporters only makes those reporters suspect. And the [rules for fleets](super::fleet_rules) can
-//! delay an opening.
+//! 1. **Count** it in the window and in its run of failures.
+//! 2. **Find** the first rule that is met, in the order of [`RuleKind`]. With `min_reporters`, a
+//!    rule that too few reporters have met only suspends those reporters.
+//! 3. **Open** the circuit. The circuit of a fleet [waits](super::controlled) for the controller
+//!    instead, unless the dependency has said when to try again.
 
 use std::sync::Arc;
 
-use super::adaptive_rules::SheddingChange;
+use serde::{Deserialize, Serialize};
+
 use super::counting::{EnoughReporters, Run, saturating_u32};
+use super::level_8::SheddingChange;
 use super::rule_input::{RuleInput, longest_expiry};
 use super::{Circuit, Rules, Transition};
 use crate::event::{Cause, DecidingRule, RuleKind};
@@ -18,8 +21,8 @@ use crate::ids::Name;
 use crate::policy::{ClassRule, EffectivePolicy, Expiry};
 use crate::report::Summary;
 use crate::rules::classes::FailuresCount;
-use crate::rules::fleet::Stop;
 use crate::rules::reporters::{RunReporters, WITHOUT_SESSION, distinct};
+use crate::rules::suspended::Suspended;
 use crate::time::{ClusterTime, OptionalTime};
 
 /// What the rules found, besides the transition.
@@ -28,11 +31,11 @@ pub(crate) struct RuleEffect {
     /// The failures of the item are ignored outcomes.
     pub(crate) ignores_failures: bool,
     /// The rule that opened the circuit.
-    pub(crate) opened_by: Option<Decision>,
+    pub(crate) opened_by: Option<MetRule>,
     /// Why the circuit opened or sheds calls, if the item does not say it.
     pub(crate) reason: Option<Arc<str>>,
     /// Clients that begin a pause.
-    pub(crate) suspicion: Option<Suspicion>,
+    pub(crate) pause: Option<NewPause>,
     /// A `retry_after` has extended the open period.
     pub(crate) is_extended: bool,
     /// What `adaptive` has decided.
@@ -40,8 +43,8 @@ pub(crate) struct RuleEffect {
 }
 
 /// A rule that is met.
-#[derive(Debug)]
-pub(crate) struct Decision {
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct MetRule {
     pub(crate) rule: DecidingRule,
     /// The reporters of the failures that the rule counts. Empty without `min_reporters`.
     pub(crate) reporters: Vec<u128>,
@@ -52,22 +55,22 @@ pub(crate) struct Decision {
 
 /// A rule is met for single clients, and they stop calling.
 #[derive(Debug)]
-pub(crate) struct Suspicion {
+pub(crate) struct NewPause {
     /// Its reporters are these clients.
-    pub(crate) decision: Decision,
+    pub(crate) met: MetRule,
     /// When they probe. `None`: a manual command ends the pause.
     pub(crate) ends_at: Option<ClusterTime>,
 }
 
-impl Suspicion {
-    pub(super) fn of_stop(client: u128, stop: &Stop) -> Self {
+impl NewPause {
+    pub(super) fn of(client: u128, suspended: &Suspended) -> Self {
         Self {
-            decision: Decision {
-                rule: stop.rule.clone(),
+            met: MetRule {
+                rule: suspended.rule.clone(),
                 reporters: vec![client],
                 needs_worst: false,
             },
-            ends_at: stop.probe_at,
+            ends_at: suspended.probe_at,
         }
     }
 }
@@ -110,74 +113,57 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        let rules = self.with_adaptation(rules);
-        let own_run = rules.policy.adaptive.then(|| self.own_run(input.reporter.id));
+        if self.fleet_8().is_some() {
+            return self.apply_rules_8(input, reason, rules, effect);
+        }
+        let retry_after = input.retry_after(rules.policy);
+        if retry_after.is_none() && self.is_own_failure(input) {
+            return None;
+        }
         let has_grace = self.continue_grace(rules);
+        let may_wait = retry_after.is_none() && self.may_wait(input.reporter, rules.now);
+        let checks_window = !has_grace && !self.waits_with_window();
+
         let state = self.rule_state.get_or_insert_default();
         state.end_ramp_at(rules.now);
-        let opening_call = state.count_window(input, rules, !has_grace);
-        let window_holds = !has_grace && state.check_window(rules);
+        let opening_call = state.count_window(input, rules, checks_window);
+        let window_holds = checks_window && state.check_window(rules);
         let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
-        let counted = opening_call.as_ref().and_then(|call| call.counted.as_ref());
-        let picked = input.picked();
-        let summary = picked.as_ref().or(counted).unwrap_or(&input.ended().summary);
-        let of_fleet = self.count_for_fleet(input, summary, rules);
-        let summary = of_fleet.as_ref().map_or(summary, |fleet| &fleet.counted);
-        let waiting = of_fleet.as_ref().filter(|fleet| fleet.may_wait);
+        let counted = opening_call.as_ref().and_then(|call| call.counted);
+        let summary = self.count_for_wait(input, counted);
         let (class, limit) = input.run_and_limit(rules);
-        let max = if waiting.is_some() { u64::MAX } else { limit };
-        let mut opened_by = if has_several_runs {
-            self.count_run(input.reporter.id, (class, max), summary, rules)
+        let max = if may_wait { u64::MAX } else { limit };
+        let mut met = if has_several_runs {
+            self.count_run(input.reporter.id, (class, max), &summary, rules)
         } else {
-            let length = self.count_general_run(summary, max);
-            length.map(|length| Decision::of_run(None, length, max, &RunReporters::default()))
+            let length = self.count_general_run(&summary, max);
+            length.map(|length| MetRule::of_run(None, length, max, &RunReporters::default()))
         };
-        if let Some(fleet) = waiting {
-            opened_by = self.open_or_wait(input, fleet, rules);
+        if may_wait && summary.trailing_failures > 0 && self.run_at_limit(rules).is_some() {
+            self.wait(None, input.reporter, rules.now);
         }
+
         // Most reports skip this.
-        if opened_by.is_none() && (has_several_runs || window_holds || rules.policy.honor_retry_after) {
+        if met.is_none() && (has_several_runs || window_holds || rules.policy.honor_retry_after) {
             let found = [
                 self.asked_to_wait(input, rules.policy),
-                opening_call.map(|call| call.decision),
+                opening_call.map(|call| call.met),
             ];
             let mut found = found.into_iter().flatten();
             let failing = input.has_failures().then_some(input.reporter.id);
-            opened_by = if has_grace {
-                found.find(|decision| decision.opens(rules.policy))
-            } else {
+            met = if checks_window {
                 self.find_rule(found, failing, rules, effect)
+            } else {
+                found.find(|met| met.opens(rules.policy))
             };
         }
-        if let Some(decision) = opened_by {
-            return Some(self.open_by(decision, input.retry_after(rules.policy), reason, rules, effect));
-        }
-        if let Some(stop) = of_fleet.and_then(|fleet| fleet.stop) {
-            self.stop_unless_others_are(input.reporter.id, stop, effect);
-        }
-        if let Some(own_run) = own_run {
-            self.apply_adaptive(input, own_run, reason, rules, effect);
-        }
-        if rules.rule_set.window.is_none() {
-            self.change_rule_state(|_| {});
+        match met {
+            Some(met) if may_wait => self.wait(Some(met), input.reporter, rules.now),
+            Some(met) => return Some(self.open_by(met, retry_after, reason, rules, effect)),
+            None if rules.rule_set.window.is_none() => self.change_rule_state(|_| {}),
+            None => {}
         }
         None
-    }
-
-    /// Stops a client by its own run. An item has one suspicion, so one that names other clients
-    /// goes first: the next failure of this client stops it.
-    pub(super) fn stop_unless_others_are(
-        &mut self,
-        client: u128,
-        stop: Stop,
-        effect: &mut Option<Box<RuleEffect>>,
-    ) {
-        let earlier = effect.as_ref().and_then(|effect| effect.suspicion.as_ref());
-        if earlier.is_none_or(|earlier| earlier.decision.reporters == [client])
-            && let Some(suspicion) = self.stop_client(client, stop)
-        {
-            effect.get_or_insert_default().suspicion = Some(suspicion);
-        }
     }
 
     /// When the rules of the closed circuit are checked without a report.
@@ -194,13 +180,16 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        let rules = self.with_adaptation(rules);
-        self.check_adaptive(rules, effect);
+        if self.fleet_8().is_some() {
+            return self.check_rules_8(rules, effect);
+        }
         self.rule_state.as_mut()?.check_at = OptionalTime::NONE;
         if self.continue_grace(rules) {
             return None;
         }
-        if let Some(opened) = self.end_wait(rules, effect) {
+        if self.current_wait().is_some_and(|wait| wait.ends_at <= rules.now)
+            && let Some(opened) = self.open_after_wait(rules, effect)
+        {
             return Some(opened);
         }
         let state = self.rule_state.as_mut()?;
@@ -208,47 +197,51 @@ impl Circuit {
         if !state.check_window(rules) {
             return None;
         }
-        let decision = self.find_rule(std::iter::empty(), None, rules, effect)?;
-        Some(self.open_by(decision, None, None, rules, effect))
+        let met = self.find_rule(std::iter::empty(), None, rules, effect)?;
+        if let Some(reporter) = self.last_caller().filter(|last| self.may_wait(*last, rules.now)) {
+            self.wait(Some(met), reporter, rules.now);
+            return None;
+        }
+        Some(self.open_by(met, None, None, rules, effect))
     }
 
     /// The first rule that opens the circuit: of those in `found`, then of the window. `failing`:
     /// the reporter of the item, if it has failures.
-    fn find_rule(
+    pub(super) fn find_rule(
         &mut self,
-        found: impl Iterator<Item = Decision>,
+        found: impl Iterator<Item = MetRule>,
         failing: Option<u128>,
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
-    ) -> Option<Decision> {
-        let mut suspicion = self.suspect_run(rules);
-        for decision in found.chain(self.rule_state.as_ref()?.window_decisions(rules)) {
-            if decision.opens(rules.policy) {
-                return Some(decision);
+    ) -> Option<MetRule> {
+        let mut pause = self.suspect_run(rules);
+        for met in found.chain(self.rule_state.as_ref()?.window_decisions(rules)) {
+            if met.opens(rules.policy) {
+                return Some(met);
             }
-            if !decision.reporters.is_empty() {
-                suspicion.get_or_insert(decision);
+            if !met.reporters.is_empty() {
+                pause.get_or_insert(met);
             }
         }
-        if let Some(suspicion) = self.suspect(suspicion, failing, rules) {
-            effect.get_or_insert_default().suspicion = Some(suspicion);
+        if let Some(pause) = self.suspect(pause, failing, rules) {
+            effect.get_or_insert_default().pause = Some(pause);
         }
         None
     }
 
     pub(super) fn open_by(
         &mut self,
-        decision: Decision,
+        met: MetRule,
         retry_after: Option<Expiry>,
         reason: Option<&Arc<str>>,
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Transition {
-        let kind = decision.rule.kind;
+        let kind = met.rule.kind;
         let counts_run = matches!(kind, RuleKind::ClassAttempts | RuleKind::MaxAttempts);
         self.failure_count = if counts_run {
             // After a wait, the run of a class is not yet in the count.
-            saturating_u32(decision.rule.figure as u64)
+            saturating_u32(met.rule.figure as u64)
         } else {
             self.longest_run()
         };
@@ -259,20 +252,20 @@ impl Circuit {
         let earlier = self.last_reason.clone().filter(|_| counts_window && is_recent);
         let expiry = retry_after.filter(|_| !counts_window);
         let effect = effect.get_or_insert_default();
-        effect.opened_by = Some(decision);
+        effect.opened_by = Some(met);
         effect.reason = reason.cloned().or(earlier);
         self.open(expiry, effect.reason.clone(), Cause::Threshold, rules)
     }
 
     /// Continues the run to which the failures belong. Returns the rule if the run opens the
     /// circuit.
-    fn count_run(
+    pub(super) fn count_run(
         &mut self,
         reporter: u128,
         (class, max): (Option<&Name>, u64),
         summary: &Summary,
         rules: Rules<'_>,
-    ) -> Option<Decision> {
+    ) -> Option<MetRule> {
         let state = self.rule_state.get_or_insert_default();
         let count = match class {
             Some(class) => state.class_run(class).failures,
@@ -293,7 +286,7 @@ impl Circuit {
         let length = match Run::after(count.into(), summary, max, enough) {
             Run::Opens(length) => {
                 self.failure_count = saturating_u32(length);
-                return Some(Decision::of_run(class, length, max, &reporters));
+                return Some(MetRule::of_run(class, length, max, &reporters));
             }
             Run::Continues(length) => length,
         };
@@ -325,7 +318,7 @@ impl Circuit {
     }
 
     /// The runs that have reached their limits, in the order in which they are checked.
-    fn runs_at_limit(&self, rules: Rules<'_>) -> impl Iterator<Item = Decision> {
+    fn runs_at_limit(&self, rules: Rules<'_>) -> impl Iterator<Item = MetRule> {
         let of_classes = rules
             .policy
             .classes
@@ -338,30 +331,30 @@ impl Circuit {
         runs.filter_map(|(class, max)| {
             let length = Some(self.run_length(class)).filter(|length| *length >= max)?;
             let reporters = self.rule_state.as_ref()?.run_reporters(class);
-            Some(Decision::of_run(class, length, max, &reporters))
+            Some(MetRule::of_run(class, length, max, &reporters))
         })
     }
 
     /// The first run that is long enough to open the circuit, and has enough reporters.
-    pub(super) fn run_at_limit(&self, rules: Rules<'_>) -> Option<Decision> {
+    pub(super) fn run_at_limit(&self, rules: Rules<'_>) -> Option<MetRule> {
         self.runs_at_limit(rules).find(|run| run.opens(rules.policy))
     }
 
     /// The first run that would open the circuit with more reporters.
-    fn suspect_run(&self, rules: Rules<'_>) -> Option<Decision> {
+    fn suspect_run(&self, rules: Rules<'_>) -> Option<MetRule> {
         if rules.policy.min_reporters <= 1 {
             return None;
         }
         // A run with enough reporters is waiting for other clients.
-        let is_waiting = |run: &Decision| {
-            run.opens(rules.policy) && self.fleet().is_some_and(|fleet| fleet.wait.is_some())
+        let is_waiting = |run: &MetRule| {
+            run.opens(rules.policy) && self.fleet().is_some_and(|fleet| fleet.wait_began_at().is_some())
         };
         self.runs_at_limit(rules)
             .find(|run| !run.reporters.is_empty() && !is_waiting(run))
     }
 
     /// The rule `honor_retry_after`.
-    fn asked_to_wait(&self, input: &RuleInput<'_>, policy: &EffectivePolicy) -> Option<Decision> {
+    pub(super) fn asked_to_wait(&self, input: &RuleInput<'_>, policy: &EffectivePolicy) -> Option<MetRule> {
         let asked_ms = input.retry_after_ms(policy)?;
         let class = match input.ended().failures_count {
             FailuresCount::ForClass(class, _) => Some(class),
@@ -372,7 +365,7 @@ impl Circuit {
         if policy.min_reporters > 1 {
             reporters.add(input.reporter.id);
         }
-        Some(Decision {
+        Some(MetRule {
             rule: DecidingRule {
                 kind: RuleKind::RetryAfter,
                 class: None,
@@ -389,16 +382,16 @@ impl Circuit {
     /// must stop calling: one of them is new, or it called again after it had stopped, and failed.
     fn suspect(
         &mut self,
-        found: Option<Decision>,
+        found: Option<MetRule>,
         failing: Option<u128>,
         rules: Rules<'_>,
-    ) -> Option<Suspicion> {
+    ) -> Option<NewPause> {
         let reporters = self.rule_state.as_mut()?.reporters.as_mut()?;
-        let Some(decision) = found else {
+        let Some(met) = found else {
             reporters.suspects.clear();
             return None;
         };
-        let named = &decision.reporters;
+        let named = &met.reporters;
         let is_new = named
             .iter()
             .any(|reporter| !reporters.suspects.contains(reporter));
@@ -417,10 +410,10 @@ impl Circuit {
         reporters.suspected_until = ends_at.map_or(OptionalTime::NONE, Into::into);
         if rules.level.has_fleet_rules() {
             for client in named.iter().filter(|client| **client != WITHOUT_SESSION) {
-                self.stop_client(*client, Stop::new(decision.rule.clone(), pause_ms, rules.now));
+                self.suspend(*client, met.rule.clone(), pause_ms, rules);
             }
         }
-        Some(Suspicion { decision, ends_at })
+        Some(NewPause { met, ends_at })
     }
 }
 
@@ -432,14 +425,14 @@ pub(super) fn run_limit(max_attempts: u32) -> u64 {
     }
 }
 
-impl Decision {
+impl MetRule {
     /// Whether the rule counts the failures of enough reporters.
     pub(super) fn opens(&self, policy: &EffectivePolicy) -> bool {
         policy.min_reporters <= 1
             || (!self.needs_worst && self.reporters.len() >= policy.min_reporters as usize)
     }
 
-    fn of_run(class: Option<&Name>, length: u64, max: u64, reporters: &RunReporters) -> Self {
+    pub(super) fn of_run(class: Option<&Name>, length: u64, max: u64, reporters: &RunReporters) -> Self {
         Self {
             rule: Self::run_rule(class, length, max),
             reporters: distinct(reporters.all().iter().copied()),

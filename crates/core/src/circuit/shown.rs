@@ -10,7 +10,6 @@ use crate::circuit::controls::Controls;
 use crate::limits::MAX_REPLACED_MODES;
 use crate::mode::{Mode, ModeSetting, ModeStatus, ReplacedMode, UnderlyingState};
 use crate::policy::OptionSet;
-use crate::rules::fleet::Stops;
 use crate::selector::Selector;
 use crate::state::StateName;
 use crate::time::ClusterTime;
@@ -156,8 +155,8 @@ impl Circuit {
             self.change_rule_state(|state| state.ramp = None);
         }
         if let Some(fleet) = self.fleet_mut() {
-            // A mode ends the suspensions of clients, and under it no client was stopped.
-            fleet.stops = Stops::default();
+            // A mode ends the suspensions of clients, and under it no client has obeyed one.
+            fleet.end_suspensions();
         }
         self.change_controls(|controls| controls.mode = setting);
     }

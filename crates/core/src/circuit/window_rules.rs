@@ -6,7 +6,7 @@
 
 use super::rule_input::{Calls, RuleInput};
 use super::worst_clients::sick_among_worst;
-use super::{Decision, Rules};
+use super::{MetRule, Rules};
 use crate::event::{DecidingRule, RuleKind};
 use crate::policy::Window;
 use crate::query::WindowFigures;
@@ -39,7 +39,7 @@ enum Counted {
 
 /// A call within an item opens the circuit. The calls after it are not counted.
 pub(super) struct OpeningCall {
-    pub(super) decision: Decision,
+    pub(super) met: MetRule,
     /// The outcomes up to this call. `None`: they are not known.
     pub(super) counted: Option<Summary>,
 }
@@ -96,12 +96,10 @@ impl RuleState {
                 window.add(&sample, failures_in(&reported, rules), rules.now);
                 self.add_reporter(counted, &sample.plus(&reported), reporter);
                 self.add_share(counted, &sample, reporter);
-            } else if let Some((decision, added)) =
-                self.add_in_order(counted, calls, reporter, rules, may_open)
-            {
+            } else if let Some((met, added)) = self.add_in_order(counted, calls, reporter, rules, may_open) {
                 let has_runs = counted == Counted::Results || input.results.is_none();
                 let counted = calls.first(added).filter(|_| has_runs);
-                return Some(Box::new(OpeningCall { decision, counted }));
+                return Some(Box::new(OpeningCall { met, counted }));
             }
         }
         if input.has_reason {
@@ -119,7 +117,7 @@ impl RuleState {
         reporter: u128,
         rules: Rules<'_>,
         may_open: bool,
-    ) -> Option<(Decision, u64)> {
+    ) -> Option<(MetRule, u64)> {
         let has_shares = self.shares.is_some();
         let has_sample = calls.sample.is_some();
         let reported = |part: &Sample| if has_sample { 0 } else { failures_in(part, rules) };
@@ -149,9 +147,9 @@ impl RuleState {
                 let mut held = WINDOW_RULES
                     .into_iter()
                     .filter(|_| may_open)
-                    .filter_map(|kind| self.decision(kind, counted, rules));
-                if let Some(decision) = held.find(|decision| decision.opens(rules.policy)) {
-                    return Some((decision, before + added));
+                    .filter_map(|kind| self.met(kind, counted, rules));
+                if let Some(met) = held.find(|met| met.opens(rules.policy)) {
+                    return Some((met, before + added));
                 }
             }
             before += part.calls;
@@ -219,15 +217,15 @@ impl RuleState {
     }
 
     /// The rules of the window that are met, in the order in which they are checked.
-    pub(super) fn window_decisions(&self, rules: Rules<'_>) -> impl Iterator<Item = Decision> {
+    pub(super) fn window_decisions(&self, rules: Rules<'_>) -> impl Iterator<Item = MetRule> {
         let all = WINDOW_RULES
             .into_iter()
             .flat_map(|kind| [(kind, Counted::Results), (kind, Counted::Calls)]);
-        all.filter_map(move |(kind, counted)| self.decision(kind, counted, rules))
+        all.filter_map(move |(kind, counted)| self.met(kind, counted, rules))
     }
 
     /// `None`: the rule is not met for this window.
-    fn decision(&self, kind: RuleKind, counted: Counted, rules: Rules<'_>) -> Option<Decision> {
+    fn met(&self, kind: RuleKind, counted: Counted, rules: Rules<'_>) -> Option<MetRule> {
         let window = self.counts(counted)?;
         let figures = window.figures();
         let (figure, threshold) = window_rule(kind, &figures, rules)?;
@@ -242,7 +240,7 @@ impl RuleState {
             };
             sick_among_worst(kind, threshold, window, shares, rules)
         });
-        Some(Decision {
+        Some(MetRule {
             needs_worst: sick.is_some(),
             reporters: sick.unwrap_or_else(|| self.window_reporters(kind, rules)),
             rule: DecidingRule {

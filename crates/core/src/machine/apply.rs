@@ -102,6 +102,15 @@ impl Machine {
                 }
                 Ok(Reply::Done)
             }
+            Command::Decide {
+                term: proposed_in,
+                decisions,
+            } => {
+                if *proposed_in == term {
+                    decisions.iter().for_each(|decision| self.decide(decision));
+                }
+                Ok(Reply::Done)
+            }
             Command::RaiseFeatureLevel { level } => {
                 self.raise_feature_level(*level);
                 Ok(Reply::Done)

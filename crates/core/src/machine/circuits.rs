@@ -133,17 +133,11 @@ impl Machine {
         let resolver = self.resolver.take();
         let mut resolver = resolver.unwrap_or_else(|| PolicyResolver::new(&self.state));
         let resolved = resolver.resolve(source);
-        let rules = Rules {
-            policy: &resolved.policy,
-            rule_set: resolved.rule_set,
-            level: self.state.feature_level,
-            now: self.state.time,
-            draw: Draw {
-                random: self.random,
-                circuit: id,
-            },
-            adapts: false,
+        let draw = Draw {
+            random: self.random,
+            circuit: id,
         };
+        let rules = resolved.rules(self.state.feature_level, self.state.time, draw);
         let result = self.change(id, |circuit, events| change(circuit, rules, events));
         self.resolver = Some(resolver);
         result

@@ -21,6 +21,7 @@ use crate::ids::CircuitId;
 use crate::mode::ModeSetting;
 use crate::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use crate::report::Totals;
+use crate::rules::fleet::FleetState;
 use crate::rules::rule_state::RuleState;
 use crate::time::ClusterTime;
 
@@ -280,11 +281,15 @@ impl Digest {
             let [calls, slow] = results.as_ref().map_or([0; 2], |results| results.newest_words());
             self.words([*slow_failures, micros(check_at.get()), calls, slow]);
         }
-        if let Some(fleet) = fleet {
-            self.words(fleet.digest_words());
-            if let Some(adaptive) = &fleet.adaptive {
-                self.words(adaptive.digest_words());
+        match fleet.as_deref() {
+            Some(FleetState::Level8(fleet)) => {
+                self.words(fleet.digest_words());
+                if let Some(adaptive) = &fleet.adaptive {
+                    self.words(adaptive.digest_words());
+                }
             }
+            Some(FleetState::Controlled(fleet)) => self.words(fleet.digest_words()),
+            None => {}
         }
         if let Some(shares) = shares {
             self.words([shares.calls.digest_word(), shares.results.digest_word()]);

@@ -113,11 +113,14 @@ fn changed_end(
     if !has_ramp && !is_half_open && !circuit.follows_policy() {
         return None;
     }
-    let policy = &resolver.resolve_circuit(circuit, policies).policy;
+    let resolved = resolver.resolve_circuit(circuit, policies);
+    let policy = &resolved.policy;
     if has_ramp {
         circuit.changed_ramp_end(policy, state.time).map(ChangedEnd::Ramp)
     } else if is_half_open {
         circuit.changed_half_open_end(policy).map(ChangedEnd::HalfOpen)
+    } else if circuit.has_short_period() && resolved.has_built_in_expiry {
+        None
     } else {
         circuit.changed_expiry(policy).map(ChangedEnd::Open)
     }

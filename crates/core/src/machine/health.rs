@@ -50,13 +50,13 @@ impl<'a> CircuitHealth<'a> {
 
     /// Whether it has been adaptive at its last report.
     pub fn is_adaptive(self) -> bool {
-        self.0.fleet().is_some_and(|fleet| fleet.adaptive.is_some())
+        self.0.fleet_8().is_some_and(|fleet| fleet.adaptive.is_some())
     }
 
-    /// The number of its stopped clients. It includes those that have left in the last minute.
-    pub fn stopped_clients(self) -> usize {
+    /// The number of its suspended clients. It includes those that have left in the last minute.
+    pub fn suspended_clients(self) -> usize {
         let fleet = self.0.fleet().filter(|_| self.mode() == Mode::Normal);
-        fleet.map_or(0, |fleet| fleet.stops.len())
+        fleet.map_or(0, |fleet| fleet.suspended_count())
     }
 
     /// The calls since it was registered, without the slow ones.
@@ -110,8 +110,8 @@ impl Machine {
     /// failures. Below feature level 8, this reads all kept events.
     pub fn suspects(&self, name: &CircuitName, now: ClusterTime) -> Vec<u128> {
         if self.state.feature_level.has_fleet_rules() {
-            let stopped = self.stopped_clients(name, now).into_iter();
-            return stopped.map(|client| client.session).collect();
+            let suspended = self.suspended_clients(name, now).into_iter();
+            return suspended.map(|client| client.session).collect();
         }
         let circuit = self.circuit(name);
         let Some(circuit) = circuit.filter(|circuit| self.state.policy_values(circuit).min_reporters > 1)

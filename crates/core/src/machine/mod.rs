@@ -26,6 +26,7 @@ mod bulk;
 mod circuit_view;
 mod circuits;
 mod configure;
+mod decisions;
 mod deployments;
 mod digest;
 mod entries;
@@ -47,22 +48,27 @@ mod register;
 mod report;
 mod report_events;
 mod shared_reports;
-mod stopped_clients;
+mod suspensions;
 mod webhooks;
 
 use std::sync::Arc;
 
+pub use self::decisions::ControlledCircuit;
 use self::digest::Digest;
 use self::event_recorder::EventRecorder;
 pub use self::health::CircuitHealth;
 use self::policy_resolver::PolicyResolver;
 use self::shared_reports::SharedReports;
-pub use self::stopped_clients::{StoppedClient, Suspension};
+#[doc(hidden)]
+pub use self::suspensions::SuspendedClient as StoppedClient;
+pub use self::suspensions::{SuspendedClient, Suspension};
 use crate::apply_counters::ApplyCounters;
 use crate::circuit::Circuit;
 use crate::event::Event;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, ClusterId};
+use crate::observation::Observations;
+pub use crate::rules::suspended::Suspended;
 use crate::snapshot::Frozen;
 use crate::tables::circuit_table::{CircuitTable, Circuits};
 use crate::tables::cluster_state::ClusterState;
@@ -89,6 +95,7 @@ pub struct Machine {
     /// Deadlines whose timers the last entry fired.
     expired_deadlines: Vec<ClusterTime>,
     counters: ApplyCounters,
+    observations: Observations,
 }
 
 impl Machine {
@@ -132,6 +139,7 @@ impl Machine {
             random: 0,
             expired_deadlines: Vec::new(),
             counters: ApplyCounters::default(),
+            observations: Observations::default(),
         }
     }
 
@@ -149,8 +157,13 @@ impl Machine {
         id: CircuitId,
         change: impl FnOnce(&mut Circuit, &mut EventRecorder<'_>) -> T,
     ) -> Option<T> {
+        let now = self.state.time;
         let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
-        let result = self.circuits.change(id, |circuit| change(circuit, &mut events))?;
+        let result = self.circuits.change(id, |circuit| {
+            let result = change(circuit, &mut events);
+            self.observations.add(id, circuit, None, now);
+            result
+        })?;
         self.changed.push(id);
         Some(result)
     }
@@ -169,6 +182,7 @@ impl Machine {
     /// Continues the counters of the machine that this one replaces.
     pub fn continue_apply_counters(&mut self, replaced: &Self) {
         self.counters = replaced.counters.clone();
+        self.observations.continue_from(&replaced.observations);
     }
 
     /// The deadlines of open periods and probes that the last entry ended, in the order in which it

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::circuit::Circuit;
 use crate::circuit::policy_source::PolicySource;
+use crate::circuit::{Circuit, Rules};
 use crate::feature_level::FeatureLevel;
 use crate::policy::{EffectivePolicy, Policy};
+use crate::rules::jitter::Draw;
 use crate::rules::rule_set::RuleSet;
 use crate::tables::cluster_state::ClusterState;
 use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
+use crate::time::ClusterTime;
 
 /// The number of results that are cached. Reports of circuits with different policies alternate.
 const MAX_CACHED: usize = 16;
@@ -33,14 +35,44 @@ type Cached = Box<(Arc<PolicySource>, ResolvedPolicy)>;
 #[derive(Debug)]
 pub(super) struct ResolvedPolicy {
     pub(super) policy: EffectivePolicy,
-    pub(super) rule_set: RuleSet,
+    rule_set: RuleSet,
+    /// See [`Rules::has_built_in_expiry`].
+    pub(super) has_built_in_expiry: bool,
 }
 
-impl From<EffectivePolicy> for ResolvedPolicy {
-    fn from(policy: EffectivePolicy) -> Self {
+impl ResolvedPolicy {
+    /// `layers`: the first one that sets an option decides.
+    fn new(level: FeatureLevel, layers: &[&Policy]) -> Self {
+        let policy = EffectivePolicy::resolve_values(level, layers);
+        let sets_periods = |layer: &&Policy| {
+            layer.expiry.is_some() || layer.initial_expiry_ms.is_some() || layer.expiry_strategy.is_some()
+        };
         Self {
             rule_set: RuleSet::of(&policy),
+            has_built_in_expiry: !layers.iter().any(sets_periods),
             policy,
+        }
+    }
+
+    /// Resolves the policy of a circuit without a cache.
+    pub(super) fn of_circuit(state: &ClusterState, circuit: &Circuit) -> Self {
+        let (none, cluster) = (Policy::default(), state.inherited_policy(&state.global_policy));
+        let own = circuit.overrides().unwrap_or(&none);
+        Self::new(
+            state.feature_level,
+            &state.profiles.layers(own, state.profiles.of(circuit), &cluster),
+        )
+    }
+
+    pub(super) fn rules(&self, level: FeatureLevel, now: ClusterTime, draw: Draw) -> Rules<'_> {
+        Rules {
+            policy: &self.policy,
+            rule_set: self.rule_set,
+            has_built_in_expiry: self.has_built_in_expiry,
+            level,
+            now,
+            draw,
+            adapts: false,
         }
     }
 }
@@ -50,11 +82,11 @@ impl PolicyResolver {
     /// change.
     pub(super) fn new(state: &ClusterState) -> Self {
         let level = state.feature_level;
-        let none = Policy::default();
+        let inherited = state.inherited_policy(&state.global_policy);
         Self {
-            default: state.resolve_policy(None, &none).into(),
+            default: ResolvedPolicy::new(level, &[&inherited]),
             level,
-            inherited: state.inherited_policy(&state.global_policy),
+            inherited,
             profiles: state.profiles.clone(),
             cached: Default::default(),
         }
@@ -113,8 +145,7 @@ impl PolicyResolver {
                 overrides, profile, ..
             } = &**source;
             let layers = self.profiles.layers(overrides, *profile, &self.inherited);
-            let effective = EffectivePolicy::resolve_values(self.level, &layers);
-            Box::new((source.clone(), effective.into()))
+            Box::new((source.clone(), ResolvedPolicy::new(self.level, &layers)))
         }));
         resolved
     }

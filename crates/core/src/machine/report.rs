@@ -11,7 +11,7 @@ use super::circuit_view::CircuitView;
 use super::report_events::{record_outcomes, record_report};
 use super::shared_reports::{SharedReport, can_share};
 use super::{EventRecorder, Machine, PolicyResolver, prefetch};
-use crate::circuit::{Reporter, Rules};
+use crate::circuit::Reporter;
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
 use crate::idempotency_key::{NEEDED_LEVEL, is_key};
 use crate::ids::CircuitId;
@@ -140,20 +140,13 @@ impl Machine {
         let reply = self.circuits.change_named(&item.name, likely_id, |id, circuit| {
             resolver.update_source(circuit, policies);
             let resolved = resolver.resolve(circuit.policy_source.as_ref());
-            let rules = Rules {
-                policy: &resolved.policy,
-                rule_set: resolved.rule_set,
-                level,
-                now,
-                draw: Draw { random, circuit: id },
-                adapts: false,
-            };
+            let rules = resolved.rules(level, now, Draw { random, circuit: id });
             let before = CircuitView::of(circuit);
             let extended = level
                 .has_fleet_rules()
                 .then(|| item.in_certain_run(before.failure_count));
             let item = extended.as_ref().and_then(Option::as_deref).unwrap_or(item);
-            let effect = circuit.report(item, reporter, rules);
+            let effect = circuit.report(item, reporter, rules, &mut self.observations);
             ignores_failures = effect.ignores_failures();
             let after = CircuitView::of(circuit);
             let shares = can_share(item, &effect) && level.has_fleet_protocol();

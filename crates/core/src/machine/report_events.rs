@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::EventRecorder;
 use super::circuit_view::CircuitView;
-use crate::circuit::{Circuit, Decision, ReportEffect, RuleEffect, Rules, Transition};
+use crate::circuit::{Circuit, MetRule, ReportEffect, RuleEffect, Rules, Transition};
 use crate::command::ReportItem;
 use crate::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, RuleKind, ShadowStates,
@@ -191,24 +191,24 @@ pub(super) fn record_decisions(
         let event = transition.event(circuit, metadata.clone(), reason, details);
         events.record_change(event, circuit, failures);
     }
-    let suspicion = found.and_then(|found| found.suspicion.as_ref());
-    if let Some(suspicion) = suspicion.filter(|_| state == StateName::Closed) {
+    let pause = found.and_then(|found| found.pause.as_ref());
+    if let Some(pause) = pause.filter(|_| state == StateName::Closed) {
         let details = EventDetails {
             shadow,
-            ..decision_details(&suspicion.decision)
+            ..rule_details(&pause.met)
         };
         let event = Event {
             subkind: Some(match shadow {
                 None => EventSubkind::ReporterSuspect,
                 Some(_) => EventSubkind::ShadowReporterSuspect,
             }),
-            expires_at: suspicion.ends_at,
+            expires_at: pause.ends_at,
             reason: reason.clone(),
             details: details.boxed(),
             ..circuit.event(EventKind::Configured, Cause::Threshold)
         };
         events.record(event, Some(circuit));
-        circuit.on_stops_recorded(&suspicion.decision.reporters, reason.as_ref());
+        circuit.on_pause_recorded(&pause.met.reporters, reason.as_ref());
     }
 }
 
@@ -262,9 +262,9 @@ fn opening_details(
     policy: &EffectivePolicy,
 ) -> EventDetails {
     match found.and_then(|found| found.opened_by.as_ref()) {
-        Some(decision) => EventDetails {
+        Some(met) => EventDetails {
             suspects: Vec::new(),
-            ..decision_details(decision)
+            ..rule_details(met)
         },
         // The only rule of this policy.
         None => EventDetails {
@@ -281,11 +281,11 @@ fn opening_details(
 }
 
 /// A rule that is met, and the sessions whose failures it counts.
-fn decision_details(decision: &Decision) -> EventDetails {
-    let sessions = decision.reporters.iter().copied();
+fn rule_details(met: &MetRule) -> EventDetails {
+    let sessions = met.reporters.iter().copied();
     EventDetails {
-        rule: Some(Box::new(decision.rule.clone())),
-        reporters: decision.reporters.len() as u32,
+        rule: Some(Box::new(met.rule.clone())),
+        reporters: met.reporters.len() as u32,
         suspects: sessions.filter(|reporter| *reporter != WITHOUT_SESSION).collect(),
         ..EventDetails::default()
     }

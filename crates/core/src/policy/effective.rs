@@ -87,6 +87,9 @@ pub struct EffectivePolicy {
     /// See [`Policy::adaptive`].
     #[serde(with = "stored::adaptive")]
     pub adaptive: bool,
+    /// See [`Policy::window_per_client`].
+    #[serde(with = "stored::window_per_client")]
+    pub window_per_client: bool,
     /// The [added](AddedOption) options that are set on the circuit itself, in their order.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub own_added: Vec<AddedOption>,

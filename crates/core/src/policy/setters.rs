@@ -104,7 +104,8 @@ mod tests {
             .ramp_min(0.2)
             .expiry_jitter(0.3)
             .honor_retry_after(true)
-            .adaptive(true);
+            .adaptive(true)
+            .window_per_client(true);
         let classes = [
             (Name::new("timeout"), ClassRule::MaxAttempts(3)),
             (Name::new("404"), ClassRule::Ignored),
@@ -136,6 +137,7 @@ mod tests {
             expiry_jitter: Some(0.3),
             honor_retry_after: Some(true),
             adaptive: Some(true),
+            window_per_client: Some(true),
         };
         assert_eq!(set, expected);
         assert_eq!(Policy::new().expiry(Expiry::Never).expiry, Some(Expiry::Never));

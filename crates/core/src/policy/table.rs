@@ -73,6 +73,8 @@ options! {
             honor_retry_after: bool = false;
         Adaptive, adaptive(bool), Kind::Switch, EIGHTH,
             adaptive: bool = false;
+        WindowPerClient, window_per_client(bool), Kind::Switch, NINTH,
+            window_per_client: bool = false;
     }
 }
 
@@ -97,6 +99,11 @@ impl AddedOption {
     /// The option with this name.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|option| option.name() == name)
+    }
+
+    /// The feature level that has added it.
+    pub(crate) const fn level(self) -> FeatureLevel {
+        OPTIONS[self.row()].level
     }
 
     pub(super) const fn row(self) -> usize {

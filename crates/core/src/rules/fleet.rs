@@ -1,149 +1,214 @@
-//! What a circuit remembers of its deciding clients, to tell a sick client from a dead dependency.
-//!
-//! [`crate::circuit::fleet_rules`] has the rules that use it. A client is known by its session.
-//! Each table here has a fixed limit, and a report costs O(log n) in the size of the table.
+//! What a circuit with deciding clients stores: the controller's decisions, and its wait for one.
 
-mod callers;
-mod doubts;
-mod own_runs;
-mod stops;
+use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-pub(crate) use self::callers::Callers;
-pub(crate) use self::doubts::Doubts;
-pub(crate) use self::own_runs::OwnRuns;
-pub(crate) use self::stops::{Stop, Stops};
+use super::suspended::Suspended;
+use crate::circuit::{MetRule, Reporter, level_8};
+use crate::decision::ProbeOrder;
+use crate::feature_level::coding_level;
 use crate::limits::SESSION_IDLE_MS;
-use crate::rules::adaptive::Adaptive;
-use crate::time::{ClusterTime, OptionalTime};
+use crate::time::ClusterTime;
 
-/// The most clients of a circuit that have a run of their own, and the most that are stopped.
-const MAX_CLIENTS: usize = 4096;
-/// The time between two searches for clients that have left, in milliseconds.
+/// Two others besides any reporter.
+const MAX_CALLERS: usize = 3;
+/// Clients report once a second. One that was silent for longer than this, in milliseconds, delays
+/// no opening by the plain API.
+const SILENT_MS: u64 = 1500;
+/// The time between two searches for suspended clients that have left, in milliseconds.
 const SWEEP_MS: u64 = 10_000;
-/// The stopped clients that stay doubtful after an opening, of those that no success of another
-/// client has followed. In a total outage, many are stopped just before the circuit opens.
-const FIRST_TO_FAIL: usize = 3;
 
-/// The state of the rules for fleets.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Fleet {
-    /// The last report of a deciding client.
-    pub(crate) reported_at: OptionalTime,
-    swept_at: ClusterTime,
-    pub(crate) callers: Callers,
-    /// Counts the items of sessions that ended with a success. If it differs from an earlier
-    /// value, a client has succeeded since.
-    pub(crate) successes: u64,
-    pub(crate) own_runs: OwnRuns,
-    pub(crate) stops: Stops,
-    /// The clients with failures since the last success, apart from stopped ones.
-    pub(crate) witnesses: Vec<u128>,
-    /// When the first of them reported.
-    pub(crate) run_began_at: ClusterTime,
-    pub(crate) wait: Option<Wait>,
-    pub(crate) grace: Option<Grace>,
-    pub(crate) doubts: Doubts,
-    /// Only with the option `adaptive`.
-    pub(crate) adaptive: Option<Box<Adaptive>>,
+/// The state of a fleet. That of level 8 is converted at the first report after an upgrade.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
+pub(crate) enum FleetState {
+    Level8(level_8::Fleet),
+    Controlled(Controlled),
 }
 
-/// A run of failures has reached its limit, and the circuit waits for the outcomes of others.
+/// The state of a fleet that the controller judges.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Controlled {
+    /// The last clients that reported successes, the newest at the end.
+    pub(crate) callers: Vec<Caller>,
+    pub(crate) suspended: BTreeMap<u128, Suspended>,
+    pub(crate) swept_at: ClusterTime,
+    pub(crate) wait: Option<Wait>,
+    pub(crate) grace: Option<Grace>,
+    /// The last open period of this outage in milliseconds, if the controller has chosen it.
+    pub(crate) period_ms: Option<u64>,
+    /// It lasts until the circuit opens again or closes.
+    pub(crate) probe_order: Option<ProbeOrder>,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Caller {
+    pub(crate) client: u128,
+    succeeded_at: ClusterTime,
+    /// Whether more than one of its reports had a success.
+    has_repeated: bool,
+}
+
+/// See [`Waiting`](crate::decision::Waiting).
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(crate) began_at: ClusterTime,
-    /// The circuit opens then, unless a success ends the run.
     pub(crate) ends_at: ClusterTime,
+    /// `None`: only a run of failures is at its limit, and a success ends the wait.
+    pub(crate) window_rule: Option<Box<MetRule>>,
 }
 
 /// The time after a probe has closed the circuit, in which the first successes are on their way.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Grace {
     pub(crate) ends_at: ClusterTime,
-    /// Whether successes take so long that the window has too few of them.
-    pub(crate) is_long: bool,
     pub(crate) has_success: bool,
 }
 
-impl Fleet {
-    /// Whether deciding clients use the circuit. If not, only [`Fleet::stops`] has an effect.
-    pub(crate) fn is_active(&self, now: ClusterTime) -> bool {
-        let reported_at = self.reported_at.get();
-        reported_at.is_some_and(|at| now < at.plus_ms(SESSION_IDLE_MS))
+impl Controlled {
+    /// Remembers a client that has reported a success.
+    pub(crate) fn add_caller(&mut self, client: u128, now: ClusterTime) {
+        let known = self.callers.iter().position(|caller| caller.client == client);
+        if let Some(index) = known.or((self.callers.len() >= MAX_CALLERS).then_some(0)) {
+            self.callers.remove(index);
+        }
+        self.callers.push(Caller {
+            client,
+            succeeded_at: now,
+            has_repeated: known.is_some(),
+        });
     }
 
-    /// Whether clients other than `reporter` make many calls, and are not known to fail.
-    pub(crate) fn others_are_busy(&self, reporter: u128, now: ClusterTime) -> bool {
-        let is_other =
-            |client| client != reporter && !self.stops.contains(client) && !self.own_runs.is_failing(client);
-        self.callers.are_busy(now, is_other)
+    /// Whether clients other than this reporter have reported successes more than once.
+    pub(crate) fn has_others(&self, reporter: Reporter, now: ClusterTime) -> bool {
+        let recent_ms = if reporter.decides {
+            SESSION_IDLE_MS
+        } else {
+            SILENT_MS
+        };
+        let mut others = (self.callers.iter())
+            .filter(|caller| caller.client != reporter.id && now < caller.succeeded_at.plus_ms(recent_ms));
+        others
+            .next()
+            .is_some_and(|first| first.has_repeated || others.next().is_some())
     }
 
-    /// When the state changes without a report.
-    pub(crate) fn due_at(&self) -> Option<ClusterTime> {
-        // A wait never ends before the grace period.
-        let of_grace = self.grace.map(|grace| grace.ends_at);
-        let of_runs = of_grace.or(self.wait.map(|wait| wait.ends_at));
-        let of_adaptive = self.adaptive.as_ref().and_then(|adaptive| adaptive.due_at());
-        of_runs.into_iter().chain(of_adaptive).min()
-    }
-
-    /// Forgets the clients that have left.
+    /// Forgets the suspended clients that have left.
     pub(crate) fn sweep(&mut self, now: ClusterTime) {
         if now >= self.swept_at.plus_ms(SWEEP_MS) {
             self.swept_at = now;
-            self.own_runs.sweep(now);
-            self.stops.sweep(now);
+            self.suspended.retain(|_, suspended| suspended.lasts(now));
         }
     }
 
-    /// The circuit has opened, or half-opened. Clients that failed by themselves become doubtful.
-    pub(crate) fn on_outage(&mut self) {
-        let (mut first, confirmed): (Vec<_>, Vec<_>) = self
-            .stops
-            .iter()
-            .partition(|(_, stop)| stop.successes == Some(self.successes));
-        first.sort_by_key(|(_, stop)| stop.since);
-        first.truncate(FIRST_TO_FAIL);
-        let stopped = confirmed.into_iter().chain(first).map(|(client, _)| client);
-        self.doubts.on_outage(stopped.chain(self.own_runs.longest()));
-        self.end_state();
-    }
-
-    /// The circuit has closed, or was reset.
-    pub(crate) fn on_closed(&mut self) {
-        self.doubts = Doubts::default();
-        self.end_state();
-    }
-
-    fn end_state(&mut self) {
-        self.adaptive.as_mut().and_then(|adaptive| adaptive.end_episode());
-        self.end_generation();
-    }
-
-    /// Clients end their runs and suspensions when they see another generation.
-    pub(crate) fn end_generation(&mut self) {
-        self.own_runs = OwnRuns::default();
-        self.stops = Stops::default();
-        self.witnesses.clear();
-        (self.wait, self.grace) = (None, None);
-    }
-
-    /// A summary for the state hash. The tables can be too large to hash them for each report, but
-    /// they follow from the reports, and each stop has an event.
+    /// A summary for the state hash. The large tables follow from commands, which the hash has.
     pub(crate) fn digest_words(&self) -> [u64; 4] {
-        let sizes = [
-            self.own_runs.len(),
-            self.stops.len(),
-            self.witnesses.len(),
-            self.doubts.len(),
-        ];
+        let spare_probes = self
+            .probe_order
+            .as_ref()
+            .map_or(0, |order| u64::from(order.spare_probes) + 1);
+        let callers = self.callers.iter();
         [
-            sizes.into_iter().fold(0, |word, size| word << 16 | size as u64),
-            self.successes,
-            self.callers.weight(),
+            (self.suspended.len() as u64) << 40 | spare_probes,
+            callers.fold(0, |word: u64, caller| {
+                word.rotate_left(7) ^ caller.client as u64 ^ u64::from(caller.has_repeated)
+            }),
+            self.period_ms.unwrap_or(0),
             self.due_at().map_or(0, ClusterTime::as_micros),
         ]
+    }
+
+    fn due_at(&self) -> Option<ClusterTime> {
+        // A wait never ends before the grace period.
+        let of_grace = self.grace.map(|grace| grace.ends_at);
+        of_grace.or(self.wait.as_ref().map(|wait| wait.ends_at))
+    }
+}
+
+impl FleetState {
+    /// When the state changes without a report.
+    pub(crate) fn due_at(&self) -> Option<ClusterTime> {
+        match self {
+            Self::Level8(fleet) => fleet.due_at(),
+            Self::Controlled(fleet) => fleet.due_at(),
+        }
+    }
+
+    pub(crate) fn wait_began_at(&self) -> Option<ClusterTime> {
+        match self {
+            Self::Level8(fleet) => fleet.wait.map(|wait| wait.began_at),
+            Self::Controlled(fleet) => fleet.wait.as_ref().map(|wait| wait.began_at),
+        }
+    }
+
+    pub(crate) fn end_wait(&mut self) {
+        match self {
+            Self::Level8(fleet) => fleet.wait = None,
+            Self::Controlled(fleet) => fleet.wait = None,
+        }
+    }
+
+    pub(crate) fn has_grace(&self) -> bool {
+        match self {
+            Self::Level8(fleet) => fleet.grace.is_some(),
+            Self::Controlled(fleet) => fleet.grace.is_some(),
+        }
+    }
+
+    /// The suspended clients, ordered by session.
+    pub(crate) fn suspended(&self) -> Box<dyn Iterator<Item = (u128, &Suspended)> + '_> {
+        match self {
+            Self::Level8(fleet) => Box::new(fleet.stops.iter().map(|(client, stop)| (client, &**stop))),
+            Self::Controlled(fleet) => Box::new(fleet.suspended.iter().map(|(client, own)| (*client, own))),
+        }
+    }
+
+    pub(crate) fn suspended_count(&self) -> usize {
+        match self {
+            Self::Level8(fleet) => fleet.stops.len(),
+            Self::Controlled(fleet) => fleet.suspended.len(),
+        }
+    }
+
+    pub(crate) fn suspension(&self, client: u128) -> Option<&Suspended> {
+        match self {
+            Self::Level8(fleet) => fleet.stops.get(client).map(|stop| &**stop),
+            Self::Controlled(fleet) => fleet.suspended.get(&client),
+        }
+    }
+
+    pub(crate) fn suspension_mut(&mut self, client: u128) -> Option<&mut Suspended> {
+        match self {
+            Self::Level8(fleet) => fleet.stops.get_mut(client).map(|stop| &mut **stop),
+            Self::Controlled(fleet) => fleet.suspended.get_mut(&client),
+        }
+    }
+
+    pub(crate) fn end_suspensions(&mut self) {
+        match self {
+            Self::Level8(fleet) => fleet.stops = Default::default(),
+            Self::Controlled(fleet) => fleet.suspended.clear(),
+        }
+    }
+}
+
+/// The encoding of level 8 has no variant.
+impl Serialize for FleetState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Level8(fleet) if !coding_level().has_controller() => fleet.serialize(serializer),
+            _ => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for FleetState {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if coding_level().has_controller() {
+            Self::deserialize(deserializer)
+        } else {
+            level_8::Fleet::deserialize(deserializer).map(Self::Level8)
+        }
     }
 }

@@ -1,6 +1,5 @@
 //! What the rules of a policy count and remember.
 
-pub(crate) mod adaptive;
 pub(crate) mod classes;
 pub(crate) mod fleet;
 pub(crate) mod jitter;
@@ -8,4 +7,5 @@ pub(crate) mod reporters;
 pub(crate) mod rule_set;
 pub(crate) mod rule_state;
 pub(crate) mod shares;
+pub(crate) mod suspended;
 pub(crate) mod window;

@@ -6,7 +6,7 @@ use crate::ids::Name;
 use crate::policy::EffectivePolicy;
 use crate::query::WindowFigures;
 use crate::rules::classes::{ClassCounts, ClassRun};
-use crate::rules::fleet::Fleet;
+use crate::rules::fleet::FleetState;
 use crate::rules::reporters::{Reporters, RunReporters, distinct};
 use crate::rules::rule_set::RuleSet;
 use crate::rules::shares::Shares;
@@ -36,7 +36,7 @@ pub(crate) struct RuleState {
     /// From the first report of a deciding client, or the first suspect, on. Also of circuits that
     /// are not closed.
     #[serde(with = "crate::feature_level::since_8")]
-    pub(crate) fleet: Option<Box<Fleet>>,
+    pub(crate) fleet: Option<Box<FleetState>>,
     /// Only with `min_reporters` and a rate, from the first failure on.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) shares: Option<Box<WindowShares>>,

@@ -1,6 +1,7 @@
 //! Checks commands, apart from the state.
 
-use crate::command::{Caller, Command, Configure, Due, Register, SetLimits};
+use crate::command::{Caller, Command, Configure, Register, SetLimits};
+use crate::decision::{Action, Decision, MAX_CLIENTS};
 use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE};
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use crate::reply::Refusal;
@@ -43,7 +44,8 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
             caller.validate()?;
             check_reason(reason.as_deref())
         }
-        Command::Fire { due, .. } => validate_due(due),
+        Command::Fire { due, .. } => validate_length("due", due.len(), MAX_FIRE),
+        Command::Decide { decisions, .. } => validate_decisions(decisions),
         Command::RaiseFeatureLevel { .. } => Ok(()),
         Command::SetMode(set_mode) => set_mode.validate(),
         Command::Bulk(bulk) => bulk.validate(),
@@ -173,11 +175,19 @@ fn check_length(field: &str, text: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn validate_due(due: &[Due]) -> Result<(), Refusal> {
-    if due.len() > MAX_FIRE {
+fn validate_decisions(decisions: &[Decision]) -> Result<(), Refusal> {
+    validate_length("decisions", decisions.len(), MAX_FIRE)?;
+    decisions.iter().try_for_each(|decision| match &decision.action {
+        Action::OrderProbes(order) => validate_length("delays_ms", order.delays_ms.len(), MAX_CLIENTS),
+        _ => Ok(()),
+    })
+}
+
+fn validate_length(field: &str, length: usize, max: usize) -> Result<(), Refusal> {
+    if length > max {
         return Err(Refusal::invalid(
-            "due",
-            format!("has {} entries, at most {MAX_FIRE} are allowed", due.len()),
+            field,
+            format!("has {length} entries, at most {max} are allowed"),
         ));
     }
     Ok(())

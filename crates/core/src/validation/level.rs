@@ -3,7 +3,6 @@
 use crate::bulk::BulkAction;
 use crate::command::Command;
 use crate::feature_level::FeatureLevel;
-use crate::policy::AddedOption;
 use crate::reply::Refusal;
 
 impl Command {
@@ -38,18 +37,19 @@ impl Command {
 
     /// The path of the first field that needs this level.
     fn newest_field(&self, needed: FeatureLevel) -> String {
-        let mut options = self.policy().into_iter().flat_map(|policy| policy.levels());
+        let mut options = self.policies().flat_map(|policy| policy.levels());
         if let Some((option, _)) = options.find(|(_, level)| *level == needed) {
             return option.path.to_owned();
         }
         match self {
-            _ if self.cleared_options().contains(&AddedOption::Adaptive) => "clear".to_owned(),
+            _ if self.needs_to_clear() == needed => "clear".to_owned(),
             Self::Bootstrap(first) if first.global_defaults.needs() < needed => "first_token".to_owned(),
             Self::Configure(configure) if configure.release => "release".to_owned(),
             Self::Declare(_) => "deployment".to_owned(),
             Self::Apply(_) => "apply".to_owned(),
             Self::Configure(configure) if configure.global.needs() < needed => "if_revision".to_owned(),
             Self::Bootstrap(_) | Self::Configure(_) => "global.configured_inactive_threshold_ms".to_owned(),
+            Self::Decide { .. } => "decisions".to_owned(),
             Self::SetMode(_) => "mode".to_owned(),
             Self::Bulk(bulk) if matches!(bulk.action, BulkAction::Unregister { .. }) => {
                 "unregister".to_owned()

@@ -161,6 +161,7 @@ const SUBJECTS = [
       ["slow_as_failure", "slow_as_failure", "Slow calls count as failures", YES_OR_NO],
       ["window", "window", "Window of calls for rates", WINDOW],
       ["minimum_calls", "minimum_calls", "Calls in the window before rates decide", COUNT],
+      ["window_per_client", "window_per_client", "Window and minimum grow with the fleet", YES_OR_NO],
     ],
   ],
   [

@@ -277,9 +277,10 @@ impl Caller {
             },
             // `RevokeToken` is checked where the rights of the token are known.
             Command::RevokeToken(_) | Command::RecordAction(_) => Ok(()),
-            Command::Bootstrap(_) | Command::Fire { .. } | Command::RaiseFeatureLevel { .. } => {
-                check_whole("the cluster")
-            }
+            Command::Bootstrap(_)
+            | Command::Fire { .. }
+            | Command::Decide { .. }
+            | Command::RaiseFeatureLevel { .. } => check_whole("the cluster"),
         }
     }
 

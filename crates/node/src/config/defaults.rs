@@ -46,6 +46,7 @@ pub(super) struct RawDefaults {
     expiry_jitter: Option<RawRate>,
     honor_retry_after: Option<bool>,
     adaptive: Option<bool>,
+    window_per_client: Option<bool>,
     inactive_threshold: Option<RawDuration>,
     cleanup_interval: Option<RawDuration>,
     configured_inactive_threshold: Option<RawDuration>,
@@ -147,6 +148,7 @@ impl Validator<'_> {
             expiry_jitter: rate(raw.expiry_jitter),
             honor_retry_after: raw.honor_retry_after,
             adaptive: raw.adaptive,
+            window_per_client: raw.window_per_client,
         };
         let inactive = raw.inactive_threshold.map(|RawDuration(duration)| {
             self.ms(

@@ -75,6 +75,7 @@ const COMPLETE: &str = r#"
     expiry_jitter = "10%"
     honor_retry_after = true
     adaptive = true
+    window_per_client = true
     inactive_threshold = "1h"
     cleanup_interval = "1s"
     configured_inactive_threshold = "2days"
@@ -246,6 +247,7 @@ fn every_key_of_a_complete_file_is_read_and_listed() {
         expiry_jitter: Some(0.1),
         honor_retry_after: Some(true),
         adaptive: Some(true),
+        window_per_client: Some(true),
     };
     assert_eq!(config.defaults.policy, policy);
     let global = GlobalOptions {

@@ -41,7 +41,7 @@ pub(super) struct Feed {
 pub(super) struct News {
     pub(super) changes_view: bool,
     /// The sessions that have begun a pause.
-    pub(super) stopped: HashSet<u128>,
+    pub(super) suspended: HashSet<u128>,
     /// Whether the circuit of a large fleet has a run of failures.
     pub(super) has_run: bool,
 }
@@ -85,9 +85,13 @@ impl Feed {
         }
     }
 
-    /// Marks the streams of stopped clients, and those that can belong to one. In a large fleet,
-    /// the latter can be thousands, and a stopped client has its view from its report.
-    pub(super) fn mark_stopped(&mut self, streams: &mut HashMap<StreamId, Watcher>, stopped: &HashSet<u128>) {
+    /// Marks the streams of suspended clients, and those that can belong to one. In a large fleet,
+    /// the latter can be thousands, and a suspended client has its view from its report.
+    pub(super) fn mark_suspended(
+        &mut self,
+        streams: &mut HashMap<StreamId, Watcher>,
+        suspended: &HashSet<u128>,
+    ) {
         let unknown = if self.is_large {
             Deliver::WithHeartbeat
         } else {
@@ -97,7 +101,7 @@ impl Feed {
             [] => Some(unknown),
             sessions => sessions
                 .iter()
-                .any(|id| stopped.contains(id))
+                .any(|id| suspended.contains(id))
                 .then_some(Deliver::Now),
         });
     }
@@ -124,7 +128,7 @@ impl Feed {
         }
     }
 
-    /// `has_fleet_rules`: whether the replicated state has the stopped clients.
+    /// `has_fleet_rules`: whether the replicated state has the suspended clients.
     pub(super) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);
@@ -139,7 +143,9 @@ impl Feed {
             (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
             (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
                 let details = event.details.iter();
-                return news.stopped.extend(details.flat_map(|details| &details.suspects));
+                return news
+                    .suspended
+                    .extend(details.flat_map(|details| &details.suspects));
             }
             (_, Some(EventSubkind::ReporterSuspect)) => self.suspicion = Some(Arc::new(event.clone())),
             (_, Some(EventSubkind::ModeChanged)) => self.suspicion = None,

@@ -255,11 +255,11 @@ impl Feeds {
                 set_share(&mut self.shedding, &name, admitted);
             }
             self.has_trouble |=
-                news.changes_view || news.has_run || admitted != told || !news.stopped.is_empty();
+                news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
             if news.changes_view || admitted != told {
                 feed.mark(&mut self.streams, Deliver::Now);
-            } else if !news.stopped.is_empty() {
-                feed.mark_stopped(&mut self.streams, &news.stopped);
+            } else if !news.suspended.is_empty() {
+                feed.mark_suspended(&mut self.streams, &news.suspended);
             }
             if feed.has_call_window
                 && !self.strained.contains_key(&name)
@@ -571,7 +571,7 @@ impl Feeds {
 
 /// Whether a view that was built for another stream is good for this one.
 fn can_share(view: &View, known: &Known, now: Instant) -> bool {
-    (known.has(view) && !view.has_stopped_clients) || now < view.built_at + VIEW_LIFETIME
+    (known.has(view) && !view.has_suspended_clients) || now < view.built_at + VIEW_LIFETIME
 }
 
 /// Notes that a feed keeps its view. False: too many do.

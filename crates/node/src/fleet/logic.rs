@@ -7,7 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use brama_core::command::ReportBatch;
+use brama_core::command::{PermitId, ReportBatch};
+use brama_core::reply::Admission;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 
@@ -161,9 +162,23 @@ impl<S: LocalState> FleetLogic<S> {
         self.pace.lock().message(0, now)
     }
 
-    /// Whether so many clients use a circuit that only some of their calls are picked.
-    pub fn is_large(&self, name: &CircuitName) -> bool {
-        self.feeds.lock().is_large(name)
+    /// Refuses a permit by the local state, and returns its revision too. A large fleet waits for
+    /// one probe, and a sick client for its turn: neither needs the leader or the log.
+    pub fn refusal(
+        &self,
+        name: &CircuitName,
+        permit: Option<PermitId>,
+        session: Option<u128>,
+    ) -> Option<(Admission, u64)> {
+        let (is_large, now) = (self.feeds.lock().is_large(name), self.replica.now());
+        self.replica.read(|machine| {
+            let refused = machine
+                .available_to(name, session, now)
+                .filter(|own| !own.available)?;
+            let is_retry = permit.is_some_and(|permit| machine.has_permit(name, permit));
+            let is_barred = machine.available(name, now)?.available;
+            (!is_retry && (is_large || is_barred)).then(|| (refused.into(), machine.revision()))
+        })
     }
 
     /// How long a client waits after it got no permit, in milliseconds.

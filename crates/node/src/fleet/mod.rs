@@ -30,7 +30,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use brama_core::command::ReportBatch;
+use brama_core::command::{PermitId, ReportBatch};
+use brama_core::reply::Admission;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::v1;
 use brama_raft::Replica;
@@ -42,6 +43,7 @@ use self::report_queue::{Answer, ReportQueue};
 pub use self::report_queue::{BatchOptions, Group, Queued, Report};
 pub use self::stream::{Stream, StreamOptions};
 pub use self::view::Wanted;
+use crate::control::Control;
 
 /// Up to this many clients of a node are a small fleet. All their calls count for consecutive
 /// failures, and each is told of a failure.
@@ -55,6 +57,7 @@ pub const FAST_TICK: Duration = Duration::from_millis(20);
 pub(crate) struct Fleet {
     logic: FleetLogic<Replica>,
     reports: ReportQueue,
+    pub(crate) control: Control,
 }
 
 impl LocalState for Replica {
@@ -86,6 +89,7 @@ impl Fleet {
     /// `max_watch_bytes`: the memory of all streams together.
     pub(crate) fn new(
         replica: Replica,
+        control: Control,
         quorum: watch::Receiver<bool>,
         max_watch_bytes: u64,
         stop: CancellationToken,
@@ -95,6 +99,7 @@ impl Fleet {
         let fleet = Arc::new(Self {
             logic: FleetLogic::new(replica, max_watch_bytes, hurry, Instant::now()),
             reports,
+            control,
         });
         let follow = fleet.clone().follow(quorum);
         let task = async move {
@@ -180,9 +185,14 @@ impl Fleet {
         self.logic.memory.used()
     }
 
-    /// Whether so many clients use a circuit that only some of their calls are picked.
-    pub(crate) fn is_large(&self, name: &CircuitName) -> bool {
-        self.logic.is_large(name)
+    /// See [`FleetLogic::refusal`].
+    pub(crate) fn refusal(
+        &self,
+        name: &CircuitName,
+        permit: Option<PermitId>,
+        session: Option<u128>,
+    ) -> Option<(Admission, u64)> {
+        self.logic.refusal(name, permit, session)
     }
 
     /// How long a client waits after it got no permit, in milliseconds.

@@ -23,7 +23,7 @@ pub(super) struct Context {
     /// Whether its window of calls was strained a moment ago. See [`call_window`].
     pub(super) is_strained: bool,
     /// The last `reporter_suspect` event below feature level 8. From then on, the replicated state
-    /// has the stopped clients.
+    /// has the suspended clients.
     pub(super) suspicion: Option<Arc<Event>>,
     /// For streams: the revision of the last change. A client may have seen a change in a `Sync`
     /// that is undone before its stream looks.
@@ -38,7 +38,7 @@ pub(super) struct View {
     /// The revision at which the missing circuit was unregistered.
     unregistered_at: Option<u64>,
     /// Whether the views of single clients can have a suspension.
-    pub(super) has_stopped_clients: bool,
+    pub(super) has_suspended_clients: bool,
     /// Whether it has rates in a window of calls, and whether that is strained.
     pub(super) has_call_window: bool,
     pub(super) is_strained: bool,
@@ -175,7 +175,7 @@ impl View {
         name: &CircuitName,
         sessions: &[u128],
     ) -> Option<v1::CircuitView> {
-        if !self.has_stopped_clients {
+        if !self.has_suspended_clients {
             return None;
         }
         let now = replica.now();
@@ -229,7 +229,7 @@ pub(super) fn build(
             unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),
             message,
             status: None,
-            has_stopped_clients: machine.has_stopped_clients(name),
+            has_suspended_clients: machine.has_suspended_clients(name),
             has_call_window,
             is_strained,
             is_adaptive,

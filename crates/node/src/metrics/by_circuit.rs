@@ -132,7 +132,7 @@ fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64
         "Clients that have stopped calling because the failures are their own; only if there are any",
         ["scope", "circuit"],
         rows()
-            .map(|(scope, name, circuit)| ([scope, name], circuit.stopped_clients()))
+            .map(|(scope, name, circuit)| ([scope, name], circuit.suspended_clients()))
             .filter(|(_, stopped)| *stopped > 0),
     )?;
     encoder.counters(

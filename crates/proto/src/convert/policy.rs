@@ -65,6 +65,7 @@ pub fn policy(message: Option<v1::Policy>) -> Result<Policy, Refusal> {
         expiry_jitter: message.expiry_jitter,
         honor_retry_after: message.honor_retry_after,
         adaptive: message.adaptive,
+        window_per_client: message.window_per_client,
     };
     policy.validate()?;
     Ok(policy)
@@ -167,6 +168,7 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
         expiry_jitter: message.expiry_jitter,
         honor_retry_after: message.honor_retry_after,
         adaptive: message.adaptive,
+        window_per_client: message.window_per_client,
         own_added: added_options_of(&message.own),
         profile: message.profile.map(Name::new),
         inherited: message.inherited.iter().filter_map(inherited_options).collect(),
@@ -319,6 +321,7 @@ impl From<&Policy> for v1::Policy {
             expiry_jitter: policy.expiry_jitter,
             honor_retry_after: policy.honor_retry_after,
             adaptive: policy.adaptive,
+            window_per_client: policy.window_per_client,
         }
     }
 }
@@ -353,6 +356,7 @@ impl From<&EffectivePolicy> for v1::EffectivePolicy {
             expiry_jitter: policy.expiry_jitter,
             honor_retry_after: policy.honor_retry_after,
             adaptive: policy.adaptive,
+            window_per_client: policy.window_per_client,
             profile: policy.profile.as_deref().map(str::to_owned),
             inherited: policy.inherited.iter().map(Into::into).collect(),
             revision: policy.revision,

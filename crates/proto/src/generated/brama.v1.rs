@@ -246,6 +246,10 @@ pub struct Policy {
     /// at max_attempts. Built-in: false. Needs feature level 8.
     #[prost(bool, optional, tag = "36")]
     pub adaptive: ::core::option::Option<bool>,
+    /// Whether minimum_calls and a window of calls are meant for one client. Rates then need that many
+    /// calls for each client that makes calls. Built-in: false. Needs feature level 9.
+    #[prost(bool, optional, tag = "37")]
+    pub window_per_client: ::core::option::Option<bool>,
 }
 /// Options that exist only for the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -352,6 +356,8 @@ pub struct EffectivePolicy {
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "36")]
     pub adaptive: bool,
+    #[prost(bool, tag = "37")]
+    pub window_per_client: bool,
 }
 /// Options from the same source.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

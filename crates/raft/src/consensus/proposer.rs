@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use brama_core::command::Due;
 use brama_core::mutants::{self, Mutant};
 use brama_core::reply::Reply;
 use brama_core::{Command, FeatureLevel, codec};
@@ -128,13 +127,13 @@ impl Proposer {
         matches!(tokio::time::timeout_at(deadline, catch_up).await, Ok(Some(())))
     }
 
-    /// See [`Replica::expire_timers`](crate::Replica::expire_timers).
-    pub(crate) async fn expire_timers(&self, term: u64, due: Vec<Due>) -> Result<(), ProposeError> {
+    /// Proposes a command that only the leader of `term` may propose, whatever the load.
+    pub(crate) async fn propose_as_leader(&self, term: u64, command: Command) -> Result<(), ProposeError> {
         if self.leader.own_term() != Some(term) {
             return Err(ProposeError::NoLeader);
         }
         let level = self.state.feature_level();
-        let command = codec::encode_command(level, &Command::Fire { term, due });
+        let command = codec::encode_command(level, &command);
         let outcomes = self.batcher.submit_urgent(command.into()).await?;
         match outcomes.await {
             Ok(outcomes) => outcomes.into_iter().try_for_each(|outcome| outcome.map(drop)),

@@ -119,7 +119,7 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
 fn stopped(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
     let (machine, circuit) = (&script.machine, name(arguments.required("the circuit")?));
     let mut lines = Vec::new();
-    for client in machine.stopped_clients(&circuit, script.now()) {
+    for client in machine.suspended_clients(&circuit, script.now()) {
         let told = machine.suspension(&circuit, &[client.session], script.now());
         lines.push(show::stop(
             &client,

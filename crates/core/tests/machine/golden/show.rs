@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use brama_core::bulk::BulkStatus;
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventDetails, EventKind};
-use brama_core::machine::{StoppedClient, Suspension};
+use brama_core::machine::{SuspendedClient, Suspension};
 use brama_core::mode::ModeStatus;
 use brama_core::name::Name;
 use brama_core::policy::{
@@ -86,7 +86,7 @@ pub(crate) fn profile(profile: &ProfileStatus) -> String {
     )
 }
 
-pub(crate) fn stop(client: &StoppedClient, told: &Suspension) -> String {
+pub(crate) fn stop(client: &SuspendedClient, told: &Suspension) -> String {
     let mut text = format!(
         "client {} is stopped: rule={} since={} pause={} probe_at={} revision={}",
         client.session,

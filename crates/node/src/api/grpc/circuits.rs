@@ -209,7 +209,7 @@ impl Circuits for Api {
         access::check_circuit(&name)?;
         self.ensure_consistency(message.consistency, Level::Local(true), deadline)
             .await?;
-        let (availability, revision) = self.availability(&name, None)?;
+        let (availability, revision) = self.availability(&name)?;
         Ok(Response::new(v1::AvailableResponse {
             header: self.header(revision),
             ..availability.into()
@@ -315,11 +315,11 @@ impl Api {
         let permit = convert::permit_id(&message.permit_id).map_err(errors::refusal)?;
         self.ensure_consistency(None, Level::Linearizable(true), deadline)
             .await?;
-        let (availability, revision) = self.availability(&name, None)?;
+        let (availability, revision) = self.availability(&name)?;
         if availability.state != StateName::HalfOpen {
             // Only half-open circuits give out permits. In other states the decision needs no log
             // entry.
-            let mut admission = from_availability(availability);
+            let mut admission = Admission::from(availability);
             self.apply_share(&name, &mut admission);
             return Ok(self.acquire_response(admission, revision));
         }
@@ -341,16 +341,12 @@ impl Api {
     }
 
     /// Whether a call is allowed now, by the local state and this node's clock.
-    pub(super) fn availability(
-        &self,
-        name: &CircuitName,
-        session: Option<u128>,
-    ) -> Result<(Availability, u64), Status> {
+    fn availability(&self, name: &CircuitName) -> Result<(Availability, u64), Status> {
         let now = self.replica.now();
         self.replica
             .read(|machine| {
                 machine
-                    .available_to(name, session, now)
+                    .available(name, now)
                     .map(|availability| (availability, machine.revision()))
             })
             .ok_or_else(|| not_found(Some(name)))
@@ -435,18 +431,6 @@ impl Api {
             header: self.header(revision),
             circuit: Some((&*circuit).into()),
         })
-    }
-}
-
-pub(super) fn from_availability(availability: Availability) -> Admission {
-    Admission {
-        admitted: availability.state == StateName::Closed,
-        state: availability.state,
-        generation: availability.generation,
-        permit: None,
-        retry_after_ms: availability.retry_after_ms,
-        reason: availability.reason,
-        opened_at: availability.opened_at,
     }
 }
 

@@ -20,7 +20,6 @@ use brama_proto::v1::fleet_server::Fleet;
 use brama_proto::{convert, v1};
 use brama_raft::ProposeError;
 
-use super::circuits::from_availability;
 use super::report_stream::error_response;
 use super::{MAX_TIMEOUT, open};
 use crate::access::Origin;
@@ -322,6 +321,7 @@ impl Api {
             is_deciding: info.is_some() || reads_views,
         };
         self.monitor.clients.record(&origin, info, Some(&batch), now);
+        let failing = self.fleet.control.failing_circuits(&batch);
         let (reply, applied) = self
             .fleet
             .report(instance, batch, options)
@@ -347,6 +347,9 @@ impl Api {
                     MAX_CATCH_UP.min(deadline.saturating_duration_since(Instant::now())),
                 )
                 .await;
+            if let Some(session) = session.filter(|_| !request.can_wait && !failing.is_empty()) {
+                Box::pin(self.fleet.control.settle(failing, session.id, deadline)).await;
+            }
         }
         Ok((results, Some(applied.revision)))
     }
@@ -359,15 +362,9 @@ impl Api {
     ) -> v1::SyncPermit {
         let answer = async {
             let (name, request) = request?;
-            // A whole fleet waits for one probe. Refusing it needs neither the leader nor the log.
-            if self.fleet.is_large(&name) {
-                let permit = convert::permit_id(&request.permit_id).map_err(errors::refusal)?;
-                let (availability, revision) = self.availability(&name, session)?;
-                let is_retry = permit
-                    .is_some_and(|permit| self.replica.read(|machine| machine.has_permit(&name, permit)));
-                if !availability.available && !is_retry {
-                    return Ok(self.acquire_response(from_availability(availability), revision));
-                }
+            let permit = convert::permit_id(&request.permit_id).map_err(errors::refusal)?;
+            if let Some((refusal, revision)) = self.fleet.refusal(&name, permit, session) {
+                return Ok(self.acquire_response(refusal, revision));
             }
             self.acquire_until(request, session, deadline).await
         };

@@ -109,7 +109,7 @@ impl Monitor for Api {
                         status: message.with_status.then(|| status(name)).flatten(),
                         shedding: (machine.health(name).and_then(CircuitHealth::shedding))
                             .map(|shedding| (&shedding).into()),
-                        stopped_clients: machine.stopped_clients(name, now).len() as u32,
+                        stopped_clients: machine.suspended_clients(name, now).len() as u32,
                         ..rates
                     });
                 (response, fitting(circuits))
@@ -171,7 +171,7 @@ impl Monitor for Api {
                 incident.started_at.ms_until(now) + BEFORE_INCIDENT_MS
             });
             let suspects: HashSet<_> = machine.suspects(&name, now).into_iter().collect();
-            let stops = machine.stopped_clients(&name, now).into_iter();
+            let stops = machine.suspended_clients(&name, now).into_iter();
             let stops: HashMap<_, _> = stops.map(|stop| (stop.session, stop)).collect();
             let mut clients = merge::clients(known.clients);
             let connected = || clients.iter().filter(|client| merge::is_connected(client, now));

@@ -21,7 +21,7 @@ impl Pair {
                     expected.push((client, stop.rule.clone(), stop.since, stop.probe_at, pause));
                 }
             }
-            let stopped = machine.stopped_clients(name, now).into_iter().map(|stop| {
+            let stopped = machine.suspended_clients(name, now).into_iter().map(|stop| {
                 let told = machine.suspension(name, &[stop.session], now).unwrap();
                 let pause = (told.ends_at, told.pause_ms, told.revision, told.reason);
                 (stop.session, stop.rule, stop.since, stop.probe_at, pause)

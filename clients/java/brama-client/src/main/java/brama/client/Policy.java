@@ -176,6 +176,11 @@ public final class Policy {
     return with("adaptive", on);
   }
 
+  /** Sets whether the minimum of calls and a window of calls grow with the number of clients. */
+  public Policy windowPerClient(boolean on) {
+    return with("window_per_client", on);
+  }
+
   Json json() {
     return new Json(options);
   }

@@ -48,6 +48,7 @@ final class Policies {
     Policy policy =
         Policy.empty()
             .maxAttempts(Policy.OFF)
+            .windowPerClient(true)
             .failureRateThreshold(share(config.getFailureRateThreshold()).doubleValue())
             .slowCallDuration(bounded(config.getSlowCallDurationThreshold()))
             .slowCallRateThreshold(share(config.getSlowCallRateThreshold()).doubleValue());

@@ -1,5 +1,4 @@
-//! Tells which clients the [rules for fleets](crate::circuit::fleet_rules) have stopped. A node
-//! reads this to add a suspension to their views.
+//! Tells which clients are suspended, and which may probe. A node reads this for their views.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -9,27 +8,28 @@ use crate::event::DecidingRule;
 use crate::ids::CircuitName;
 use crate::mode::Mode;
 use crate::query::Availability;
-use crate::rules::fleet::{Stop, Stops};
+use crate::rules::fleet::FleetState;
+use crate::rules::suspended::Suspended;
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
 /// The most sessions in a suspension for a reader whose session is not known.
 const MAX_NAMED_SESSIONS: usize = 64;
 
-/// A client that has stopped calling a closed circuit.
+/// A client that rejects its calls of a circuit, because its failures are its own.
 #[derive(Clone, Debug, PartialEq)]
-pub struct StoppedClient {
+pub struct SuspendedClient {
     /// Its session.
     pub session: u128,
     /// The rule that its failures have met.
     pub rule: DecidingRule,
-    /// When it was stopped.
+    /// When it was suspended.
     pub since: ClusterTime,
     /// When its current pause ends, which can be in the past. `None`: with a manual command.
     pub probe_at: Option<ClusterTime>,
 }
 
-/// What a view tells stopped clients.
+/// What a view tells suspended clients.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Suspension {
     /// The generation of the circuit. Another one ends the suspension.
@@ -47,48 +47,53 @@ pub struct Suspension {
 }
 
 impl Machine {
-    /// The stopped clients of a circuit, ordered by session. A circuit with a mode has none.
-    pub fn stopped_clients(&self, name: &CircuitName, now: ClusterTime) -> Vec<StoppedClient> {
-        let stops = self.stops(name).into_iter().flat_map(Stops::iter);
-        let stopped = |(session, stop): (u128, &Stop)| StoppedClient {
+    /// The suspended clients of a circuit, ordered by session. A circuit with a mode has none.
+    pub fn suspended_clients(&self, name: &CircuitName, now: ClusterTime) -> Vec<SuspendedClient> {
+        let all = self
+            .obeyed_fleet(name)
+            .into_iter()
+            .flat_map(FleetState::suspended);
+        let suspended = |(session, own): (u128, &Suspended)| SuspendedClient {
             session,
-            rule: stop.rule.clone(),
-            since: stop.since,
-            probe_at: stop.probe_at,
+            rule: own.rule.clone(),
+            since: own.since,
+            probe_at: own.probe_at,
         };
-        stops.filter(|(_, stop)| stop.lasts(now)).map(stopped).collect()
+        all.filter(|(_, own)| own.lasts(now)).map(suspended).collect()
     }
 
     /// Whether a circuit can have a [`Machine::suspension`]. O(1).
-    pub fn has_stopped_clients(&self, name: &CircuitName) -> bool {
-        self.stops(name).is_some_and(|stops| stops.len() > 0)
+    pub fn has_suspended_clients(&self, name: &CircuitName) -> bool {
+        self.obeyed_fleet(name)
+            .is_some_and(|fleet| fleet.suspended_count() > 0)
     }
 
     /// The suspension for the client with these sessions. Without any, it names the clients that
-    /// were stopped last.
+    /// were suspended last.
     pub fn suspension(&self, name: &CircuitName, sessions: &[u128], now: ClusterTime) -> Option<Suspension> {
-        let stops = self.stops(name)?;
+        let is_closed = self.circuit(name)?.state_name() == StateName::Closed;
+        let fleet = self.obeyed_fleet(name).filter(|_| is_closed)?;
         let mut named: Vec<_> = match sessions {
-            [] => stops.iter().collect(),
+            [] => fleet.suspended().collect(),
             _ => sessions
                 .iter()
-                .filter_map(|id| Some((*id, stops.get(*id)?)))
+                .filter_map(|id| Some((*id, fleet.suspension(*id)?)))
                 .collect(),
         };
-        named.retain(|(_, stop)| stop.lasts(now));
+        named.retain(|(_, own)| own.lasts(now));
         // A client whose pause is over may have recovered. It must not get the pause of another.
-        let is_paused = |(_, stop): &(u128, &Stop)| stop.is_paused(now);
+        let is_paused = |(_, own): &(u128, &Suspended)| own.is_paused(now);
         if named.iter().any(is_paused) {
             named.retain(is_paused);
         }
-        named.sort_by_key(|(_, stop)| Reverse(stop.revision));
+        named.sort_by_key(|(_, own)| Reverse(own.revision));
         named.truncate(MAX_NAMED_SESSIONS);
         let (_, newest) = named.first()?;
         Some(Suspension {
             generation: self.circuit(name)?.generation,
             revision: newest.revision,
             sessions: named.iter().map(|(session, _)| *session).collect(),
-            ends_at: named.iter().filter_map(|(_, stop)| stop.probe_at).min(),
+            ends_at: named.iter().filter_map(|(_, own)| own.probe_at).min(),
             pause_ms: newest.pause_ms,
             reason: newest.reason.clone(),
         })
@@ -98,11 +103,11 @@ impl Machine {
     pub fn waits_since(&self, name: &CircuitName) -> Option<ClusterTime> {
         let fleet = self.circuit(name)?.fleet()?;
         // No outcome can shorten a grace period.
-        Some(fleet.wait.filter(|_| fleet.grace.is_none())?.began_at)
+        fleet.wait_began_at().filter(|_| !fleet.has_grace())
     }
 
-    /// As [`Machine::available`], for the client with this session. A half-open circuit lets other
-    /// clients probe before a doubtful one.
+    /// As [`Machine::available`], for the client with this session. A half-open circuit lets
+    /// healthy clients probe first.
     pub fn available_to(
         &self,
         name: &CircuitName,
@@ -119,10 +124,10 @@ impl Machine {
         Some(availability)
     }
 
-    fn stops(&self, name: &CircuitName) -> Option<&Stops> {
+    fn obeyed_fleet(&self, name: &CircuitName) -> Option<&FleetState> {
         let circuit = self
             .circuit(name)
             .filter(|circuit| circuit.mode() == Mode::Normal)?;
-        Some(&circuit.fleet()?.stops)
+        circuit.fleet()
     }
 }

@@ -3,7 +3,7 @@
 //! It rejects calls in three cases, and tolerates all other failures:
 //!
 //! - One client has more failures in a row than the usual failure rate explains. That client is
-//!   sick, and [stops](super::fleet::Stop).
+//!   sick, and [stops](super::Stop).
 //! - The picked calls of all clients have such a run of failures. The whole fleet stops, except for
 //!   a few calls a second.
 //! - Most calls are slow, or fail. The circuit admits fewer calls, to see whether they fare better.

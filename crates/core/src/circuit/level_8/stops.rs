@@ -6,21 +6,19 @@
 //! own would, and several times before that.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
-use super::MAX_CLIENTS;
+use super::fleet::MAX_CLIENTS;
 use crate::event::DecidingRule;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::EffectivePolicy;
+use crate::rules::suspended::Suspended;
 use crate::time::ClusterTime;
 
 /// The longest first pause, in milliseconds.
 const MAX_FIRST_PAUSE_MS: u64 = 750;
-/// A client has left if the report of its probe is one pause and this long overdue, in
-/// milliseconds.
-const OVERDUE_MS: u64 = 30_000;
 /// With `adaptive`, the longest pause is this long for each stopped client, in milliseconds. So a
 /// few clients return soon, and together they send about seven probes a second.
 const ADAPTIVE_PAUSE_PER_CLIENT_MS: u64 = 150;
@@ -40,20 +38,24 @@ pub(crate) struct Stops {
 /// A stopped client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Stop {
-    /// The rule that its failures have met.
-    pub(crate) rule: DecidingRule,
-    /// The reason of its last failure.
-    pub(crate) reason: Option<Arc<str>>,
-    pub(crate) since: ClusterTime,
-    /// The length of the current pause, in milliseconds.
-    pub(crate) pause_ms: u64,
-    /// The end of the current pause. `None`: only a manual command ends it.
-    pub(crate) probe_at: Option<ClusterTime>,
-    /// The revision of the event that began the current pause.
-    pub(crate) revision: u64,
+    pub(crate) suspended: Suspended,
     /// [`Fleet::successes`](super::Fleet::successes) at the stop. `None`: another client had
     /// succeeded during its failures.
     pub(crate) successes: Option<u64>,
+}
+
+impl Deref for Stop {
+    type Target = Suspended;
+
+    fn deref(&self) -> &Suspended {
+        &self.suspended
+    }
+}
+
+impl DerefMut for Stop {
+    fn deref_mut(&mut self) -> &mut Suspended {
+        &mut self.suspended
+    }
 }
 
 impl Stop {
@@ -70,12 +72,7 @@ impl Stop {
     /// A stop with a first pause of this length. `None`: until a manual command.
     pub(crate) fn new(rule: DecidingRule, pause_ms: Option<u64>, now: ClusterTime) -> Self {
         Self {
-            rule,
-            reason: None,
-            since: now,
-            pause_ms: pause_ms.unwrap_or(MAX_EXPIRY_MS),
-            probe_at: pause_ms.map(|ms| now.plus_ms(ms)),
-            revision: 0,
+            suspended: Suspended::new(rule, pause_ms, now),
             successes: None,
         }
     }
@@ -84,11 +81,6 @@ impl Stop {
     pub(crate) fn has_probed(&self, now: ClusterTime) -> bool {
         self.probe_at
             .is_some_and(|at| at <= now || at > self.since.plus_ms(self.pause_ms))
-    }
-
-    /// Whether the current pause lasts.
-    pub(crate) fn is_paused(&self, now: ClusterTime) -> bool {
-        self.probe_at.is_none_or(|at| now < at)
     }
 
     /// Begins the next pause after a failed probe. Returns false if the current one still lasts.
@@ -132,12 +124,6 @@ impl Stop {
     /// would fill the event log. It then pauses as without a cluster.
     pub(crate) fn is_announced(&self, policy: &EffectivePolicy, now: ClusterTime) -> bool {
         !policy.adaptive || now < self.since.plus_ms(ANNOUNCED_MS)
-    }
-
-    /// Whether the client is still there, as far as its reports show.
-    pub(crate) fn lasts(&self, now: ClusterTime) -> bool {
-        self.probe_at
-            .is_none_or(|at| now < at.plus_ms(self.pause_ms.saturating_add(OVERDUE_MS)))
     }
 }
 

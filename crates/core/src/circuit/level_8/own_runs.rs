@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::MAX_CLIENTS;
+use super::fleet::MAX_CLIENTS;
 use crate::ids::Name;
 use crate::limits::{MAX_CLASSES, SESSION_IDLE_MS};
 use crate::report::Summary;

@@ -5,7 +5,7 @@
 //!
 //! - A client whose own failures reach the limit is **stopped** if other clients have succeeded
 //!   meanwhile, or make many calls. Its view then has a suspension, and it probes by itself: see
-//!   [`crate::rules::fleet::Stop`].
+//!   [`Stop`].
 //! - If a run reaches its limit while other clients make many calls, the circuit **waits** for
 //!   their outcomes. A success ends the run. The circuit opens when [`WITNESSES`] clients have
 //!   failed, when the other clients fail too, or after [`MAX_WAIT_MS`].
@@ -14,19 +14,21 @@
 //!   period follows from the duration of the probe.
 //!
 //! These rules apply only while deciding clients report to the circuit, because other callers
-//! cannot be stopped. [`super::probe_rules`] has the rules for a half-open circuit.
+//! cannot be stopped. [`super::half_open`] has the rules for a half-open circuit.
 
 use std::sync::Arc;
 
-use super::counting::{EnoughReporters, Run};
-use super::rule_input::{Reporter, RuleInput};
-use super::rules::{Decision, RuleEffect, Suspicion};
-use super::{Circuit, Rules, State, Transition};
+use super::Stop;
+use super::fleet::{Fleet, Grace, Wait};
+use crate::circuit::counting::{EnoughReporters, Run};
+use crate::circuit::rule_input::{Reporter, RuleInput};
+use crate::circuit::rules::{MetRule, NewPause, RuleEffect};
+use crate::circuit::{Circuit, Rules, State, Transition};
 use crate::report::Summary;
 use crate::rules::classes::without_failures;
-use crate::rules::fleet::{Fleet, Grace, Stop, Wait};
-use crate::rules::reporters::WITHOUT_SESSION;
-use crate::time::ClusterTime;
+use crate::rules::fleet::FleetState;
+use crate::rules::reporters::{RunReporters, WITHOUT_SESSION};
+use crate::time::{ClusterTime, OptionalTime};
 
 /// The longest wait for the outcomes of other clients, in milliseconds. The timer and the views
 /// need the rest of half a second.
@@ -56,25 +58,120 @@ pub(super) struct FleetInput {
 }
 
 impl Circuit {
-    pub(crate) fn fleet(&self) -> Option<&Fleet> {
-        self.rule_state.as_ref()?.fleet.as_deref()
+    pub(crate) fn fleet_8(&self) -> Option<&Fleet> {
+        match self.fleet()? {
+            FleetState::Level8(fleet) => Some(fleet),
+            FleetState::Controlled(_) => None,
+        }
     }
 
-    pub(crate) fn fleet_mut(&mut self) -> Option<&mut Fleet> {
-        self.rule_state.as_mut()?.fleet.as_deref_mut()
+    pub(super) fn fleet_8_mut(&mut self) -> Option<&mut Fleet> {
+        match self.fleet_mut()? {
+            FleetState::Level8(fleet) => Some(fleet),
+            FleetState::Controlled(_) => None,
+        }
     }
 
-    fn fleet_or_default(&mut self) -> &mut Fleet {
-        self.rule_state
-            .get_or_insert_default()
-            .fleet
-            .get_or_insert_default()
+    /// Counts the outcomes of an item in a closed circuit, and opens it if a rule is met.
+    pub(in crate::circuit) fn apply_rules_8(
+        &mut self,
+        input: &RuleInput<'_>,
+        reason: Option<&Arc<str>>,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        let rules = self.with_adaptation(rules);
+        let own_run = rules.policy.adaptive.then(|| self.own_run(input.reporter.id));
+        let has_grace = self.continue_grace_8(rules);
+        let state = self.rule_state.get_or_insert_default();
+        state.end_ramp_at(rules.now);
+        let opening_call = state.count_window(input, rules, !has_grace);
+        let window_holds = !has_grace && state.check_window(rules);
+        let has_several_runs = rules.rule_set.has_several_runs || state.classes.is_some();
+        let counted = opening_call.as_ref().and_then(|call| call.counted.as_ref());
+        let picked = input.picked();
+        let summary = picked.as_ref().or(counted).unwrap_or(&input.ended().summary);
+        let of_fleet = self.count_for_fleet(input, summary, rules);
+        let summary = of_fleet.as_ref().map_or(summary, |fleet| &fleet.counted);
+        let waiting = of_fleet.as_ref().filter(|fleet| fleet.may_wait);
+        let (class, limit) = input.run_and_limit(rules);
+        let max = if waiting.is_some() { u64::MAX } else { limit };
+        let mut opened_by = if has_several_runs {
+            self.count_run(input.reporter.id, (class, max), summary, rules)
+        } else {
+            let length = self.count_general_run(summary, max);
+            length.map(|length| MetRule::of_run(None, length, max, &RunReporters::default()))
+        };
+        if let Some(fleet) = waiting {
+            opened_by = self.open_or_wait(input, fleet, rules);
+        }
+        // Most reports skip this.
+        if opened_by.is_none() && (has_several_runs || window_holds || rules.policy.honor_retry_after) {
+            let found = [
+                self.asked_to_wait(input, rules.policy),
+                opening_call.map(|call| call.met),
+            ];
+            let mut found = found.into_iter().flatten();
+            let failing = input.has_failures().then_some(input.reporter.id);
+            opened_by = if has_grace {
+                found.find(|met| met.opens(rules.policy))
+            } else {
+                self.find_rule(found, failing, rules, effect)
+            };
+        }
+        if let Some(met) = opened_by {
+            return Some(self.open_by(met, input.retry_after(rules.policy), reason, rules, effect));
+        }
+        if let Some(stop) = of_fleet.and_then(|fleet| fleet.stop) {
+            self.stop_unless_others_are(input.reporter.id, stop, effect);
+        }
+        if let Some(own_run) = own_run {
+            self.apply_adaptive(input, own_run, reason, rules, effect);
+        }
+        if rules.rule_set.window.is_none() {
+            self.change_rule_state(|_| {});
+        }
+        None
     }
 
-    /// Whether deciding clients are stopped.
-    pub(crate) fn has_stops(&self, now: ClusterTime) -> bool {
-        self.fleet()
-            .is_some_and(|fleet| fleet.is_active(now) && fleet.stops.len() > 0)
+    /// Stops a client by its own run. An item has one new pause, so one that names other clients
+    /// goes first: the next failure of this client stops it.
+    pub(super) fn stop_unless_others_are(
+        &mut self,
+        client: u128,
+        stop: Stop,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) {
+        let earlier = effect.as_ref().and_then(|effect| effect.pause.as_ref());
+        if earlier.is_none_or(|earlier| earlier.met.reporters == [client])
+            && let Some(pause) = self.stop_client(client, stop)
+        {
+            effect.get_or_insert_default().pause = Some(pause);
+        }
+    }
+
+    /// Checks the rules at the end of a wait or of the grace period.
+    pub(in crate::circuit) fn check_rules_8(
+        &mut self,
+        rules: Rules<'_>,
+        effect: &mut Option<Box<RuleEffect>>,
+    ) -> Option<Transition> {
+        let rules = self.with_adaptation(rules);
+        self.check_adaptive(rules, effect);
+        self.rule_state.as_mut()?.check_at = OptionalTime::NONE;
+        if self.continue_grace_8(rules) {
+            return None;
+        }
+        if let Some(opened) = self.end_wait(rules, effect) {
+            return Some(opened);
+        }
+        let state = self.rule_state.as_mut()?;
+        state.window_of(rules.policy)?;
+        if !state.check_window(rules) {
+            return None;
+        }
+        let met = self.find_rule(std::iter::empty(), None, rules, effect)?;
+        Some(self.open_by(met, None, None, rules, effect))
     }
 
     /// Follows what any item says about its client, also a late one: that it makes calls, and how
@@ -82,19 +179,19 @@ impl Circuit {
     ///
     /// `is_late`: the item has another generation. Most clients report their own probes with
     /// generation 0. Any other outcome of a stopped client can be that of an earlier call.
-    pub(super) fn follow_client(
+    pub(in crate::circuit) fn follow_client_8(
         &mut self,
         input: &RuleInput<'_>,
         is_late: bool,
         reason: Option<&Arc<str>>,
         rules: Rules<'_>,
-    ) -> Option<Suspicion> {
+    ) -> Option<NewPause> {
         let (Reporter { id, decides }, now) = (input.reporter, rules.now);
         let is_closed = self.state == State::Closed;
         if decides {
-            self.fleet_or_default().reported_at = now.into();
+            self.fleet_8_mut()?.reported_at = now.into();
         }
-        let fleet = self.fleet_mut()?;
+        let fleet = self.fleet_8_mut()?;
         fleet.sweep(now);
         let ended = &input.ended().summary;
         // The successes that an open circuit gets are from before it opened.
@@ -123,7 +220,7 @@ impl Circuit {
         }
         stop.reason = reason.cloned().or(stop.reason.take());
         stop.is_announced(rules.policy, now)
-            .then(|| Suspicion::of_stop(id, stop))
+            .then(|| NewPause::of(id, stop))
     }
 
     /// Counts an item for the run of its client, and finds how it counts for the runs of all.
@@ -137,7 +234,7 @@ impl Circuit {
         let (Reporter { id, decides }, now) = (input.reporter, rules.now);
         let (class, limit) = input.run_and_limit(rules);
         let shared_run = self.run_length(class);
-        let fleet = self.fleet_mut().filter(|fleet| fleet.is_active(now))?;
+        let fleet = self.fleet_8_mut().filter(|fleet| fleet.is_active(now))?;
         let ended = &input.ended().summary;
         let own = fleet.own_runs.count(id, class, ended, fleet.successes, now);
         if let Some(grace) = &mut fleet.grace {
@@ -184,7 +281,7 @@ impl Circuit {
             others_are_busy,
             stop: stops.then(|| Stop {
                 successes: (!own.others_succeeded).then_some(fleet.successes),
-                ..Stop::brief(Decision::run_rule(class, own.failures, limit), rules.policy, now)
+                ..Stop::brief(MetRule::run_rule(class, own.failures, limit), rules.policy, now)
             }),
         })
     }
@@ -195,12 +292,12 @@ impl Circuit {
         input: &RuleInput<'_>,
         counted: &FleetInput,
         rules: Rules<'_>,
-    ) -> Option<Decision> {
+    ) -> Option<MetRule> {
         if counted.counted.trailing_failures == 0 {
             return None;
         }
-        let decision = self.run_at_limit(rules)?;
-        let (fleet, now) = (self.fleet_mut()?, rules.now);
+        let met = self.run_at_limit(rules)?;
+        let (fleet, now) = (self.fleet_8_mut()?, rules.now);
         let began_at = fleet.wait.map_or(now, |wait| wait.began_at);
         let latest = began_at.plus_ms(MAX_WAIT_MS);
         let ends_at = if !counted.others_are_busy {
@@ -214,7 +311,7 @@ impl Circuit {
         };
         let ends_at = fleet.grace.map_or(ends_at, |grace| grace.ends_at.max(ends_at));
         fleet.wait = Some(Wait { began_at, ends_at });
-        (ends_at <= now).then_some(decision)
+        (ends_at <= now).then_some(met)
     }
 
     /// Opens the circuit if its wait has ended without a success.
@@ -223,35 +320,26 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        self.fleet_mut()?.wait.take_if(|wait| wait.ends_at <= rules.now)?;
-        let decision = self.run_at_limit(rules)?;
+        self.fleet_8_mut()?
+            .wait
+            .take_if(|wait| wait.ends_at <= rules.now)?;
+        let met = self.run_at_limit(rules)?;
         let reason = self.last_reason.clone();
-        Some(self.open_by(decision, None, reason.as_ref(), rules, effect))
+        Some(self.open_by(met, None, reason.as_ref(), rules, effect))
     }
 
     /// Stops the client of an item. `None`: too many are stopped.
-    pub(super) fn stop_client(&mut self, client: u128, stop: Stop) -> Option<Suspicion> {
-        let suspicion = Suspicion::of_stop(client, &stop);
-        let fleet = self.fleet_or_default();
+    pub(in crate::circuit) fn stop_client(&mut self, client: u128, stop: Stop) -> Option<NewPause> {
+        let pause = NewPause::of(client, &stop);
+        let fleet = self.fleet_8_mut()?;
         fleet.own_runs.remove(client);
-        fleet.stops.insert(client, stop).then_some(suspicion)
-    }
-
-    /// Completes the stops of these clients after their event was recorded.
-    pub(crate) fn on_stops_recorded(&mut self, clients: &[u128], reason: Option<&Arc<str>>) {
-        let revision = self.revision;
-        for client in clients {
-            if let Some(stop) = self.fleet_mut().and_then(|fleet| fleet.stops.get_mut(*client)) {
-                stop.revision = revision;
-                stop.reason = reason.cloned().or(stop.reason.take());
-            }
-        }
+        fleet.stops.insert(client, stop).then_some(pause)
     }
 
     /// Begins the grace period after a probe of `client` has closed the circuit. It is half as long
     /// again as the probe, because that one can have been quick.
-    pub(super) fn begin_grace(&mut self, client: u128, probe_ms: u64, now: ClusterTime) {
-        let fleet = self.fleet_or_default();
+    pub(in crate::circuit) fn begin_grace_8(&mut self, client: u128, probe_ms: u64, now: ClusterTime) {
+        let Some(fleet) = self.fleet_8_mut() else { return };
         let is_needed = probe_ms >= SLOW_PROBE_MS || (probe_ms > 0 && fleet.others_are_busy(client, now));
         fleet.grace = is_needed.then_some(Grace {
             ends_at: now.plus_ms(probe_ms + probe_ms / 2),
@@ -264,8 +352,8 @@ impl Circuit {
     ///
     /// The window has the failures of the whole period, but only the successes of its end. So it
     /// begins again, unless nothing has succeeded.
-    pub(super) fn continue_grace(&mut self, rules: Rules<'_>) -> bool {
-        let Some(fleet) = self.fleet_mut() else {
+    pub(super) fn continue_grace_8(&mut self, rules: Rules<'_>) -> bool {
+        let Some(fleet) = self.fleet_8_mut() else {
             return false;
         };
         let Some(grace) = fleet.grace.take_if(|grace| grace.ends_at <= rules.now) else {

@@ -1,5 +1,5 @@
 //! Connects the option `adaptive` to a closed circuit. This module passes each report on to
-//! [`crate::rules::adaptive`], which chooses the share of calls, and applies what that decides.
+//! [`super::adaptive`], which chooses the share of calls, and applies what that decides.
 //!
 //! While deciding clients report, shedding takes the place of `max_attempts`. The exception is a
 //! single client with few calls, for which `max_attempts` still opens the circuit. All other rules
@@ -7,13 +7,13 @@
 
 use std::sync::Arc;
 
-use super::rule_input::RuleInput;
-use super::rules::{Decision, RuleEffect};
-use super::{Circuit, Rules};
+use super::Stop;
+use super::adaptive::{Adaptive, CALL, Outcomes, Verdict};
+use crate::circuit::rule_input::RuleInput;
+use crate::circuit::rules::{MetRule, RuleEffect};
+use crate::circuit::{Circuit, Rules};
 use crate::event::EventSubkind;
-use crate::rules::adaptive::{Adaptive, CALL, Outcomes, Verdict};
 use crate::rules::classes::without_failures;
-use crate::rules::fleet::Stop;
 use crate::shedding::Shedding;
 
 /// A change of the shedding that has an event.
@@ -30,13 +30,13 @@ impl Circuit {
     }
 
     fn adaptive(&self) -> Option<&Adaptive> {
-        self.fleet()?.adaptive.as_deref()
+        self.fleet_8()?.adaptive.as_deref()
     }
 
     /// Sets [`Rules::adapts`].
     pub(super) fn with_adaptation<'a>(&self, rules: Rules<'a>) -> Rules<'a> {
         let adapts = rules.policy.adaptive
-            && self.fleet().is_some_and(|fleet| fleet.is_active(rules.now))
+            && self.fleet_8().is_some_and(|fleet| fleet.is_active(rules.now))
             && self.adaptive().is_some_and(|adaptive| {
                 rules.policy.max_attempts == u32::MAX || !adaptive.has_few_calls(rules.now)
             });
@@ -45,11 +45,15 @@ impl Circuit {
 
     /// Counts the calls of any item, also of a late one, for the demand. Returns the end of the
     /// shedding if the policy is no longer adaptive.
-    pub(super) fn count_demand(&mut self, input: &RuleInput<'_>, rules: Rules<'_>) -> Option<SheddingChange> {
+    pub(in crate::circuit) fn count_demand(
+        &mut self,
+        input: &RuleInput<'_>,
+        rules: Rules<'_>,
+    ) -> Option<SheddingChange> {
         if !rules.policy.adaptive {
             return self.end_adaptive();
         }
-        let (fleet, client) = (self.fleet_mut()?, input.reporter.id);
+        let (fleet, client) = (self.fleet_8_mut()?, input.reporter.id);
         let is_stopped = fleet.stops.contains(client);
         let adaptive = fleet.adaptive.get_or_insert_default();
         adaptive.count_demand(client, &input.calls.summary, is_stopped, rules.now);
@@ -58,7 +62,8 @@ impl Circuit {
 
     /// The failures in a row of a client, of all classes.
     pub(super) fn own_run(&self, client: u128) -> u64 {
-        self.fleet().map_or(0, |fleet| fleet.own_runs.failures_of(client))
+        self.fleet_8()
+            .map_or(0, |fleet| fleet.own_runs.failures_of(client))
     }
 
     /// Decides after an item that has not opened the circuit. `own_run`: that of its client before.
@@ -72,7 +77,7 @@ impl Circuit {
     ) {
         let (client, before) = (input.reporter.id, self.shedding());
         let own_runs = [own_run, self.own_run(client)];
-        let Some(fleet) = self.fleet_mut().filter(|fleet| !fleet.stops.contains(client)) else {
+        let Some(fleet) = self.fleet_8_mut().filter(|fleet| !fleet.stops.contains(client)) else {
             return;
         };
         let (ended, picked) = (&input.ended().summary, input.picked());
@@ -90,7 +95,7 @@ impl Circuit {
         let adaptive = fleet.adaptive.as_mut();
         match adaptive.and_then(|adaptive| adaptive.count(outcomes, rules.policy, rules.now)) {
             Some(Verdict::StopClient(needed)) if input.reporter.decides => {
-                let rule = Decision::run_rule(None, own_runs[1], needed);
+                let rule = MetRule::run_rule(None, own_runs[1], needed);
                 self.stop_unless_others_are(client, Stop::brief(rule, rules.policy, rules.now), effect);
             }
             verdict => self.follow_verdict(verdict, before, reason, effect),
@@ -106,7 +111,7 @@ impl Circuit {
             return;
         }
         let before = self.shedding();
-        let adaptive = self.fleet_mut().and_then(|fleet| fleet.adaptive.as_mut());
+        let adaptive = self.fleet_8_mut().and_then(|fleet| fleet.adaptive.as_mut());
         let verdict = adaptive.and_then(|adaptive| adaptive.check(rules.policy, rules.now));
         self.follow_verdict(verdict, before, None, effect);
     }
@@ -134,16 +139,16 @@ impl Circuit {
         }
         if verdict == Some(Verdict::Stopped) {
             // The calls in flight become late, and stopped clients join the trickle.
-            effect.suspicion = None;
+            effect.pause = None;
             self.generation += 1;
-            if let Some(fleet) = self.fleet_mut() {
+            if let Some(fleet) = self.fleet_8_mut() {
                 fleet.end_generation();
             }
         }
     }
 
     fn end_adaptive(&mut self) -> Option<SheddingChange> {
-        let shedding = self.fleet_mut()?.adaptive.take()?.end_episode()?;
+        let shedding = self.fleet_8_mut()?.adaptive.take()?.end_episode()?;
         Some(SheddingChange {
             subkind: EventSubkind::SheddingEnded,
             shedding,

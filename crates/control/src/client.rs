@@ -1,0 +1,134 @@
+//! One row of the table.
+
+use std::sync::Arc;
+
+use brama_core::event::{DecidingRule, RuleKind};
+use brama_core::limits::MAX_CLASSES;
+use brama_core::observation::ReportedCalls;
+use brama_core::{ClusterTime, Name};
+
+use crate::Tuning;
+use crate::rates::RecentCalls;
+
+/// What the reports of one session say.
+#[derive(Debug, Default)]
+pub(crate) struct Client {
+    pub(crate) reported_at: ClusterTime,
+    /// The recent gaps between its reports: their number, their milliseconds, and their calls.
+    gaps: f64,
+    gaps_ms: f64,
+    wanted_calls: f64,
+    /// The times of its first and its last success.
+    pub(crate) succeeded: Option<(ClusterTime, ClusterTime)>,
+    pub(crate) successes: u64,
+    pub(crate) is_proven: bool,
+    /// Its failures since its last success.
+    pub(crate) run: Option<Box<Run>>,
+    /// The time of its last failed or slow call.
+    pub(crate) failed_at: ClusterTime,
+    /// Whether no pause has answered that call yet.
+    pub(crate) needs_pause: bool,
+    /// Its last suspension of this generation, also if that has ended: the start and the rule.
+    pub(crate) suspension: Option<Box<(ClusterTime, DecidingRule)>>,
+    /// Whether its last report has rejected calls and no success.
+    pub(crate) is_rejecting: bool,
+    pub(crate) recent: RecentCalls,
+}
+
+/// The consecutive failures of one client.
+#[derive(Debug, Default)]
+pub(crate) struct Run {
+    pub(crate) failures: u64,
+    /// Those of each class with a rule of its own, and of all others (`None`).
+    by_class: Vec<(Option<Name>, u64)>,
+    /// Those with a permit.
+    pub(crate) probes: u64,
+    /// The rule that they meet.
+    pub(crate) rule: Option<DecidingRule>,
+    pub(crate) reason: Option<Arc<str>>,
+    /// [`Table::successes`](crate::table::Table::successes) at the first failure.
+    pub(crate) began_after: u64,
+    /// That count at the last failure in a run of the fleet.
+    pub(crate) witness_of: Option<u64>,
+}
+
+impl Client {
+    /// Follows the rhythm of its reports, and its successes.
+    pub(crate) fn on_report(&mut self, calls: &ReportedCalls, at: ClusterTime) {
+        let summary = &calls.summary;
+        if self.reported_at != ClusterTime::ZERO {
+            self.gaps += f64::from(at > self.reported_at);
+            self.gaps_ms += self.reported_at.ms_until(at) as f64;
+            self.wanted_calls += summary.calls() as f64 + summary.rejected as f64;
+        }
+        self.reported_at = at;
+        self.is_rejecting = summary.rejected > 0 && summary.successes == 0;
+        if summary.successes > 0 {
+            self.succeeded = Some((self.succeeded.map_or(at, |(first, _)| first), at));
+            self.successes = self.successes.saturating_add(summary.successes);
+            (self.run, self.needs_pause) = (None, false);
+        }
+    }
+
+    /// Continues its run with the last failures of a report. `successes`: those of the table.
+    pub(crate) fn on_failures(&mut self, calls: &ReportedCalls, successes: u64) -> &mut Run {
+        let run = self.run.get_or_insert_with(|| {
+            Box::new(Run {
+                began_after: successes,
+                ..Run::default()
+            })
+        });
+        let added = calls.summary.trailing_failures;
+        let known = run.by_class.iter().position(|(class, _)| *class == calls.class);
+        let length = known
+            .map_or(0, |index| run.by_class.remove(index).1)
+            .saturating_add(added);
+        run.by_class.truncate(MAX_CLASSES);
+        run.by_class.push((calls.class.clone(), length));
+        run.failures = run.failures.saturating_add(added);
+        run.probes += u64::from(calls.is_probe);
+        run.reason = calls.reason.clone().or(run.reason.take());
+        if length >= calls.limit {
+            run.rule = Some(DecidingRule {
+                kind: (calls.class.as_ref()).map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
+                class: calls.class.clone(),
+                figure: length as f64,
+                threshold: calls.limit as f64,
+                calls: 0,
+            });
+        }
+        run
+    }
+
+    /// Halves the weight of its rhythm so far.
+    pub(crate) fn age(&mut self) {
+        for sum in [&mut self.gaps, &mut self.gaps_ms, &mut self.wanted_calls] {
+            *sum /= 2.0;
+        }
+    }
+
+    pub(crate) fn failures(&self) -> u64 {
+        self.run.as_ref().map_or(0, |run| run.failures)
+    }
+
+    /// The rule that its run meets.
+    pub(crate) fn met_rule(&self) -> Option<&DecidingRule> {
+        self.run.as_ref()?.rule.as_ref()
+    }
+
+    /// The calls that it wants to make in a millisecond.
+    pub(crate) fn rate(&self) -> f64 {
+        self.wanted_calls / self.gaps_ms.max(1.0)
+    }
+
+    pub(crate) fn present_until(&self, tuning: &Tuning) -> ClusterTime {
+        let gap_ms = self.gaps_ms / self.gaps.max(f64::MIN_POSITIVE);
+        self.reported_at
+            .plus_ms(((tuning.overdue_gaps * gap_ms) as u64).max(tuning.min_silence_ms))
+    }
+
+    pub(crate) fn is_steady(&self, tuning: &Tuning) -> bool {
+        self.succeeded
+            .is_some_and(|(first, last)| first.plus_ms(tuning.steady_ms) <= last)
+    }
+}

@@ -1,0 +1,108 @@
+//! One judgement of one circuit, and the questions that its rules share.
+
+use brama_core::ClusterTime;
+use brama_core::circuit::StateName;
+use brama_core::decision::Action;
+use brama_core::machine::ControlledCircuit;
+
+use crate::Tuning;
+use crate::client::Client;
+use crate::table::Table;
+
+pub(crate) struct Judge<'a> {
+    pub(crate) table: &'a Table,
+    pub(crate) circuit: &'a ControlledCircuit<'a>,
+    pub(crate) tuning: &'a Tuning,
+    pub(crate) now: ClusterTime,
+    pub(crate) actions: Vec<Action>,
+    wake_at: Option<ClusterTime>,
+}
+
+impl<'a> Judge<'a> {
+    pub(crate) fn new(
+        table: &'a Table,
+        circuit: &'a ControlledCircuit,
+        tuning: &'a Tuning,
+        now: ClusterTime,
+    ) -> Self {
+        Self {
+            table,
+            circuit,
+            tuning,
+            now,
+            actions: Vec::new(),
+            wake_at: None,
+        }
+    }
+
+    /// Returns the actions, and when the circuit must be judged again without a report.
+    pub(crate) fn run(mut self) -> (Vec<Action>, Option<ClusterTime>) {
+        if self.circuit.state != StateName::Closed {
+            self.resume_after_opening();
+            self.order_probes();
+        } else {
+            let has_grace = self.circuit.grace_ends_at.is_some_and(|end| !self.has_come(end));
+            if !has_grace {
+                self.judge_opening();
+            }
+            if self.actions.is_empty() {
+                self.suspend_sick_clients(has_grace);
+            }
+        }
+        let wake_at = if self.actions.is_empty() {
+            self.wake_at
+        } else {
+            Some(self.now)
+        };
+        (self.actions, wake_at)
+    }
+
+    /// Whether this time has come. If not, the circuit is judged again then.
+    pub(crate) fn has_come(&mut self, at: ClusterTime) -> bool {
+        if self.now < at {
+            self.wake_at = self.wake_at.into_iter().chain([at]).min();
+        }
+        at <= self.now
+    }
+
+    /// As [`Judge::has_come`], for the last moment at which a decision is applied before `at`.
+    pub(crate) fn is_near(&mut self, at: ClusterTime) -> bool {
+        self.has_come(ClusterTime::from_micros(
+            at.as_micros().saturating_sub(1000 * self.tuning.round_trip_ms),
+        ))
+    }
+
+    pub(crate) fn clients(&self) -> impl Iterator<Item = (u128, &'a Client)> + use<'a> {
+        self.table.clients.iter().map(|(id, client)| (*id, &**client))
+    }
+
+    pub(crate) fn is_present(&self, client: &Client) -> bool {
+        self.now < client.present_until(self.tuning)
+    }
+
+    pub(crate) fn is_suspended(&self, id: u128) -> bool {
+        self.circuit.suspended.contains_key(&id)
+    }
+
+    pub(crate) fn is_sick(&self, id: u128, client: &Client) -> bool {
+        client.met_rule().is_some() || self.is_suspended(id)
+    }
+
+    pub(crate) fn healthy(&self) -> impl Iterator<Item = (u128, &'a Client)> {
+        self.clients().filter(|(id, client)| {
+            client.successes > 0
+                && client.failures() <= 1
+                && self.is_present(client)
+                && !self.is_sick(*id, client)
+        })
+    }
+
+    /// Whether further outcomes can be expected of these clients, which are present.
+    pub(crate) fn make_calls(&self, mut clients: impl Iterator<Item = (u128, &'a Client)>) -> bool {
+        let mut successes = 0;
+        clients.any(|(_, client)| {
+            successes += client.successes.min(self.tuning.busy_successes);
+            successes >= self.tuning.busy_successes || client.is_steady(self.tuning)
+        })
+    }
+}

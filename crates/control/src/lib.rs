@@ -1,0 +1,46 @@
+//! The controller makes the judgements about a fleet: who is sick, whether to open, who probes.
+//!
+//! It is a pure function of applied reports, the replicated state and the time. Every node feeds
+//! one, and the leader proposes the [decisions](brama_core::decision) of its own. Its memory is not
+//! replicated and can be lost, so any release can change these rules and their [numbers](Tuning).
+//!
+//! # The table
+//! Each circuit has one table of its clients (`table.rs`, `client.rs`). A client is:
+//!
+//! | term | if |
+//! | --- | --- |
+//! | present | its next report is not overdue, by its own rhythm |
+//! | healthy | it is present, has had a success, is not suspended, and has not just failed twice |
+//! | steady | it has had successes over five seconds |
+//! | proven | it has had a success since the circuit last closed |
+//! | sick | its own calls meet a rule of the policy, so a breaker of its own would be open |
+//!
+//! # A closed circuit
+//! 1. **A sick client is suspended** if others make calls. Its pauses double from half a second,
+//!    and it also probes whenever a breaker of its own would (`suspensions.rs`).
+//! 2. **A run of failures at its limit** is dismissed if it needs the failures of clients that are
+//!    not proven, and a steady, proven client is healthy. Otherwise the circuit opens when five
+//!    clients have failed, when no healthy one is left, or when the wait ends (`opening.rs`).
+//! 3. **A rate at its threshold** is dismissed if the rest of the fleet stays far below it. The
+//!    clients that cause it are suspended. Otherwise the circuit opens (`rates.rs`).
+//! 4. **If no client works**, the circuit opens, although suspended clients count for no rule.
+//!
+//! # An outage
+//! 5. **A wrong opening is cheap.** If the policy leaves it open, the first open period of an
+//!    established fleet is a second. Each failed probe adds a quarter, up to the built-in expiry.
+//! 6. **The clients with the fewest failures probe first.** With those short periods, a sick client
+//!    gets no probe before a breaker of its own would send one (`probes.rs`).
+//! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
+
+mod client;
+mod controller;
+mod judge;
+mod opening;
+mod probes;
+mod rates;
+mod suspensions;
+mod table;
+mod tuning;
+
+pub use controller::Controller;
+pub use tuning::Tuning;

@@ -1,0 +1,103 @@
+//! Decides whether a closed circuit opens, and for how long.
+
+use brama_core::decision::{Action, Waiting};
+use brama_core::event::{DecidingRule, RuleKind};
+
+use crate::judge::Judge;
+
+impl Judge<'_> {
+    pub(crate) fn judge_opening(&mut self) {
+        let Some(waiting) = &self.circuit.waiting else {
+            if let Some(rule) = self.rule_if_none_works() {
+                self.open(Some(rule));
+            }
+            return;
+        };
+        match waiting.rule.kind {
+            RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.judge_run(waiting),
+            RuleKind::FailureRate | RuleKind::SlowCallRate => self.judge_rate(waiting),
+            _ => self.open(None),
+        }
+    }
+
+    fn judge_run(&mut self, waiting: &Waiting) {
+        let run = &self.table.run;
+        // A job, a new release and a stale connection all fail before their first success.
+        let unproven = (run.counted - run.proven) as f64;
+        if waiting.rule.figure - unproven < waiting.rule.threshold
+            && self
+                .healthy()
+                .any(|(_, client)| client.is_proven && client.is_steady(self.tuning))
+        {
+            self.suspend_sick_clients(false);
+            self.actions.push(Action::Dismiss {
+                rule: waiting.rule.kind,
+            });
+        } else if !self.make_calls(self.healthy()) || self.is_near(waiting.ends_at) || self.has_witnesses() {
+            self.open(None);
+        }
+    }
+
+    /// Whether the run is neither chance nor the trouble of a few clients.
+    fn has_witnesses(&mut self) -> bool {
+        let (table, tuning) = (self.table, self.tuning);
+        let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
+        let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
+        witnesses.count() >= tuning.witnesses
+            && table.usual_failure_rate.powf(table.run.counted as f64) <= tuning.chance
+            && table
+                .run
+                .began_at
+                .is_some_and(|at| self.has_come(at.plus_ms(tuning.round_trip_ms)))
+    }
+
+    /// The rule of a client that has failed since the last success, if no other can still work.
+    fn rule_if_none_works(&mut self) -> Option<DecidingRule> {
+        let (run, tuning) = (&self.table.run, self.tuning);
+        let began_at = run.began_at.filter(|_| run.failures > 0)?;
+        let failing = || self.clients().filter(|(_, client)| client.failures() > 0);
+        if failing().count() < self.circuit.policy.min_reporters as usize {
+            return None;
+        }
+        let mut sick =
+            failing().filter(|(_, client)| client.failed_at >= began_at && self.is_present(client));
+        let rule = sick.find_map(|(id, client)| match self.circuit.suspended.get(&id) {
+            Some(suspended) => Some(&suspended.rule),
+            None => client.met_rule().filter(|_| run.met_at.is_some()),
+        })?;
+        let others = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
+        let gone_at = others.map(|(_, client)| client.present_until(tuning)).max();
+        // After a stall of the cluster, all clients seem to be gone.
+        let gone_at = gone_at.map_or(began_at, |at| at.max(began_at.plus_ms(tuning.min_silence_ms)));
+        let latest = run.met_at.map_or(gone_at, |at| at.plus_ms(tuning.max_silence_ms));
+        self.has_come(gone_at.min(latest)).then(|| rule.clone())
+    }
+
+    /// `rule`: `None` for that of the wait.
+    pub(crate) fn open(&mut self, rule: Option<DecidingRule>) {
+        let is_by_clients = self
+            .clients()
+            .any(|(_, client)| client.failures() > 0 || client.recent.has_any_bad());
+        let is_short = self.circuit.has_built_in_expiry && is_by_clients && self.is_established();
+        let period_ms = is_short.then_some(self.tuning.first_period_ms);
+        self.actions.push(Action::Open { rule, period_ms });
+    }
+
+    /// Whether several clients have had successes for a while. One process that restarts is no
+    /// fleet, so two clients must have succeeded side by side, or many one after the other.
+    fn is_established(&self) -> bool {
+        let mut times: Vec<_> = self
+            .clients()
+            .filter_map(|(_, client)| client.succeeded)
+            .collect();
+        times.sort_unstable();
+        let is_old = times
+            .iter()
+            .any(|(_, last)| times[0].0.plus_ms(self.tuning.steady_ms) <= *last);
+        let are_many = times.len() >= self.tuning.witnesses;
+        if times.len() == 2 {
+            times.retain(|(first, last)| first < last);
+        }
+        is_old && (are_many || times.windows(2).any(|pair| pair[1].0 < pair[0].1))
+    }
+}

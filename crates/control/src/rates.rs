@@ -1,0 +1,205 @@
+//! Finds the clients through which a rate is reached.
+//!
+//! An exact window for each client would take too much memory. So its calls fade instead, while the
+//! window of the fleet moves on.
+
+use std::collections::BTreeMap;
+
+use brama_core::ClusterTime;
+use brama_core::decision::{Action, Waiting};
+use brama_core::event::{DecidingRule, RuleKind};
+use brama_core::observation::ReportedCalls;
+use brama_core::policy::Window;
+
+use crate::Tuning;
+use crate::client::Client;
+use crate::judge::Judge;
+
+/// The weight of a call after one window. With it, a total outage reaches 50 % after half of a
+/// window, as it does in an exact one.
+const FADED: f64 = 0.25;
+
+/// How far the window of a circuit has moved.
+#[derive(Debug, Default)]
+pub(crate) struct WindowClock {
+    windows: f64,
+    moved_at: ClusterTime,
+    /// The present clients, and the rows of the table and the time when they were counted.
+    clients: usize,
+    counted: (usize, ClusterTime),
+}
+
+/// The fading calls of one client.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RecentCalls {
+    /// [`WindowClock::windows`] at the last change.
+    windows: f64,
+    calls: f64,
+    failures: f64,
+    slow: f64,
+    /// The calls since the circuit closed. They do not fade.
+    total: u64,
+}
+
+impl WindowClock {
+    /// Keeps the number of clients by which a window of calls grows.
+    pub(crate) fn count_clients(
+        &mut self,
+        clients: &BTreeMap<u128, Box<Client>>,
+        calls: &ReportedCalls,
+        tuning: &Tuning,
+        at: ClusterTime,
+    ) {
+        let (rows, counted_at) = self.counted;
+        if !calls.window_per_client {
+            self.clients = 1;
+        } else if clients.len() > rows + rows / 8 || at >= counted_at.plus_ms(tuning.min_silence_ms) {
+            self.clients = clients
+                .values()
+                .filter(|client| at < client.present_until(tuning))
+                .count();
+            self.counted = (clients.len(), at);
+        }
+    }
+
+    pub(crate) fn count(&mut self, recent: &mut RecentCalls, calls: &ReportedCalls, at: ClusterTime) {
+        let Some(window) = calls.window else { return };
+        let summary = &calls.summary;
+        let ended = summary.successes + summary.failures;
+        self.windows += match window {
+            Window::Ms(ms) => 1000.0 * at.since(self.moved_at).as_secs_f64() / ms as f64,
+            Window::Calls(length) => ended as f64 / f64::from(length) / self.clients.max(1) as f64,
+        };
+        self.moved_at = at;
+        *recent = self.faded(recent);
+        recent.calls += ended as f64;
+        recent.failures += summary.failures as f64;
+        recent.slow += summary.slow as f64;
+        recent.total += ended.max(summary.slow);
+    }
+
+    fn faded(&self, recent: &RecentCalls) -> RecentCalls {
+        let weight = FADED.powf(self.windows - recent.windows);
+        RecentCalls {
+            windows: self.windows,
+            calls: weight * recent.calls,
+            failures: weight * recent.failures,
+            slow: weight * recent.slow,
+            total: recent.total,
+        }
+    }
+}
+
+impl RecentCalls {
+    pub(crate) fn has_any_bad(&self) -> bool {
+        self.failures + self.slow > 0.0
+    }
+
+    pub(crate) fn has_bad_calls(&self, tuning: &Tuning) -> bool {
+        self.failures + self.slow >= tuning.min_bad_calls as f64
+    }
+}
+
+/// The rate of some clients by one rule.
+#[derive(Default)]
+struct Rate {
+    bad: f64,
+    calls: f64,
+    total: u64,
+}
+
+impl Rate {
+    fn share(&self) -> f64 {
+        self.bad / self.calls.max(f64::MIN_POSITIVE)
+    }
+}
+
+impl<'a> Judge<'a> {
+    pub(crate) fn judge_rate(&mut self, waiting: &Waiting) {
+        let DecidingRule { kind, threshold, .. } = waiting.rule;
+        let present = || self.clients().filter(|(_, client)| self.is_present(client));
+        let (sick, rest): (Vec<_>, Vec<_>) = present().partition(|(id, client)| {
+            let has_run = kind == RuleKind::FailureRate && client.failures() >= self.tuning.min_bad_calls;
+            let has_rate =
+                client.recent.has_bad_calls(self.tuning) && self.rate(kind, [*client]).share() >= threshold;
+            has_run || has_rate || self.is_suspended(*id)
+        });
+        let rest_calls = self.make_calls(rest.iter().copied());
+        let of_all = self.rate(kind, present().map(|(_, client)| client));
+        let is_too_early = self.circuit.policy.window_per_client
+            && of_all.bad > 0.0
+            && !self.is_met(&of_all, threshold, present().count());
+        if rest_calls && is_too_early {
+            self.suspend_sick_clients(false);
+            return self.actions.push(Action::Dismiss { rule: kind });
+        }
+        let of_rest = self.rate(kind, rest.iter().map(|(_, client)| *client));
+        if !rest_calls || sick.is_empty() || of_rest.share() >= threshold / 2.0 {
+            return self.open(None);
+        }
+        let succeeds = |(_, client): &(_, &Client)| {
+            client.failures() == 0 && client.succeeded.is_some_and(|(_, last)| last > waiting.began_at)
+        };
+        if rest.iter().any(succeeds) || self.is_near(waiting.ends_at) {
+            for (id, client) in sick {
+                if !self.is_suspended(id) {
+                    self.suspend(id, client, waiting.rule.clone(), self.now);
+                }
+            }
+            self.actions.push(Action::Dismiss { rule: kind });
+        }
+    }
+
+    /// With `window_per_client`: the rate that a client reaches by itself, beside a healthy one.
+    pub(crate) fn own_rate(&self, id: u128, client: &Client) -> Option<DecidingRule> {
+        let policy = &self.circuit.policy;
+        if !policy.window_per_client || !client.recent.has_bad_calls(self.tuning) {
+            return None;
+        }
+        let rules = [
+            (RuleKind::FailureRate, policy.failure_rate_threshold),
+            (RuleKind::SlowCallRate, policy.slow_call_rate_threshold),
+        ];
+        rules.into_iter().find_map(|(kind, threshold)| {
+            let rate = self.rate(kind, [client]);
+            let is_met = self.is_met(&rate, threshold, 1) && self.healthy().any(|(other, _)| other != id);
+            is_met.then(|| DecidingRule {
+                kind,
+                class: None,
+                figure: rate.share(),
+                threshold,
+                calls: rate.calls.ceil() as u64,
+            })
+        })
+    }
+
+    fn rate<'c>(&self, kind: RuleKind, clients: impl IntoIterator<Item = &'c Client>) -> Rate {
+        let mut sum = Rate::default();
+        for client in clients {
+            let recent = self.table.window.faded(&client.recent);
+            let bad = match kind {
+                RuleKind::SlowCallRate => recent.slow,
+                _ if self.circuit.policy.slow_as_failure => recent.failures + recent.slow,
+                _ => recent.failures,
+            };
+            sum.bad += bad;
+            // A slow call counts before it ends.
+            sum.calls += recent.calls.max(bad);
+            sum.total += recent.total;
+        }
+        sum
+    }
+
+    /// Whether a rate reaches its threshold with `minimum_calls` for each of these clients.
+    fn is_met(&self, rate: &Rate, threshold: f64, clients: usize) -> bool {
+        let policy = &self.circuit.policy;
+        let minimum = match policy.window {
+            Window::Calls(length) => policy.minimum_calls.min(length),
+            Window::Ms(_) => policy.minimum_calls,
+        };
+        let needed = f64::from(minimum) * clients as f64;
+        // The calls of one window have about half of their weight, and no success fades to nothing.
+        let has_calls = rate.total as f64 >= needed && rate.calls >= needed / 2.0;
+        threshold > 0.0 && has_calls && rate.share() >= threshold.min(1.0 - FADED * FADED)
+    }
+}

@@ -1,0 +1,155 @@
+//! The table of the clients of one circuit.
+
+use std::collections::BTreeMap;
+
+use brama_core::ClusterTime;
+use brama_core::circuit::StateName;
+use brama_core::limits::SESSION_IDLE_MS;
+use brama_core::machine::ControlledCircuit;
+use brama_core::observation::{Observation, ReportedCalls};
+
+use crate::Tuning;
+use crate::client::Client;
+use crate::rates::WindowClock;
+
+/// The time between two searches for sessions that have ended, in milliseconds.
+const SWEEP_MS: u64 = 60_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    /// By session.
+    pub(crate) clients: BTreeMap<u128, Box<Client>>,
+    /// When the circuit is judged next.
+    pub(crate) due_at: Option<ClusterTime>,
+    sweep_at: ClusterTime,
+    generation: u64,
+    /// When the circuit left the closed state.
+    pub(crate) outage_since: Option<ClusterTime>,
+    /// Counts the reports that show a success of just now.
+    pub(crate) successes: u64,
+    /// The share of failures among the calls that count for runs, before the current run.
+    pub(crate) usual_failure_rate: f64,
+    pub(crate) run: FleetRun,
+    pub(crate) window: WindowClock,
+}
+
+/// The failures since the last success of any caller.
+#[derive(Debug, Default)]
+pub(crate) struct FleetRun {
+    pub(crate) began_at: Option<ClusterTime>,
+    /// Those that the state machine counts.
+    pub(crate) counted: u64,
+    /// Those of them from proven clients and from the plain API.
+    pub(crate) proven: u64,
+    /// All, also those of suspended clients and of calls that were not picked.
+    pub(crate) failures: u64,
+    /// When these reached the limit of their rule.
+    pub(crate) met_at: Option<ClusterTime>,
+}
+
+impl Table {
+    /// Returns whether the circuit must be judged. The table keeps at most `capacity` rows.
+    pub(crate) fn observe(&mut self, seen: &Observation, capacity: usize, tuning: &Tuning) -> bool {
+        let has_changed = std::mem::replace(&mut self.generation, seen.generation) != seen.generation;
+        if seen.state != StateName::Closed {
+            self.outage_since.get_or_insert(seen.at);
+        } else if has_changed {
+            self.on_closed();
+        }
+        let Some(calls) = &seen.calls else { return true };
+        self.window.count_clients(&self.clients, calls, tuning, seen.at);
+        let is_suspect = self.count(calls, seen.at, tuning);
+        if self.clients.len() > capacity {
+            let mut rows: Vec<_> = std::mem::take(&mut self.clients).into_iter().collect();
+            rows.sort_by_key(|(_, client)| client.reported_at);
+            // With some room, so that not every new client causes this.
+            self.clients = rows.into_iter().rev().take(capacity - capacity / 8).collect();
+        }
+        has_changed || seen.is_waiting || (is_suspect && seen.state == StateName::Closed)
+    }
+
+    /// Each client begins again, unless the state machine still has its suspension.
+    fn on_closed(&mut self) {
+        (self.outage_since, self.run) = Default::default();
+        for client in self.clients.values_mut() {
+            (client.run, client.suspension, client.recent) = Default::default();
+            (client.is_proven, client.needs_pause) = (false, false);
+        }
+    }
+
+    /// Returns whether the calls can lead to a suspension or an opening.
+    fn count(&mut self, calls: &ReportedCalls, at: ClusterTime, tuning: &Tuning) -> bool {
+        let (summary, is_closed) = (&calls.summary, self.outage_since.is_none());
+        let mut plain = Client::default();
+        let client = calls
+            .client
+            .map_or(&mut plain, |id| self.clients.entry(id).or_default());
+        client.on_report(calls, at);
+        // After a closing, late failures are those of the outage, or the probes of a suspension.
+        let was_suspended = calls.is_suspended || client.suspension.is_some();
+        if calls.is_late && is_closed && !was_suspended {
+            return false;
+        }
+        client.is_proven |= summary.successes > 0 || calls.client.is_none();
+        // A failure brings earlier successes along, and those that are not picked can be old.
+        let (successes, counted) = match calls.picked {
+            _ if calls.is_late || !is_closed => (0, 0),
+            Some(picked) => (picked.calls - picked.failures - picked.slow, picked.failures),
+            None if summary.trailing_failures > 0 => (0, summary.trailing_failures),
+            None => (summary.successes, 0),
+        };
+        if successes > 0 {
+            let failures = std::mem::take(&mut self.run).counted as f64;
+            self.usual_failure_rate = (self.usual_failure_rate * tuning.usual_calls + failures)
+                / (tuning.usual_calls + failures + successes as f64);
+            self.successes += u64::from(calls.client.is_some());
+        } else if summary.successes > 0 {
+            (self.run.failures, self.run.met_at) = (0, None);
+        }
+        let has_failed = summary.trailing_failures > 0 || summary.slow > 0;
+        if has_failed {
+            (client.failed_at, client.needs_pause) = (at, true);
+        }
+        if summary.trailing_failures > 0 {
+            let counted = if calls.is_suspended { 0 } else { counted };
+            let (own, run) = (client.on_failures(calls, self.successes), &mut self.run);
+            own.witness_of = (counted > 0).then_some(self.successes).or(own.witness_of);
+            run.began_at.get_or_insert(at);
+            run.counted += counted;
+            run.proven += if client.is_proven { counted } else { 0 };
+            run.failures += summary.trailing_failures;
+            run.met_at = run.met_at.or((run.failures >= calls.limit).then_some(at));
+        }
+        self.window.count(&mut client.recent, calls, at);
+        let has_own_rate = calls.window_per_client && client.recent.has_bad_calls(tuning);
+        let is_sick = client.met_rule().is_some() || was_suspended || has_own_rate;
+        (client.needs_pause && is_sick) || (has_failed && self.run.met_at == Some(at))
+    }
+
+    /// Learns the suspensions from the replicated state, and forgets the sessions that have ended.
+    /// Returns when the latter is due again. `None`: the table is empty.
+    pub(crate) fn update(
+        &mut self,
+        circuit: &ControlledCircuit,
+        tuning: &Tuning,
+        now: ClusterTime,
+    ) -> Option<ClusterTime> {
+        for (id, suspended) in circuit.suspended {
+            if let Some(client) = self.clients.get_mut(id) {
+                client
+                    .suspension
+                    .get_or_insert_with(|| Box::new((suspended.since, suspended.rule.clone())));
+                // A failure during a pause is that of an earlier call. Clocks differ a little.
+                let early_ms = tuning.round_trip_ms.min(suspended.pause_ms / 2);
+                client.needs_pause &= !suspended.is_paused(client.failed_at.plus_ms(early_ms));
+            }
+        }
+        if now >= self.sweep_at {
+            self.sweep_at = now.plus_ms(SWEEP_MS);
+            self.clients
+                .retain(|_, client| now < client.reported_at.plus_ms(SESSION_IDLE_MS));
+            self.clients.values_mut().for_each(|client| client.age());
+        }
+        (!self.clients.is_empty()).then_some(self.sweep_at)
+    }
+}

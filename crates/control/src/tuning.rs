@@ -1,0 +1,63 @@
+//! The numbers of the controller.
+
+/// Nodes with different numbers can be in one cluster. Times are milliseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Tuning {
+    /// The first short open period. It outlasts a blip, and is what a wrong opening costs.
+    pub first_period_ms: u64,
+    /// The factor between short open periods. A dead dependency gets 15 probes in two minutes, and
+    /// the fleet is late by at most a quarter of an outage.
+    pub period_growth: f64,
+    /// The first pause of a suspended client. In a total outage, the circuit opens before it ends.
+    pub first_pause_ms: u64,
+    /// The time of successes that makes a client steady and a fleet established. Tests and jobs
+    /// take less.
+    pub steady_ms: u64,
+    /// The clients that speak for a fleet. Fewer can share one broken host.
+    pub witnesses: usize,
+    /// The wait ends early only if the usual failure rate gives the run at most this probability.
+    pub chance: f64,
+    /// The counted calls from which the usual failure rate comes: a few seconds of a large fleet.
+    pub usual_calls: f64,
+    /// The time to ask clients for a success, or to commit a decision, on a busy cluster.
+    pub round_trip_ms: u64,
+    /// With these successes of its healthy clients, even a new circuit waits for their outcomes.
+    pub busy_successes: u64,
+    /// A client is overdue after this many of its usual gaps. Calls at random times are that late
+    /// once in 150.
+    pub overdue_gaps: f64,
+    /// No client is overdue sooner: a report interval and an election fit into this time.
+    pub min_silence_ms: u64,
+    /// A fleet that has only failures waits this long for quiet clients. So it has an incident
+    /// within half a minute.
+    pub max_silence_ms: u64,
+    /// The longest time for which a client lets healthier ones probe first. They can have left.
+    pub head_start_ms: u64,
+    /// With the open periods of the policy, this many failed probes of less healthy clients do not
+    /// count. Each would cost the fleet a whole period.
+    pub spare_probes: u32,
+    /// Fewer failed or slow calls say nothing about the rate of one client.
+    pub min_bad_calls: u64,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            first_period_ms: 1000,
+            period_growth: 1.25,
+            first_pause_ms: 500,
+            steady_ms: 5000,
+            witnesses: 5,
+            chance: 1e-6,
+            usual_calls: 100.0,
+            round_trip_ms: 50,
+            busy_successes: 6,
+            overdue_gaps: 5.0,
+            min_silence_ms: 3000,
+            max_silence_ms: 25_000,
+            head_start_ms: 2000,
+            spare_probes: 2,
+            min_bad_calls: 3,
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Shows circuits to the controller, and applies its [decisions](crate::decision).
+
+use std::collections::BTreeMap;
+
+use super::Machine;
+use super::policy_resolver::ResolvedPolicy;
+use super::report_events::record_decisions;
+use crate::decision::{Action, Decision, Waiting};
+use crate::ids::{CircuitId, CircuitName};
+use crate::observation::Observations;
+use crate::policy::EffectivePolicy;
+use crate::rules::jitter::Draw;
+use crate::rules::suspended::Suspended;
+use crate::state::StateName;
+use crate::time::ClusterTime;
+
+/// What the controller reads of the replicated state of a circuit.
+#[derive(Debug)]
+pub struct ControlledCircuit<'a> {
+    /// The state that it has by its policy.
+    pub state: StateName,
+    /// Its generation.
+    pub generation: u64,
+    /// Its policy, without origins.
+    pub policy: EffectivePolicy,
+    /// Whether no layer of the policy sets the open periods.
+    pub has_built_in_expiry: bool,
+    /// Set while a rule is met.
+    pub waiting: Option<Waiting>,
+    /// The end of its grace period.
+    pub grace_ends_at: Option<ClusterTime>,
+    /// The suspended clients, by session.
+    pub suspended: &'a BTreeMap<u128, Suspended>,
+    /// When the current or the next half-open state begins.
+    pub half_opens_at: Option<ClusterTime>,
+    /// Whether that state has an order of probes.
+    pub has_probe_order: bool,
+    /// The last open period in milliseconds, if the controller has chosen it.
+    pub period_ms: Option<u64>,
+}
+
+impl Machine {
+    /// The last reports and changes of the circuits that the controller judges.
+    pub fn observations(&self) -> &Observations {
+        &self.observations
+    }
+
+    /// The id by which observations and decisions name a circuit.
+    pub fn circuit_id(&self, name: &CircuitName) -> Option<CircuitId> {
+        self.circuits.id(name)
+    }
+
+    /// `None`: the circuit does not exist, or needs no controller.
+    pub fn controlled(&self, id: CircuitId) -> Option<ControlledCircuit<'_>> {
+        let circuit = self.circuits.get(id)?;
+        let (fleet, state) = (circuit.controlled()?, circuit.state_name());
+        let resolved = ResolvedPolicy::of_circuit(&self.state, circuit);
+        let draw = Draw {
+            random: 0,
+            circuit: id,
+        };
+        Some(ControlledCircuit {
+            state,
+            generation: circuit.generation,
+            waiting: circuit.waiting(resolved.rules(self.state.feature_level, self.state.time, draw)),
+            grace_ends_at: fleet.grace.map(|grace| grace.ends_at),
+            suspended: &fleet.suspended,
+            half_opens_at: circuit
+                .expires_at()
+                .or((state == StateName::HalfOpen).then_some(circuit.changed_at)),
+            has_probe_order: fleet.probe_order.is_some(),
+            period_ms: fleet.period_ms.filter(|_| resolved.has_built_in_expiry),
+            has_built_in_expiry: resolved.has_built_in_expiry,
+            policy: resolved.policy,
+        })
+    }
+
+    pub(super) fn decide(&mut self, decision: &Decision) {
+        let circuit = self.circuits.get(decision.circuit);
+        if circuit.is_none_or(|circuit| circuit.generation != decision.generation) {
+            return;
+        }
+        self.change_by_rules(decision.circuit, |circuit, rules, events| {
+            let mut found = None;
+            let opened = circuit.decide(&decision.action, rules, &mut found);
+            let reason = match &decision.action {
+                Action::Suspend { reason, .. } => reason,
+                _ => &None,
+            };
+            let metadata = circuit.metadata.clone();
+            record_decisions(
+                &[opened],
+                found.as_deref(),
+                (reason, &metadata),
+                0,
+                circuit,
+                rules,
+                events,
+            );
+        });
+    }
+}

@@ -1,0 +1,110 @@
+//! What the controller learns from applied entries.
+//!
+//! Events do not say which client has reported, so the machine also keeps its last observations.
+//! They are in no snapshot and no hash, and a reader that falls behind loses the oldest.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::circuit::Circuit;
+use crate::ids::{CircuitId, Name};
+use crate::policy::Window;
+use crate::report::{Sample, Summary};
+use crate::state::StateName;
+use crate::time::ClusterTime;
+
+/// The observations that a machine keeps. They take about 4 MiB.
+const MAX_OBSERVATIONS: usize = 16_384;
+
+/// A circuit with deciding clients, after a report item or another change.
+#[derive(Clone, Debug)]
+pub struct Observation {
+    /// The circuit.
+    pub circuit: CircuitId,
+    /// The time of the log entry.
+    pub at: ClusterTime,
+    /// The generation of the circuit.
+    pub generation: u64,
+    /// The state that it has by its policy.
+    pub state: StateName,
+    /// Whether it waits for a decision.
+    pub is_waiting: bool,
+    /// `None`: the change is no report.
+    pub calls: Option<ReportedCalls>,
+}
+
+/// The calls of a report item. Failures of ignored classes are ignored outcomes here.
+#[derive(Clone, Debug)]
+pub struct ReportedCalls {
+    /// The session of the deciding client. `None`: a caller of the plain API.
+    pub client: Option<u128>,
+    /// Whether they count only in the totals. Most clients report their own probes like this.
+    pub is_late: bool,
+    /// Whether the client is suspended after them.
+    pub is_suspended: bool,
+    /// Whether the call had a permit.
+    pub is_probe: bool,
+    /// The successes and failures that have ended, and the calls that were slow, ignored or
+    /// rejected.
+    pub summary: Summary,
+    /// The successes and failures that count for the fleet's run. `None`: all of them.
+    pub picked: Option<Sample>,
+    /// The class of the failures, if it has a rule of its own.
+    pub class: Option<Name>,
+    /// How many such failures in a row meet their rule. [`u64::MAX`]: the rule is off.
+    pub limit: u64,
+    /// The reason of the last failure.
+    pub reason: Option<Arc<str>>,
+    /// The window of the policy, if it has a rate.
+    pub window: Option<Window>,
+    /// The option `window_per_client`.
+    pub window_per_client: bool,
+}
+
+/// The last observations, each with a position that only rises.
+#[derive(Debug, Default)]
+pub struct Observations {
+    kept: VecDeque<Observation>,
+    end: u64,
+}
+
+impl Observations {
+    /// The position of the next observation.
+    pub fn end(&self) -> u64 {
+        self.end
+    }
+
+    /// The kept observations from a position on.
+    pub fn since(&self, position: u64) -> impl Iterator<Item = &Observation> {
+        let new = self.end.saturating_sub(position).min(self.kept.len() as u64);
+        self.kept.range(self.kept.len() - new as usize..)
+    }
+
+    /// Continues the positions of a machine that a snapshot has replaced.
+    pub(crate) fn continue_from(&mut self, replaced: &Self) {
+        self.end += replaced.end;
+    }
+
+    /// Does nothing for a circuit that needs no controller.
+    pub(crate) fn add(
+        &mut self,
+        id: CircuitId,
+        circuit: &Circuit,
+        calls: Option<ReportedCalls>,
+        at: ClusterTime,
+    ) {
+        let Some(fleet) = circuit.controlled() else { return };
+        if self.kept.len() == MAX_OBSERVATIONS {
+            self.kept.pop_front();
+        }
+        self.end += 1;
+        self.kept.push_back(Observation {
+            circuit: id,
+            at,
+            generation: circuit.generation,
+            state: circuit.state_name(),
+            is_waiting: fleet.wait.is_some(),
+            calls,
+        });
+    }
+}

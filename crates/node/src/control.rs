@@ -1,0 +1,124 @@
+//! Runs the [controller](brama_control) of this node.
+//!
+//! Every node feeds its controller, so that of a new leader is ready. The leader proposes the
+//! decisions from the loop of its [timers](crate::timers).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use brama_control::Controller;
+pub use brama_control::Tuning;
+use brama_core::command::{CircuitId, ReportBatch};
+use brama_core::decision::{Action, Decision};
+use brama_core::{ClusterTime, Machine};
+use brama_raft::{ProposeError, Replica};
+
+/// The time between two feedings on a follower. The state machine keeps the observations of that
+/// time for 160,000 report items a second.
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest time for which the answer to a report waits for a decision. The numbers of the
+/// leader's controller can differ, so the decision may never come.
+const MAX_ANSWER_DELAY: Duration = Duration::from_millis(200);
+/// A command gets no further decision when it names this many clients.
+const MAX_NAMED_CLIENTS: usize = 200;
+
+/// The controller of a node. Cheap to clone.
+#[derive(Clone)]
+pub struct Control {
+    replica: Replica,
+    /// Locked before the state machine.
+    controller: Arc<Mutex<Controller>>,
+}
+
+impl Control {
+    /// It does nothing until [`timers::run_with`](crate::timers::run_with) runs it.
+    pub fn new(replica: Replica, tuning: Tuning) -> Self {
+        let controller = Arc::new(Mutex::new(Controller::new(tuning)));
+        Self { replica, controller }
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut Controller, &Machine, ClusterTime) -> T) -> T {
+        let (mut controller, now) = (self.controller.lock(), self.replica.now());
+        self.replica.read(|machine| work(&mut controller, machine, now))
+    }
+
+    fn decide(&self, circuit: CircuitId) -> Vec<Decision> {
+        self.with(|controller, machine, now| controller.decide(machine, circuit, now))
+    }
+
+    /// When [`Control::propose`] has work, unless an entry is applied before.
+    pub(crate) fn next_due(&self) -> Option<ClusterTime> {
+        self.with(|controller, machine, _| {
+            controller.follow(machine);
+            controller.next_due()
+        })
+    }
+
+    /// Keeps the controller of a follower current, and drops its decisions. Never returns.
+    pub(crate) async fn follow(&self) {
+        loop {
+            for circuit in self.with(Controller::due) {
+                self.decide(circuit);
+                tokio::task::consume_budget().await;
+            }
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
+        }
+    }
+
+    /// Proposes the decisions that are due, and returns when they are applied.
+    pub(crate) async fn propose(&self, term: u64) -> Result<(), ProposeError> {
+        let (mut decisions, mut named) = (Vec::new(), 0);
+        for circuit in self.with(Controller::due) {
+            for decision in self.decide(circuit) {
+                named += match &decision.action {
+                    Action::OrderProbes(order) => 1 + order.delays_ms.len(),
+                    _ => 1,
+                };
+                decisions.push(decision);
+                if named >= MAX_NAMED_CLIENTS {
+                    self.replica.decide(term, std::mem::take(&mut decisions)).await?;
+                    named = 0;
+                }
+            }
+            tokio::task::consume_budget().await;
+        }
+        if decisions.is_empty() {
+            return Ok(());
+        }
+        self.replica.decide(term, decisions).await
+    }
+
+    /// The circuits for which a batch can cause a decision.
+    pub(crate) fn failing_circuits(&self, batch: &ReportBatch) -> Vec<CircuitId> {
+        let failing = batch.items.iter().filter(|item| item.has_failures());
+        failing
+            .filter_map(|item| self.replica.read(|machine| machine.circuit_id(&item.name)))
+            .collect()
+    }
+
+    /// Waits for the decisions that stop the calls of this client. The answer to its report ends
+    /// its hold, so without them it would call again.
+    pub(crate) async fn settle(&self, mut circuits: Vec<CircuitId>, client: u128, deadline: Instant) {
+        let deadline = deadline.min(Instant::now() + MAX_ANSWER_DELAY);
+        let mut applied = self.replica.applied();
+        loop {
+            circuits.retain(|circuit| {
+                self.decide(*circuit)
+                    .iter()
+                    .any(|decision| decision.stops(client))
+            });
+            if circuits.is_empty()
+                || Instant::now() >= deadline
+                || !matches!(
+                    tokio::time::timeout_at(deadline, applied.changed()).await,
+                    Ok(Ok(()))
+                )
+            {
+                return;
+            }
+        }
+    }
+}
