@@ -66,7 +66,9 @@ impl Client {
         if summary.successes > 0 {
             self.succeeded = Some((self.succeeded.map_or(at, |(first, _)| first), at));
             self.successes = self.successes.saturating_add(summary.successes);
-            (self.run, self.needs_pause) = (None, false);
+            self.run = None;
+            // Beside a suspension, it can be the success of an earlier call.
+            self.needs_pause &= self.suspension.is_some();
         }
     }
 

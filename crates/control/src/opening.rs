@@ -48,7 +48,7 @@ impl Judge<'_> {
             && table
                 .run
                 .began_at
-                .is_some_and(|at| self.has_come(at.plus_ms(tuning.round_trip_ms)))
+                .is_some_and(|at| table.run.is_picked || self.has_come(at.plus_ms(tuning.round_trip_ms)))
     }
 
     /// The rule of a client that has failed since the last success, if no other can still work.

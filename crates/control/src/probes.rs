@@ -29,6 +29,10 @@ impl Judge<'_> {
             .map(|(id, client)| (self.rank(id, client, retries), id, client))
             .collect();
         ranked.sort_by_key(|(rank, ..)| *rank);
+        let of_period = circuit
+            .period_ms
+            .map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
+        let longest_ms = of_period.max((tuning.head_start * expiry_ms as f64) as u64);
         // Each rank waits until the better ones are overdue with a call.
         let (mut rate, mut delay_ms) = (0.0, 0);
         for group in ranked.chunk_by(|a, b| a.0 == b.0) {
@@ -45,13 +49,16 @@ impl Judge<'_> {
                 let gap_ms = tuning
                     .round_trip_ms
                     .saturating_add((tuning.overdue_gaps / rate) as u64);
-                delay_ms = delay_ms
-                    .saturating_add(gap_ms)
-                    .min(tuning.head_start_ms.min(expiry_ms / 2));
+                delay_ms = delay_ms.saturating_add(gap_ms).min(longest_ms);
             }
         }
-        order.delays_ms.retain(|_, delay_ms| *delay_ms > 0);
-        if circuit.period_ms.is_none() && !order.delays_ms.is_empty() {
+        // A new process can be the next life of a sick one, unless no client is worse than another.
+        let has_ranks = order.delays_ms.values().any(|delay_ms| *delay_ms > 0);
+        order.default_delay_ms = if has_ranks { delay_ms } else { 0 };
+        order
+            .delays_ms
+            .retain(|_, delay_ms| *delay_ms != order.default_delay_ms);
+        if circuit.period_ms.is_none() && has_ranks {
             order.spare_probes = tuning.spare_probes;
         }
         if order != ProbeOrder::default() {
@@ -60,7 +67,7 @@ impl Judge<'_> {
     }
 
     /// Clients with a lower rank probe first. `retries`: one failure is better than none.
-    fn rank(&self, id: u128, client: &Client, retries: bool) -> (bool, bool, u64) {
+    fn rank(&self, id: u128, client: &Client, retries: bool) -> (bool, bool, bool, u64) {
         let failures = match client.run.as_deref() {
             Some(run) if run.rule.is_some() => run.probes,
             _ if retries && client.failures() <= 1 => 1 - client.failures(),
@@ -69,15 +76,18 @@ impl Judge<'_> {
         (
             self.is_suspended(id),
             client.met_rule().is_some(),
-            failures + u64::from(client.successes == 0),
+            client.successes == 0,
+            failures,
         )
     }
 
-    /// After a restart of the dependency, the first call of each client fails. So if the last probe
-    /// was a first failure, the next one is a second call.
+    /// After a restart of the dependency, the first call of each client can fail. So second calls
+    /// go first if the last failure was a first one, until such a probe has failed too.
     fn suspects_stale_connections(&self) -> bool {
         let last = self.clients().max_by_key(|(_, client)| client.failed_at);
+        let mut runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
         last.is_some_and(|(_, client)| client.failures() == 1)
+            && !runs.any(|run| run.probes > 0 && run.failures > 1)
     }
 
     /// Whether the client makes calls during the outage, as far as its reports can show that.

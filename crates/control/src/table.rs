@@ -39,6 +39,8 @@ pub(crate) struct FleetRun {
     pub(crate) began_at: Option<ClusterTime>,
     /// Those that the state machine counts.
     pub(crate) counted: u64,
+    /// Whether the last of them was picked. Successes are then reported as fast as failures.
+    pub(crate) is_picked: bool,
     /// Those of them from proven clients and from the plain API.
     pub(crate) proven: u64,
     /// All, also those of suspended clients and of calls that were not picked.
@@ -116,6 +118,7 @@ impl Table {
             own.witness_of = (counted > 0).then_some(self.successes).or(own.witness_of);
             run.began_at.get_or_insert(at);
             run.counted += counted;
+            run.is_picked = calls.picked.is_some();
             run.proven += if client.is_proven { counted } else { 0 };
             run.failures += summary.trailing_failures;
             run.met_at = run.met_at.or((run.failures >= calls.limit).then_some(at));
@@ -123,7 +126,8 @@ impl Table {
         self.window.count(&mut client.recent, calls, at);
         let has_own_rate = calls.window_per_client && client.recent.has_bad_calls(tuning);
         let is_sick = client.met_rule().is_some() || was_suspended || has_own_rate;
-        (client.needs_pause && is_sick) || (has_failed && self.run.met_at == Some(at))
+        (has_failed && (is_sick || self.run.met_at == Some(at)))
+            || (was_suspended && client.needs_pause && client.is_rejecting)
     }
 
     /// Learns the suspensions from the replicated state, and forgets the sessions that have ended.

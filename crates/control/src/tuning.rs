@@ -31,8 +31,9 @@ pub struct Tuning {
     /// A fleet that has only failures waits this long for quiet clients. So it has an incident
     /// within half a minute.
     pub max_silence_ms: u64,
-    /// The longest time for which a client lets healthier ones probe first. They can have left.
-    pub head_start_ms: u64,
+    /// A client lets healthier ones probe first for at most this part of the expiry, or for one
+    /// short period. They can have left.
+    pub head_start: f64,
     /// With the open periods of the policy, this many failed probes of less healthy clients do not
     /// count. Each would cost the fleet a whole period.
     pub spare_probes: u32,
@@ -55,7 +56,7 @@ impl Default for Tuning {
             overdue_gaps: 5.0,
             min_silence_ms: 3000,
             max_silence_ms: 25_000,
-            head_start_ms: 2000,
+            head_start: 0.03,
             spare_probes: 2,
             min_bad_calls: 3,
         }

@@ -75,11 +75,13 @@ pub enum Action {
     OrderProbes(ProbeOrder),
 }
 
-/// When each client can get a permit. All other callers can at once.
+/// When each client can get a permit. Callers of the plain API always can.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProbeOrder {
     /// For at most [`MAX_CLIENTS`] clients: the milliseconds from the start of the half-open state.
     pub delays_ms: BTreeMap<u128, u64>,
+    /// The delay of all other clients.
+    pub default_delay_ms: u64,
     /// How many failed probes of delayed clients do not count. Such a client then waits for an
     /// open period.
     pub spare_probes: u32,
@@ -90,7 +92,10 @@ pub struct ProbeOrder {
 impl ProbeOrder {
     /// The delay of a client, in milliseconds.
     pub fn delay_ms(&self, client: u128) -> u64 {
-        self.delays_ms.get(&client).copied().unwrap_or(0)
+        self.delays_ms
+            .get(&client)
+            .copied()
+            .unwrap_or(self.default_delay_ms)
     }
 }
 

@@ -65,7 +65,9 @@ impl Fleet for Api {
             let wanted = readable(&repairs, "acquire", position)
                 .and_then(|()| allowed_name(wanted.name.as_ref(), "acquire", position))
                 .map(|name| (name, wanted));
-            self.permit(wanted, sessions.last().copied(), deadline)
+            // A client that has not reported yet waits like any other that the controller lacks.
+            let unknown = request.client.as_ref().map(|_| 0);
+            self.permit(wanted, sessions.last().copied().or(unknown), deadline)
         }))
         .await;
         let warnings = [
