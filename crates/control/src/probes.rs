@@ -45,6 +45,10 @@ impl Judge<'_> {
                     rate += client.rate();
                 }
             }
+            // Even a client whose rate is not known yet makes the probes of worse ones spare.
+            delay_ms = delay_ms.max(u64::from(
+                group.iter().any(|(.., client)| self.asks_for_permits(client)),
+            ));
             if rate > 0.0 {
                 let gap_ms = tuning
                     .round_trip_ms

@@ -60,6 +60,7 @@ impl Table {
         }
         let Some(calls) = &seen.calls else { return true };
         self.window.count_clients(&self.clients, calls, tuning, seen.at);
+        let is_new = calls.client.is_some_and(|id| !self.clients.contains_key(&id));
         let is_suspect = self.count(calls, seen.at, tuning);
         if self.clients.len() > capacity {
             let mut rows: Vec<_> = std::mem::take(&mut self.clients).into_iter().collect();
@@ -67,7 +68,10 @@ impl Table {
             // With some room, so that not every new client causes this.
             self.clients = rows.into_iter().rev().take(capacity - capacity / 8).collect();
         }
-        has_changed || seen.is_waiting || (is_suspect && seen.state == StateName::Closed)
+        has_changed
+            || seen.is_waiting
+            || (is_suspect && seen.state == StateName::Closed)
+            || (is_new && seen.state == StateName::HalfOpen)
     }
 
     /// Each client begins again, unless the state machine still has its suspension.

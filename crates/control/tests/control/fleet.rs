@@ -1,0 +1,220 @@
+//! One circuit, a leader without delays, and clients that report each call.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use brama_control::Controller;
+use brama_core::circuit::StateName;
+use brama_core::command::{IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
+use brama_core::decision::Action;
+use brama_core::event::EventKind;
+use brama_core::limits::MAX_FIRE;
+use brama_core::policy::Policy;
+use brama_core::query::CircuitStatus;
+use brama_core::reply::Reply;
+use brama_core::report::Outcome;
+use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};
+
+const TERM: u64 = 1;
+/// The time between two calls of a client.
+const STEP_MS: u64 = 250;
+
+pub(crate) struct Fleet {
+    pub(crate) machine: Machine,
+    pub(crate) controller: Controller,
+    pub(crate) now: ClusterTime,
+    /// Those that [`Fleet::run`] lets call.
+    pub(crate) clients: Range<u128>,
+    pub(crate) actions: Vec<Action>,
+    /// The client of each call with a permit.
+    pub(crate) probes: Vec<u128>,
+    sequences: BTreeMap<u128, u64>,
+}
+
+fn name() -> CircuitName {
+    CircuitName::new(None, "a").unwrap()
+}
+
+impl Fleet {
+    /// A new circuit. The first client is 1.
+    pub(crate) fn new(clients: u128, policy: Policy) -> Self {
+        let mut fleet = Self {
+            machine: Machine::new(),
+            controller: Controller::default(),
+            now: ClusterTime::from_micros(1_700_000_000_000_000),
+            clients: 1..clients + 1,
+            actions: Vec::new(),
+            probes: Vec::new(),
+            sequences: BTreeMap::new(),
+        };
+        fleet.apply(Command::RaiseFeatureLevel {
+            level: FeatureLevel::NEWEST,
+        });
+        fleet.apply(Command::Register(Box::new(Register {
+            name: name(),
+            policy,
+            metadata: Default::default(),
+            if_exists: IfExists::Refuse,
+            knows_added_options: true,
+            caller: Default::default(),
+            is_restricted: false,
+        })));
+        fleet
+    }
+
+    /// All clients have succeeded for six seconds.
+    pub(crate) fn established(clients: u128, policy: Policy) -> Self {
+        let mut fleet = Self::new(clients, policy);
+        fleet.run(6000, |_| true);
+        fleet
+    }
+
+    fn apply(&mut self, command: Command) -> Reply {
+        let batch = Batch {
+            time: self.now,
+            commands: vec![command],
+            random: 0,
+        };
+        self.machine.apply(TERM, &batch).remove(0).unwrap()
+    }
+
+    /// Proposes what is due. In every test, this checks that the leader comes to rest.
+    fn lead(&mut self) {
+        for _ in 0..8 {
+            let (circuits, due) = (
+                self.controller.due(&self.machine, self.now),
+                self.machine.due(self.now, MAX_FIRE),
+            );
+            if circuits.is_empty() && due.is_empty() {
+                return;
+            }
+            for circuit in circuits {
+                for decisions in self
+                    .controller
+                    .decide(&self.machine, circuit, self.now)
+                    .chunks(MAX_FIRE)
+                {
+                    self.actions
+                        .extend(decisions.iter().map(|decision| decision.action.clone()));
+                    self.apply(Command::Decide {
+                        term: TERM,
+                        decisions: decisions.to_vec(),
+                    });
+                }
+            }
+            self.apply(Command::Fire { term: TERM, due });
+        }
+        panic!("the leader is in a busy loop: {:?}", self.actions.last());
+    }
+
+    /// Lets time pass without calls.
+    pub(crate) fn pass(&mut self, ms: u64) {
+        let end = self.now.plus_ms(ms);
+        while self.now < end {
+            let due = self
+                .machine
+                .next_due()
+                .into_iter()
+                .chain(self.controller.next_due());
+            self.now = due.fold(end, ClusterTime::min).max(self.now);
+            self.lead();
+        }
+    }
+
+    /// Lets all clients call, in the order of their numbers.
+    pub(crate) fn run(&mut self, ms: u64, mut succeeds: impl FnMut(u128) -> bool) {
+        for _ in 0..ms / STEP_MS {
+            self.pass(STEP_MS);
+            for client in self.clients.clone() {
+                self.call(client, succeeds(client));
+            }
+        }
+    }
+
+    /// Returns whether the call is admitted.
+    pub(crate) fn call(&mut self, client: u128, succeeds: bool) -> bool {
+        let available = self
+            .machine
+            .available_to(&name(), Some(client), self.now)
+            .unwrap();
+        let suspension = self.machine.suspension(&name(), &[client], self.now);
+        if !available.available || suspension.is_some_and(|own| own.ends_at > Some(self.now)) {
+            self.report(
+                client,
+                None,
+                Summary {
+                    rejected: 1,
+                    ..Summary::default()
+                },
+            );
+            return false;
+        }
+        let permit =
+            (available.state == StateName::HalfOpen).then_some(PermitId(self.probes.len() as u128 + 1));
+        if let Some(permit) = permit {
+            let reply = self.apply(Command::Acquire {
+                name: name(),
+                permit,
+                session: Some(client),
+            });
+            assert!(matches!(reply, Reply::Admission(admission) if admission.admitted));
+            self.probes.push(client);
+        }
+        self.report(
+            client,
+            permit,
+            Summary::of(if succeeds {
+                Outcome::Success
+            } else {
+                Outcome::Failure
+            }),
+        );
+        true
+    }
+
+    /// Each of these clients fails once.
+    pub(crate) fn fail(&mut self, clients: impl IntoIterator<Item = u128>) {
+        for client in clients {
+            assert!(self.call(client, false), "client {client} is rejected");
+        }
+    }
+
+    fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
+        let sequence = *self.sequences.entry(id).and_modify(|n| *n += 1).or_insert(1);
+        let item = ReportItem {
+            name: name(),
+            generation: None,
+            permit,
+            summary,
+            reason: None,
+            metadata: Default::default(),
+            details: None,
+        };
+        self.apply(Command::Report(ReportBatch {
+            session: Some(SessionStamp { id, sequence }),
+            items: vec![item],
+            is_deciding: true,
+        }));
+        self.lead();
+    }
+
+    pub(crate) fn status(&self) -> CircuitStatus {
+        self.machine.status(&name()).unwrap()
+    }
+
+    pub(crate) fn suspended(&self) -> Vec<u128> {
+        let clients = self.machine.suspended_clients(&name(), self.now);
+        clients.iter().map(|client| client.session).collect()
+    }
+
+    /// The length of each opening so far, in milliseconds.
+    pub(crate) fn periods(&self) -> Vec<u64> {
+        let events = self.machine.events_after(0, usize::MAX).unwrap();
+        let openings = events
+            .iter()
+            .filter(|event| event.kind == EventKind::CircuitOpened);
+        openings
+            .map(|event| event.time.ms_until(event.expires_at.unwrap()))
+            .collect()
+    }
+}

@@ -1,0 +1,8 @@
+//! The controller with a real state machine. `bench/outages` adds real clients and a network.
+
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+mod closed;
+mod fleet;
+mod memory;
+mod outage;
