@@ -212,6 +212,13 @@ fn lines(level: FeatureLevel) -> String {
         for circuit in ninth::circuits() {
             add("circuit", record(level, &circuit), &circuit);
         }
+        let batch = ninth::batch(level);
+        let bytes = encode_batch(level, &batch);
+        assert_eq!(decode_batch(&bytes).unwrap(), batch);
+        add("batch", bytes, &());
+        let mut snapshot = Vec::new();
+        ninth::machine(level).freeze().write_to(&mut snapshot).unwrap();
+        add("snapshot", snapshot, &());
     }
     lines
 }
@@ -244,7 +251,9 @@ fn every_variant_is_pinned() {
     let mut with_layers = Machine::new();
     let layered = with_layers.apply(7, &layers);
     let of_layers = with_layers.events_after(0, usize::MAX).unwrap();
-    check::<Command>(with_limits().chain(layers.commands.clone()));
+    let with_ninth = || with_limits().chain(ninth::batch(newest).commands);
+    check::<crate::decision::Action>(ninth::batch(newest).commands);
+    check::<Command>(with_ninth().chain(layers.commands.clone()));
     check::<crate::layers::Target>(&layers.commands);
     check::<crate::entries::Action>(&layered);
     check::<crate::webhook::Action>(with_seventh());
@@ -255,7 +264,7 @@ fn every_variant_is_pinned() {
     check::<Expiry>(commands(newest));
     check::<ExpiryStrategy>(commands(newest));
     check::<PolicyOption>(commands(newest));
-    check::<AddedOption>(with_limits());
+    check::<AddedOption>(with_ninth());
     check::<Window>(commands(newest));
     check::<ClassRule>(commands(newest));
     check::<Answer>(answers(newest));

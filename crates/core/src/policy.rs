@@ -226,6 +226,12 @@ impl Policy {
         })
     }
 
+    /// Whether it sets `expiry`, `initial_expiry` or the strategy. If no layer does, the open
+    /// periods of a fleet begin short.
+    pub fn sets_open_periods(&self) -> bool {
+        self.expiry.is_some() || self.initial_expiry_ms.is_some() || self.expiry_strategy.is_some()
+    }
+
     /// The lowest feature level at which the policy can be stored.
     pub(crate) fn needs(&self) -> FeatureLevel {
         self.levels().map(|(_, level)| level).max().unwrap_or_default()

@@ -92,7 +92,9 @@ impl Trial<'_> {
                  Try it on live calls with the mode metrics_only, or try another policy with adaptive=false",
             ));
         }
-        let in_force_since = if policy == current {
+        let has_same_periods = !self.current.level.has_controller()
+            || self.policy.sets_open_periods() == self.current.policy.sets_open_periods();
+        let in_force_since = if policy == current && has_same_periods {
             self.current.policy_since(timeline)
         } else {
             NEVER

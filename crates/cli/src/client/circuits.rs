@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use brama_core::FeatureLevel;
 use brama_proto::{VOCABULARY, convert, v1};
 use clap::{ArgGroup, Args, ValueEnum};
 use v1::bulk_request::Action;
@@ -300,9 +301,18 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
         return print_json(&response);
     }
     let policy = require_field(response.policy.as_ref(), "policy")?;
+    // The options are worth printing even if this request fails.
+    let node = args
+        .connection
+        .call(v1::ClusterStatusRequest {})
+        .await
+        .unwrap_or_default();
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}:", format::circuit_name(name.as_ref()))?;
     print_policy_with_origins(&mut out, policy, &response.origins)?;
+    if let Some(periods) = format::open_periods(policy, FeatureLevel::from_number(node.feature_level)) {
+        print_field(&mut out, "open_periods", periods)?;
+    }
     for (option, value) in
         format::global_options(convert::global_options(response.global.unwrap_or_default()))
     {

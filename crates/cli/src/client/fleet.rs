@@ -231,8 +231,8 @@ pub(super) async fn failing_hosts(connection: &Connection, name: v1::CircuitName
     ))
 }
 
-/// The hosts of the first stopped clients of a circuit. Empty if the nodes do not say.
-pub(super) async fn stopped_hosts(connection: &Connection, name: v1::CircuitName) -> Vec<String> {
+/// The hosts of the first suspended clients of a circuit. Empty if the nodes do not say.
+pub(super) async fn suspended_hosts(connection: &Connection, name: v1::CircuitName) -> Vec<String> {
     let request = v1::ListCallersRequest {
         name: Some(name),
         limit: MAX_NAMED,

@@ -69,7 +69,7 @@ pub(crate) async fn history(args: History) -> CommandResult {
         return print_json(&response);
     }
     let mut lines = lines(&args.name.name(), &response);
-    lines.extend(stopped_hosts(&args.connection, &response.events).await);
+    lines.extend(suspended_hosts(&args.connection, &response.events).await);
     let mut out = std::io::stdout().lock();
     for line in lines {
         writeln!(out, "{line}")?;
@@ -78,7 +78,7 @@ pub(crate) async fn history(args: History) -> CommandResult {
 }
 
 /// Names the clients that were stopped last, as far as the nodes still know them.
-async fn stopped_hosts(connection: &Connection, events: &[v1::Event]) -> Option<String> {
+async fn suspended_hosts(connection: &Connection, events: &[v1::Event]) -> Option<String> {
     let mut known = HashSet::new();
     let newest_first = events.iter().rev().flat_map(|event| &event.suspects);
     let sessions: Vec<_> = newest_first.filter(|session| known.insert(*session)).collect();

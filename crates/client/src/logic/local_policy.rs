@@ -17,7 +17,7 @@ pub(super) fn without_inheritance(policy: &EffectivePolicy) -> Policy {
     let max = policy.max_expiry_ms.unwrap_or(u64::MAX);
     let mut own = Policy {
         initial_expiry_ms: policy.initial_expiry_ms.map(|initial| initial.min(max)),
-        ..policy.to_policy()
+        ..policy.all_values()
     };
     if policy.adaptive {
         own.expiry = policy.own_pause_ms().map(Expiry::Ms);

@@ -8,7 +8,7 @@ use brama_proto::convert::{class_rule_text, option_text};
 
 /// The options that the code sets, and that have another value in the cluster.
 pub(crate) fn between(in_code: &Policy, in_cluster: &EffectivePolicy) -> Vec<String> {
-    let in_cluster = in_cluster.to_policy();
+    let in_cluster = in_cluster.all_values();
     let differences = OPTIONS.iter().filter_map(|option| {
         let found = option.value(&in_cluster);
         let wanted = option.value(in_code).filter(|wanted| Some(*wanted) != found)?;

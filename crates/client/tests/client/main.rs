@@ -32,6 +32,7 @@ mod rates;
 mod reasons;
 mod recovery;
 mod rules;
+mod short_periods;
 mod support;
 mod timeouts;
 mod tls;

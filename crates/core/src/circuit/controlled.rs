@@ -96,10 +96,12 @@ impl Circuit {
             }
             // A success during a pause is that of an earlier call, unless it had a permit.
             let has_permit = !is_closed && !is_late;
+            // The probes of a suspension are late, and one can cross the news of the next pause.
+            let is_own_probe = is_late && input.calls.summary.successes > 0;
             if fleet
                 .suspended
                 .get(&id)
-                .is_some_and(|own| has_permit || !own.is_paused(now))
+                .is_some_and(|own| has_permit || !own.is_paused(now) || (is_own_probe && own.is_renewed()))
             {
                 fleet.suspended.remove(&id);
             }

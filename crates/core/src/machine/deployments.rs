@@ -110,7 +110,7 @@ impl Machine {
             .state
             .resolve_policy(self.state.profiles.of(circuit), &wanted);
         let current = self.state.policy_values(circuit);
-        let effective = OptionSet::differing(&wanted.to_policy(), &current.to_policy());
+        let effective = OptionSet::differing(&wanted.all_values(), &current.all_values());
         Field::of(differing.intersection(effective)).collect()
     }
 }

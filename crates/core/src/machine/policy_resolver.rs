@@ -44,12 +44,9 @@ impl ResolvedPolicy {
     /// `layers`: the first one that sets an option decides.
     fn new(level: FeatureLevel, layers: &[&Policy]) -> Self {
         let policy = EffectivePolicy::resolve_values(level, layers);
-        let sets_periods = |layer: &&Policy| {
-            layer.expiry.is_some() || layer.initial_expiry_ms.is_some() || layer.expiry_strategy.is_some()
-        };
         Self {
             rule_set: RuleSet::of(&policy),
-            has_built_in_expiry: !layers.iter().any(sets_periods),
+            has_built_in_expiry: !layers.iter().any(|layer| layer.sets_open_periods()),
             policy,
         }
     }

@@ -114,6 +114,18 @@ impl Default for EffectivePolicy {
 }
 
 impl EffectivePolicy {
+    /// A policy that sets every option to its value here. It leaves out `window_per_client` if that
+    /// is built in, so that a cluster at feature level 8 accepts its own policies.
+    pub fn to_policy(&self) -> Policy {
+        let is_set = self
+            .origin(AddedOption::WindowPerClient.name())
+            .is_some_and(|origin| origin != super::Origin::BuiltIn);
+        Policy {
+            window_per_client: Some(self.window_per_client).filter(|is_on| *is_on || is_set),
+            ..self.all_values()
+        }
+    }
+
     /// The effective policy of a circuit that has its options from these policies: the first one
     /// that sets an option decides. Without the list of overrides and without origins: decisions do
     /// not need them.

@@ -217,7 +217,8 @@ macro_rules! options {
 
         impl EffectivePolicy {
             /// A policy that sets every option to its value here.
-            pub fn to_policy(&self) -> Policy {
+            #[doc(hidden)]
+            pub fn all_values(&self) -> Policy {
                 Policy { $($field: Clone::clone(&self.$field).into(),)* }
             }
 

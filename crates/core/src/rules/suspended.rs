@@ -47,6 +47,11 @@ impl Suspended {
         self.probe_at.is_none_or(|at| now < at)
     }
 
+    /// Whether the current pause is not the first.
+    pub(crate) fn is_renewed(&self) -> bool {
+        self.probe_at > Some(self.since.plus_ms(self.pause_ms))
+    }
+
     /// Whether the client is still there, as far as its reports show.
     pub fn lasts(&self, now: ClusterTime) -> bool {
         self.probe_at

@@ -11,6 +11,7 @@
 mod arguments;
 mod commands;
 mod control;
+mod decisions;
 mod layers;
 mod run;
 mod show;
@@ -55,6 +56,7 @@ scripts! {
     configure
     configured_circuits_stay
     counts_rates_and_retry_after_open_for_all
+    decisions
     deployments
     derived_expiry
     early_reports
@@ -95,6 +97,7 @@ scripts! {
     open_circuit
     operators_options
     overdue_probes
+    probe_order
     probe_timeout
     profiles
     progressive_backoff
@@ -110,12 +113,15 @@ scripts! {
     sessions
     set_limits
     shadow_transitions
+    short_periods
     slow_calls
     stale_timers
     status
     summaries
+    suspensions
     token_limits
     unregister
+    upgrade_in_an_outage
     warnings
     window_of_calls
 }

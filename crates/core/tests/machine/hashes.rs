@@ -373,8 +373,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::NINTH,
             10,
-            9_162_541_411_758_572_623,
-            17_031_340_739_755_297_507,
+            2_425_851_954_212_099_063,
+            4_974_583_860_575_090_521,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

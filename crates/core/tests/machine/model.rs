@@ -61,17 +61,30 @@ proptest! {
     /// periods, and of rates without the worst clients. The machine restarts from snapshots.
     #[test]
     fn fleets_agree_with_the_reference_model(operations in operation::fleet(40)) {
-        let mut pair = Pair::new(FeatureLevel::NEWEST);
-        for part in operations.chunks(16) {
-            part.iter().try_for_each(|operation| pair.step(operation))?;
-            pair.restore();
-        }
+        compare_with_restarts(FeatureLevel::EIGHTH, &operations)?;
+    }
+
+    #[test]
+    fn decisions_agree_with_the_reference_model(operations in operation::controlled_fleet(40)) {
+        compare_with_restarts(FeatureLevel::NEWEST, &operations)?;
     }
 
     #[test]
     fn long_runs_of_picked_calls_agree_with_the_reference_model(operations in operation::long_runs()) {
         compare_at_both_levels(&operations)?;
     }
+}
+
+fn compare_with_restarts(
+    level: FeatureLevel,
+    operations: &[operation::Operation],
+) -> Result<(), TestCaseError> {
+    let mut pair = Pair::new(level);
+    for part in operations.chunks(16) {
+        part.iter().try_for_each(|operation| pair.step(operation))?;
+        pair.restore();
+    }
+    Ok(())
 }
 
 /// A cluster behaves as at its earlier level until it is upgraded. Each case takes one of three.
@@ -149,8 +162,8 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
     }
 }
 
-/// What the model says when it applies a rule for fleets.
-const FLEET_RULES: [&str; 35] = [
+/// What the model says when it applies a rule for fleets of level 8.
+const FLEET_RULES: [&str; 34] = [
     "a client stops because others are busy",
     "a client stops because others succeed",
     "a client waits after its doubtful probe",
@@ -180,7 +193,6 @@ const FLEET_RULES: [&str; 35] = [
     "successes before a failure end no wait",
     "the failures of a stopped client do not count",
     "the run of a class stops a client",
-    "the success of an overdue probe counts",
     "the third doubtful probe counts",
     "the unpicked failures of a stop count",
     "the window begins again after a grace period",
@@ -188,17 +200,58 @@ const FLEET_RULES: [&str; 35] = [
     "unpicked failures count in a long run",
 ];
 
+/// The same from level 9 on.
+const CONTROLLED_RULES: [&str; 20] = [
+    "a decision opens a waiting circuit",
+    "a rule of the window is dismissed",
+    "a rule of the window waits for a decision",
+    "a run is dismissed",
+    "a run waits for a decision",
+    "a run waits for the grace period",
+    "a spare probe does not count",
+    "a success after a pause ends a suspension",
+    "a success ends a wait",
+    "a success in a pause ends no suspension",
+    "a success in an outage ends a suspension",
+    "a suspension survives an outage",
+    "a wait ends without a success",
+    "an overdue probe does not count",
+    "only picked calls count",
+    "other clients have a head start",
+    "the failures of a suspended client do not count",
+    "the success of an overdue probe counts",
+    "the window begins again after a grace period",
+    "unpicked failures count in a long run",
+];
+
 #[test]
 fn the_operations_reach_every_rule_for_fleets() {
+    assert_reached(FeatureLevel::EIGHTH, &operation::fleet(80), &FLEET_RULES);
+}
+
+#[test]
+fn the_operations_reach_every_rule_for_decisions() {
+    assert_reached(
+        FeatureLevel::NEWEST,
+        &operation::controlled_fleet(80),
+        &CONTROLLED_RULES,
+    );
+}
+
+fn assert_reached(
+    level: FeatureLevel,
+    fleet: &impl Strategy<Value = Vec<operation::Operation>>,
+    rules: &[&str],
+) {
     let mut found = BTreeMap::<&str, u32>::new();
     let mut runner = TestRunner::deterministic();
-    let (fleet, long_runs) = (operation::fleet(80), operation::long_runs());
+    let long_runs = operation::long_runs();
     for case in 0..size(70, 200) {
         let operations = match case % 25 {
             0 => long_runs.new_tree(&mut runner).unwrap().current(),
             _ => fleet.new_tree(&mut runner).unwrap().current(),
         };
-        let mut pair = Pair::new(FeatureLevel::NEWEST);
+        let mut pair = Pair::new(level);
         for operation in &operations {
             pair.step(operation).unwrap();
         }
@@ -208,7 +261,7 @@ fn the_operations_reach_every_rule_for_fleets() {
         }
     }
     println!("{found:#?}");
-    for rule in FLEET_RULES {
+    for rule in rules {
         let count = found.get(rule).copied().unwrap_or(0);
         assert!(count >= size(1, 3), "{rule}: {count} times");
     }

@@ -19,7 +19,7 @@ use proptest::option::{of, weighted};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use crate::support::{Driver, configure, name, reset, unregister};
+use crate::support::{Driver, configure, name, register, reset, unregister};
 
 const CIRCUITS: [&str; 4] = ["a", "b", "s/a", "s/b"];
 const PROFILES: [&str; 4] = ["one", "two", "three", "four"];
@@ -259,7 +259,7 @@ fn a_profile_of_many_circuits_changes_with_one_small_entry() {
     const CIRCUITS: usize = 10_000;
     let mut driver = Driver::newest();
     for n in 0..CIRCUITS {
-        driver.ok(crate::support::register(&format!("shop/{n}"), Policy::default()));
+        driver.ok(register(&format!("shop/{n}"), Policy::default()));
     }
     driver.ok(put("shop", bound_to_shop(1, with_attempts(Some(7)))));
     let revision = driver.machine.revision();
@@ -307,4 +307,14 @@ fn the_numbers_of_profiles_and_bindings_are_limited() {
     let refused = driver.apply(put("last", Profile::default()));
     assert_eq!(refused, Err(Refusal::TooManyProfiles { limit }));
     driver.ok(put("more", Profile::default()));
+}
+
+#[test]
+fn a_cluster_at_level_8_accepts_a_copy_of_an_effective_policy() {
+    let mut driver = Driver::new();
+    driver.ok(Command::RaiseFeatureLevel {
+        level: FeatureLevel::EIGHTH,
+    });
+    driver.ok(register("a", Policy::new()));
+    driver.ok(register("b", driver.status("a").policy.to_policy()));
 }

@@ -91,7 +91,7 @@ pub fn policy_in_force(machine: &Machine, name: &CircuitName) -> Policy {
             .map_or_else(Policy::default, |(policy, _)| policy);
         return defaults.overlaid(&global).overlaid(&own);
     }
-    let mut policy = effective.to_policy();
+    let mut policy = effective.all_values();
     let is_built_in = |name: &str| {
         effective
             .origin(name)

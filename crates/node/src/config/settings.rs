@@ -133,7 +133,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         _ => {
             let name = key.strip_prefix("defaults.")?;
             let option = OPTIONS.iter().find(|option| option.name == name)?;
-            let all = EffectivePolicy::default().to_policy().overlaid(policy);
+            let all = EffectivePolicy::default().all_values().overlaid(policy);
             Some(option_text(option.kind, option.value(&all)?, ms))
         }
     }

@@ -1,8 +1,8 @@
 //! The shares of the circuits whose calls are picked, and the rates from which they follow.
 //!
-//! Calls are picked in large fleets, and by all clients without a stream. Each circuit has a share
-//! of its own. Quiet and busy circuits have separate budgets, so a busy one never lowers the share
-//! of a quiet one.
+//! Calls are picked in large fleets, for adaptive circuits, and by all clients without a stream.
+//! Each circuit has a share of its own. Quiet and busy circuits have separate budgets, so a busy
+//! one never lowers the share of a quiet one.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -18,7 +18,7 @@ const PERCENT: &str = r"(100(\.0+)?|\d?\d(\.\d+)?) ?%";
 /// The schema, in draft 7, which all editors for TOML read. It has the usual form of each value.
 /// The reader takes some more, and also checks the ranges of durations.
 pub fn schema() -> Value {
-    let built_in = EffectivePolicy::default().to_policy();
+    let built_in = EffectivePolicy::default().all_values();
     let mut definitions = Map::new();
     for option in OPTIONS {
         let mut description = meaning("Policy", option.field);

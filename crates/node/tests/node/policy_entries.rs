@@ -42,6 +42,7 @@ fn largest_entry(number: usize) -> Value {
         "classes": {"rules": classes.collect::<Map<_, _>>()}, "half_open_failures": 2,
         "half_open_timeout_ms": 60_000, "half_open_timeout_to": "closed", "ramp_duration_ms": 10_000,
         "ramp_min": 0.2, "expiry_jitter": 0.1, "honor_retry_after": true, "adaptive": false,
+        "window_per_client": true,
     });
     assert_eq!(
         policy.as_object().unwrap().len(),

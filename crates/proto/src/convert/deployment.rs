@@ -45,7 +45,7 @@ pub fn policy_note(
     if declared.is_empty() && process.is_none() {
         return None;
     }
-    let effective = Settings::from(machine.circuit_config(name)?.1.to_policy());
+    let effective = Settings::from(machine.circuit_config(name)?.1.all_values());
     let refusal =
         why_left_out(machine.feature_level(), declared).or_else(|| why_kept(machine, name, process));
     let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
@@ -125,7 +125,7 @@ pub fn policy_at_level(level: FeatureLevel, policy: &Policy) -> Policy {
 
 /// Of the options that differ from their built-in values, one with the highest feature level.
 pub fn newest_option(policy: &Policy) -> Option<&'static OptionSpec> {
-    let built_in = EffectivePolicy::default().to_policy();
+    let built_in = EffectivePolicy::default().all_values();
     let is_used = |option: &&OptionSpec| {
         option
             .value(policy)

@@ -127,7 +127,7 @@ pub fn config(machine: &Machine, name: Option<&CircuitName>) -> Option<v1::GetCo
             policy: Some((&policy).into()),
             global: Some(global.into()),
             limits: Some(machine.limits().into()),
-            origins: origins(&layers, &(policy.to_policy(), global).into()),
+            origins: origins(&layers, &(policy.all_values(), global).into()),
             owner: owner_of(&layers, &Target::Cluster),
             ..Default::default()
         });
@@ -137,7 +137,7 @@ pub fn config(machine: &Machine, name: Option<&CircuitName>) -> Option<v1::GetCo
     Some(v1::GetConfigResponse {
         own: Some((&own).into()),
         policy: Some((&policy).into()),
-        origins: origins(&layers, &policy.to_policy().into()),
+        origins: origins(&layers, &policy.all_values().into()),
         service: machine.followed_service(name).map(Into::into),
         owner: owner_of(&layers, &Target::Circuit(name.clone())),
         ..Default::default()

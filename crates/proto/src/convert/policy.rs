@@ -178,7 +178,7 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
     if message.window.is_some() {
         return Ok(sent);
     }
-    let mut first = sent.to_policy();
+    let mut first = sent.all_values();
     for option in AddedOption::ALL {
         first.clear_added(option);
     }

@@ -7,7 +7,7 @@ use brama_proto::convert::option_text;
 #[test]
 fn the_manual_has_every_option_with_its_default() {
     let manual = include_str!("../../../../docs/concepts/policies.md").replace([' ', '`'], "");
-    let built_in = EffectivePolicy::default().to_policy();
+    let built_in = EffectivePolicy::default().all_values();
     for option in OPTIONS {
         let default = match (option.name, option.value(&built_in)) {
             ("initial_expiry", _) => "expiry".to_owned(),

@@ -25,7 +25,7 @@ pub(crate) fn policy_with(
     let Ok(policy) = effective_policy(message.clone()) else {
         return Vec::new();
     };
-    let (values, built_in) = (policy.to_policy(), EffectivePolicy::default().to_policy());
+    let (values, built_in) = (policy.all_values(), EffectivePolicy::default().all_values());
     let shown = OPTIONS.iter().filter(|option| {
         let has_effect = match option.name {
             "initial_expiry" | "max_expiry" | "backoff_factor" => {
@@ -66,6 +66,17 @@ pub(crate) fn origin(policy: &v1::EffectivePolicy, option: &str) -> String {
         v1::PolicySource::Defaults => "(defaults)".to_owned(),
         _ => String::new(),
     }
+}
+
+/// Which open periods apply. `None`: there is only one kind.
+pub(crate) fn open_periods(policy: &v1::EffectivePolicy, level: FeatureLevel) -> Option<&'static str> {
+    let options = ["expiry", "initial_expiry", "expiry_strategy"];
+    let text = if options.iter().all(|option| origin(policy, option).is_empty()) {
+        "1s growing to 1m in a fleet, otherwise 1m (--expiry 60s: always 1m)"
+    } else {
+        "as set above, also in a fleet"
+    };
+    (level.has_controller() && !policy.adaptive).then_some(text)
 }
 
 /// A value, its layer, and the values that it hides: "20 (by hand), hides 3 (by the code)".

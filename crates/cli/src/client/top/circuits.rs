@@ -37,8 +37,8 @@ pub(super) struct CircuitLine {
 pub(super) struct Row<'a> {
     pub(super) circuit: &'a v1::Circuit,
     pub(super) traffic: Option<&'a v1::CircuitTraffic>,
-    /// The first hosts of its stopped clients.
-    pub(super) stopped_hosts: Vec<String>,
+    /// The first hosts of its suspended clients.
+    pub(super) suspended_hosts: Vec<String>,
 }
 
 impl<'a> Row<'a> {
@@ -46,7 +46,7 @@ impl<'a> Row<'a> {
         Self {
             circuit,
             traffic: None,
-            stopped_hosts: Vec::new(),
+            suspended_hosts: Vec::new(),
         }
     }
 
@@ -106,9 +106,9 @@ impl<'a> Row<'a> {
         parts.push(unicode::escape_text(reason).into_owned());
         if let Some(traffic) = self.traffic {
             if traffic.stopped_clients > 0 {
-                let hosts = self.stopped_hosts.join(", ");
+                let hosts = self.suspended_hosts.join(", ");
                 parts.push(
-                    match (traffic.stopped_clients as usize).saturating_sub(self.stopped_hosts.len()) {
+                    match (traffic.stopped_clients as usize).saturating_sub(self.suspended_hosts.len()) {
                         0 => format!("stopped: {hosts}"),
                         all if hosts.is_empty() => format!("{} stopped", format::count(all as u64, "client")),
                         others => format!("stopped: {hosts} and {others} more"),
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shedding_circuit_shows_its_share_and_its_stopped_hosts() {
+    fn a_shedding_circuit_shows_its_share_and_its_suspended_hosts() {
         let shedding = v1::Shedding {
             share: 0.45,
             cause: "overload".to_owned(),
@@ -251,7 +251,7 @@ mod tests {
         let row = Row {
             circuit: &circuit,
             traffic: Some(&traffic),
-            stopped_hosts: vec!["web-1".to_owned()],
+            suspended_hosts: vec!["web-1".to_owned()],
         };
         assert_eq!(
             row.details(UNIX_EPOCH),

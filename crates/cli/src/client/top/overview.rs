@@ -14,7 +14,7 @@ use crate::unicode;
 
 /// The largest page of circuits.
 const MAX_CIRCUITS: u32 = 1000;
-/// So many circuits name their stopped hosts. Each takes a request to all nodes.
+/// So many circuits name their suspended hosts. Each takes a request to all nodes.
 const MAX_WITH_HOSTS: usize = 5;
 
 /// What the command shows, as lines.
@@ -53,15 +53,16 @@ impl Overview {
         head.extend(format::table_lines(&nodes::table(&nodes)));
         head.push(String::new());
         let mut rows = rows(&page, &traffic);
-        let has_stops = |row: &&mut Row<'_>| row.traffic.is_some_and(|traffic| traffic.stopped_clients > 0);
+        let has_suspensions =
+            |row: &&mut Row<'_>| row.traffic.is_some_and(|traffic| traffic.stopped_clients > 0);
         let name_hosts = async |row: &mut Row<'_>| {
             let name = row.circuit.name.clone().unwrap_or_default();
-            row.stopped_hosts = fleet::stopped_hosts(&args.connection, name).await;
-            row.stopped_hosts.sort();
+            row.suspended_hosts = fleet::suspended_hosts(&args.connection, name).await;
+            row.suspended_hosts.sort();
         };
         join_all(
             rows.iter_mut()
-                .filter(has_stops)
+                .filter(has_suspensions)
                 .take(MAX_WITH_HOSTS)
                 .map(name_hosts),
         )

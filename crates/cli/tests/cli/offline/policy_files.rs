@@ -238,7 +238,7 @@ fn a_check_finds_profiles_that_inherit_from_each_other() {
 
 #[test]
 fn every_option_of_the_table_is_written_and_read() {
-    let mut policies = vec![EffectivePolicy::default().to_policy()];
+    let mut policies = vec![EffectivePolicy::default().all_values()];
     assert!(OPTIONS.iter().all(|option| option.value(&policies[0]).is_some()));
     // Shares with all digits, and very small ones.
     policies.extend((1..=997).map(|number| Policy::new().ramp_min(f64::from(number) / 997.0)));

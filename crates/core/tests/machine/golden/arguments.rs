@@ -164,6 +164,7 @@ impl<'a> Arguments<'a> {
             expiry_jitter: self.number("expiry_jitter")?,
             honor_retry_after: self.number("honor_retry_after")?,
             adaptive: self.number("adaptive")?,
+            window_per_client: self.number("window_per_client")?,
         })
     }
 

@@ -12,6 +12,7 @@ use brama_core::{CircuitName, Command, Metadata, Summary};
 
 use crate::golden::arguments::{Arguments, Result, duration, state};
 use crate::golden::control;
+use crate::golden::decisions;
 use crate::golden::layers;
 use crate::golden::run::Script;
 use crate::golden::show;
@@ -60,8 +61,9 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
             Ok(format!("{:#?}", status.ok_or("not found")?.policy.warnings()))
         }
         "declare" | "entry" | "apply" | "layers" => layers::run(script, command, arguments),
+        "decide" => decisions::run(script, arguments),
         "many" => many(script, arguments),
-        "stopped" => stopped(script, arguments),
+        "suspended" => suspended(script, arguments),
         "success" | "failure" | "ignored" | "report" | "summary" => {
             let mut batch = report(command, arguments)?;
             // `client=7`: the next batch in the session of a deciding client.
@@ -115,19 +117,19 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
     Ok(format!("{n} registered"))
 }
 
-/// `stopped a`: the stopped clients, and whether the circuit waits for the outcomes of others.
-fn stopped(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
+/// `suspended a`: the suspended clients, and whether the circuit waits.
+fn suspended(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
     let (machine, circuit) = (&script.machine, name(arguments.required("the circuit")?));
     let mut lines = Vec::new();
     for client in machine.suspended_clients(&circuit, script.now()) {
         let told = machine.suspension(&circuit, &[client.session], script.now());
-        lines.push(show::stop(
-            &client,
-            &told.ok_or("the client is not told to stop")?,
-        ));
+        lines.push(match told {
+            Some(told) => show::suspension(&client, &told),
+            None => format!("client {} is suspended, and no view says so", client.session),
+        });
     }
     if lines.is_empty() {
-        lines.push("no client is stopped".to_owned());
+        lines.push("no client is suspended".to_owned());
     }
     if let Some(since) = machine.waits_since(&circuit) {
         lines.push(format!("waits for other clients since {}", show::time(since)));

@@ -86,9 +86,9 @@ pub(crate) fn profile(profile: &ProfileStatus) -> String {
     )
 }
 
-pub(crate) fn stop(client: &SuspendedClient, told: &Suspension) -> String {
+pub(crate) fn suspension(client: &SuspendedClient, told: &Suspension) -> String {
     let mut text = format!(
-        "client {} is stopped: rule={} since={} pause={} probe_at={} revision={}",
+        "client {} is suspended: rule={} since={} pause={} probe_at={} revision={}",
         client.session,
         client.rule.kind.name(),
         time(client.since),
@@ -346,7 +346,7 @@ fn added_options(policy: &EffectivePolicy) -> String {
     format!("\n  {}", shown.join(" "))
 }
 
-fn values_of_added_options(policy: &EffectivePolicy) -> [String; 17] {
+fn values_of_added_options(policy: &EffectivePolicy) -> [String; 18] {
     let or_off = |is_on: bool, value: String| if is_on { value } else { "off".to_owned() };
     let rate = |rate: f64| or_off(rate > 0.0, rate.to_string());
     let optional = |ms| or_off(ms > 0, duration(ms));
@@ -380,6 +380,7 @@ fn values_of_added_options(policy: &EffectivePolicy) -> [String; 17] {
         policy.expiry_jitter.to_string(),
         policy.honor_retry_after.to_string(),
         policy.adaptive.to_string(),
+        policy.window_per_client.to_string(),
     ]
 }
 

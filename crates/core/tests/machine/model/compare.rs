@@ -121,6 +121,11 @@ impl Pair {
                 self.remembered = self.machine.machine.due(self.machine.now(), usize::MAX)
             }
             Operation::FireRemembered { this_term } => self.fire_remembered(*this_term),
+            Operation::Decide {
+                action,
+                this_term,
+                this_generation,
+            } => self.decide(action, *this_term, *this_generation),
             Operation::Report {
                 session,
                 is_deciding,

@@ -367,11 +367,11 @@ proptest! {
         driver.ok(Command::RaiseFeatureLevel { level: level.into() });
         prop_assume!(driver.apply(register("a", code.clone())).is_ok());
         driver.ok(crate::support::configure(Some("a"), Policy::new().max_attempts(hand)));
-        let before = driver.status("a").policy.to_policy();
+        let before = driver.status("a").policy.all_values();
         driver.machine = restored(&driver.machine);
         driver.ok(Command::RaiseFeatureLevel { level: FeatureLevel::EIGHTH });
         driver.machine = restored(&driver.machine);
-        let mut after = driver.status("a").policy.to_policy();
+        let mut after = driver.status("a").policy.all_values();
         if level == 1 {
             // Level 2 has changed how the defaults of these adapt.
             (after.initial_expiry_ms, after.max_expiry_ms) = (before.initial_expiry_ms, before.max_expiry_ms);

@@ -6,6 +6,7 @@ use brama_core::Summary;
 use brama_core::bulk::BulkAction;
 use brama_core::circuit::StateName;
 use brama_core::command::{IfExists, PermitId};
+use brama_core::decision::Action;
 use brama_core::mode::Mode;
 use brama_core::name::Name;
 use brama_core::policy::{
@@ -19,7 +20,7 @@ use proptest::option::{of, weighted};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-pub(crate) use self::fleet::{CLIENTS, fleet, long_runs};
+pub(crate) use self::fleet::{CLIENTS, controlled_fleet, fleet, long_runs};
 
 pub(crate) const NAMES: [&str; 4] = ["a", "b", "s/a", "t/a"];
 const CLASSES: [&str; 3] = ["503", "404", "timeout"];
@@ -53,6 +54,12 @@ pub(crate) enum Operation {
     Reset(&'static str, Option<&'static str>),
     /// Advances the clock by this number of milliseconds.
     Advance(u64),
+    /// A decision for the circuit `a`.
+    Decide {
+        action: Action,
+        this_term: bool,
+        this_generation: bool,
+    },
     /// Fires due timers.
     FireDue,
     /// Advances the clock to the next deadline if it is at most 10 seconds away, and fires it.

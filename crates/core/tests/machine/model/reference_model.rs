@@ -2,6 +2,7 @@
 //! after the other, stores everything in vectors, and searches all of it for each answer.
 
 mod control;
+mod controlled;
 mod counting;
 mod fleet;
 mod options;
@@ -228,6 +229,7 @@ impl ReferenceModel {
             honor_retry_after: first!(honor_retry_after).unwrap_or(false),
             // It has no exact answers. `bench/outages` tests it against simulated dependencies.
             adaptive: false,
+            window_per_client: first!(window_per_client).unwrap_or(false),
             own_added: own.added_options(),
             profile: profiles.first().map(|profile| profile.name.clone()),
             inherited: self.origins(own, profiles),
@@ -308,7 +310,7 @@ impl ReferenceModel {
             earlier_modes: Vec::new(),
             configured: None,
             knows_clients: false,
-            fleet: Fleet::default(),
+            fleet: Fleet::new(self.has_level_9),
         });
         let last = self.circuits.len() - 1;
         self.record(last, EventKind::Registration, Cause::Request, |event| {

@@ -4,6 +4,7 @@
 use brama_core::command::{
     Configure, Due, IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp,
 };
+use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::{GlobalOptions, Policy};
 use brama_core::query::CircuitStatus;
@@ -244,4 +245,15 @@ pub(crate) fn session_report(id: u128, sequence: u64, items: Vec<ReportItem>) ->
         items,
         is_deciding: false,
     })
+}
+
+/// The built-in rule, for a decision.
+pub(crate) fn five_failures() -> DecidingRule {
+    DecidingRule {
+        kind: RuleKind::MaxAttempts,
+        class: None,
+        figure: 5.0,
+        threshold: 5.0,
+        calls: 0,
+    }
 }

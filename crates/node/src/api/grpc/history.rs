@@ -43,8 +43,12 @@ pub(super) struct Period {
 }
 
 /// The history does not say which client has made a call.
-const STOPPED_CLIENTS: &str = "the trial does not model stopped clients: where it opens the circuit, the cluster \
+const SUSPENSIONS: &str = "the trial does not model stopped clients: where it opens the circuit, the cluster \
                                may only stop the clients that fail";
+const SHORT_PERIODS: &str = "the trial does not model the short open periods of a fleet: set an expiry to get \
+                             the periods that it assumes";
+const WINDOW_PER_CLIENT: &str = "the trial does not model window_per_client: it counts all calls as those of one \
+                                 client, so a rate may open the circuit of a fleet later or not at all";
 
 #[tonic::async_trait]
 impl History for Api {
@@ -158,19 +162,7 @@ impl History for Api {
             .trial(deadline, prepare)
             .await?
             .map_err(errors::refusal)?;
-        let stops_clients = self
-            .replica
-            .read(brama_core::Machine::feature_level)
-            .has_fleet_rules();
-        let notes = stops_clients
-            .then(|| STOPPED_CLIENTS.to_owned())
-            .into_iter()
-            .collect();
-        Ok(Response::new(v1::TryPolicyResponse {
-            header,
-            notes,
-            ..answer
-        }))
+        Ok(Response::new(v1::TryPolicyResponse { header, ..answer }))
     }
 }
 
@@ -290,7 +282,7 @@ fn answer(trial: &Trial<'_>, mut timeline: Timeline) -> Result<v1::TryPolicyResp
         gap.from < gap.to
     });
     Ok(v1::TryPolicyResponse {
-        notes: Vec::new(),
+        notes: notes(trial),
         header: None,
         from: Some(convert::timestamp(trial.from)),
         to: Some(convert::timestamp(trial.to)),
@@ -301,6 +293,17 @@ fn answer(trial: &Trial<'_>, mut timeline: Timeline) -> Result<v1::TryPolicyResp
         gaps: gaps(&timeline.gaps),
         cut_at: answer.cut_at.map(convert::timestamp),
     })
+}
+
+/// What the trial does not model.
+fn notes(trial: &Trial<'_>) -> Vec<String> {
+    let (level, policy) = (trial.current.level, trial.policy);
+    let notes = [
+        level.has_fleet_rules().then_some(SUSPENSIONS),
+        (level.has_controller() && !policy.sets_open_periods()).then_some(SHORT_PERIODS),
+        (policy.window_per_client == Some(true)).then_some(WINDOW_PER_CLIENT),
+    ];
+    notes.into_iter().flatten().map(str::to_owned).collect()
 }
 
 fn calls(timeline: &Timeline, from: ClusterTime, to: ClusterTime) -> u64 {

@@ -67,6 +67,7 @@ fn full_policy() -> v1::Policy {
         expiry_jitter: Some(0.3),
         honor_retry_after: Some(true),
         adaptive: Some(true),
+        window_per_client: Some(true),
     }
 }
 

@@ -84,6 +84,7 @@ fn effective_policies_survive_a_round_trip() {
         expiry_jitter: 0.3,
         honor_retry_after: true,
         adaptive: true,
+        window_per_client: true,
         own_added: options.added_options(),
         profile: Some("slow".into()),
         inherited: vec![

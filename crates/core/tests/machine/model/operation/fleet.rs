@@ -4,15 +4,18 @@
 //! reporters, a window of calls has at most 16, and the order of the calls in an item is known.
 
 use brama_core::command::PermitId;
+use brama_core::decision::{Action, ProbeOrder};
+use brama_core::event::RuleKind;
 use brama_core::mode::Mode;
 use brama_core::policy::{ClassRule, Expiry, GlobalOptions, Policy, Window};
 use brama_core::report::Outcome::{self, Failure, Success};
-use proptest::collection::vec;
+use proptest::collection::{btree_map, vec};
 use proptest::option::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::{Cleared, Control, Generation, Item, Operation, other_options, picks, register_a, text};
+use crate::support::five_failures;
 
 pub(crate) const CLIENTS: std::ops::RangeInclusive<u128> = 1..=6;
 
@@ -60,6 +63,52 @@ pub(crate) fn fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
     ];
     (policy(), vec(step, 1..max_len))
         .prop_map(|(policy, steps)| [vec![register_a(policy)], steps.concat()].concat())
+}
+
+/// As [`fleet`], with arbitrary decisions in between.
+pub(crate) fn controlled_fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
+    (fleet(max_len), vec(weighted(0.3, decision()), 100)).prop_map(|(operations, decisions)| {
+        let pairs = operations.into_iter().zip(decisions.into_iter().cycle());
+        pairs
+            .flat_map(|(operation, decision)| [operation].into_iter().chain(decision))
+            .collect()
+    })
+}
+
+fn decision() -> impl Strategy<Value = Operation> {
+    let suspend = (CLIENTS, select(vec![20, 500, 4000]), text()).prop_map(|(client, pause_ms, reason)| {
+        Action::Suspend {
+            client,
+            pause_ms,
+            rule: five_failures(),
+            reason: reason.map(Into::into),
+        }
+    });
+    let open = weighted(0.1, Just(five_failures())).prop_map(|rule| Action::Open {
+        rule,
+        period_ms: Some(70),
+    });
+    let delay = || select(vec![0, 5, 300]);
+    let order = (btree_map(CLIENTS, delay(), 0..4), delay(), 0_u32..3).prop_map(
+        |(delays_ms, default_delay_ms, spare_probes)| ProbeOrder {
+            delays_ms,
+            default_delay_ms,
+            spare_probes,
+            next_period_ms: Some(90),
+        },
+    );
+    let action = prop_oneof![
+        2 => suspend,
+        1 => CLIENTS.prop_map(|client| Action::Resume { client }),
+        4 => select(&RuleKind::ALL[..]).prop_map(|rule| Action::Dismiss { rule }),
+        1 => open,
+        2 => order.prop_map(Action::OrderProbes),
+    ];
+    (action, 0..10).prop_map(|(action, draw)| Operation::Decide {
+        action,
+        this_term: draw != 0,
+        this_generation: draw != 1,
+    })
 }
 
 /// Runs that become so long that failures count although they were not picked.

@@ -27,8 +27,9 @@ impl ReferenceModel {
         let previous = circuit.status.state;
         circuit.status.openings_in_a_row = 0;
         circuit.ramp = None;
-        circuit.fleet.wait = None;
+        (circuit.fleet.wait, circuit.fleet.window_rule) = (None, None);
         if previous != StateName::Closed {
+            circuit.fleet.stops.clear();
             circuit.status.generation += 1;
             self.enter_closed(at);
         }
@@ -43,6 +44,7 @@ impl ReferenceModel {
         let previous = self.circuits[at].status.state;
         if !self.is_fresh(at) {
             let circuit = &mut self.circuits[at];
+            circuit.fleet.stops.clear();
             circuit.status.generation += 1;
             circuit.status.openings_in_a_row = 0;
             self.enter_closed(at);
@@ -134,6 +136,11 @@ impl ReferenceModel {
         circuit.end_probes();
         circuit.forget_reports();
         circuit.fleet.enter(StateName::Closed);
+        for own in circuit.fleet.stops.values_mut() {
+            own.revision = circuit.status.revision + 1;
+            own.probe_at = own.probe_at.map(|at| at.max(now));
+            self.reached.push("a suspension survives an outage");
+        }
         circuit.opening_reason = None;
     }
 
@@ -212,6 +219,7 @@ impl ReferenceModel {
         let end = circuit.open_period(&policy).map(|ms| opened_at.plus_ms(ms));
         if circuit.status.expires_at != end {
             circuit.status.expires_at = end;
+            circuit.fleet.order = None;
             self.record(at, EventKind::Configured, Cause::Request, |event| {
                 event.subkind = Some(EventSubkind::ExpiryChanged);
                 event.expires_at = end;
@@ -386,7 +394,7 @@ impl ReferenceModel {
                 }
                 let rest = self.count_probes(at, &counted, call, policy, metadata);
                 if let (Some(ms), Some(_)) = (probe_ms, &rest) {
-                    self.circuits[at].fleet.begin_grace(call.reporter, ms, self.now);
+                    self.circuits[at].fleet.begin_grace(call, ms, self.now);
                 }
                 // Outcomes that name the generation before the transition are late.
                 if let Some((outcomes, slow)) = rest

@@ -1,6 +1,8 @@
 //! How the reference model applies the rules for fleets: stopped clients, the wait for other
 //! clients, and the grace period. It keeps each report and each failure of each client.
 //!
+//! These are the rules of level 8. [`super::controlled`] has what differs from level 9 on.
+//!
 //! The machine follows the last 8 callers. The tests have at most 7 reporters, so that is exact.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +10,7 @@ use std::sync::Arc;
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
+use brama_core::decision::ProbeOrder;
 use brama_core::event::{Cause, DecidingRule, EventDetails, EventKind, EventSubkind};
 use brama_core::ids::Name;
 use brama_core::policy::EffectivePolicy;
@@ -17,12 +20,19 @@ use super::counting::open_period;
 use super::rules::{Found, run_rule};
 use super::{Call, ReferenceModel, TEN_MINUTES};
 
-const THIRTY_DAYS: u64 = 30 * 24 * 3_600_000;
+pub(super) const THIRTY_DAYS: u64 = 30 * 24 * 3_600_000;
 
 #[derive(Clone, Default)]
 pub(crate) struct Fleet {
     /// From the first report of a deciding client, or the first suspect, on.
-    is_followed: bool,
+    pub(super) is_followed: bool,
+    /// From level 9 on. Only then are the next three fields used.
+    pub(super) is_controlled: bool,
+    /// Each report of a deciding client with a success.
+    pub(super) successes: Vec<(u128, ClusterTime)>,
+    /// The rule of the window for which the circuit waits.
+    pub(super) window_rule: Option<Found>,
+    pub(super) order: Option<ProbeOrder>,
     last_deciding_report: Option<ClusterTime>,
     last_search: ClusterTime,
     /// Each report that shows that its client makes calls: the client, the time, the calls.
@@ -71,7 +81,7 @@ pub(crate) struct Stop {
 pub(crate) struct Grace {
     began_at: ClusterTime,
     probe_ms: u64,
-    has_success: bool,
+    pub(super) has_success: bool,
 }
 
 /// What the rules for fleets make of an item.
@@ -92,7 +102,7 @@ impl Stop {
             .is_none_or(|at| now < at.plus_ms(self.pause_ms + 30_000))
     }
 
-    fn pause_is_over(&self, now: ClusterTime) -> bool {
+    pub(super) fn pause_is_over(&self, now: ClusterTime) -> bool {
         self.probe_at.is_some_and(|at| at <= now)
     }
 
@@ -108,9 +118,18 @@ impl Grace {
 }
 
 impl Fleet {
+    pub(super) fn new(is_controlled: bool) -> Self {
+        Self {
+            is_controlled,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn applies(&self, now: ClusterTime) -> bool {
-        self.last_deciding_report
-            .is_some_and(|at| now < at.plus_ms(TEN_MINUTES))
+        self.is_controlled
+            || self
+                .last_deciding_report
+                .is_some_and(|at| now < at.plus_ms(TEN_MINUTES))
     }
 
     pub(super) fn deadline(&self) -> Option<ClusterTime> {
@@ -145,7 +164,7 @@ impl Fleet {
     }
 
     /// Every ten seconds, a report makes the circuit forget the clients that have left.
-    fn forget_absent(&mut self, now: ClusterTime) {
+    pub(super) fn forget_absent(&mut self, now: ClusterTime) {
         if now < self.last_search.plus_ms(10_000) {
             return;
         }
@@ -161,12 +180,13 @@ impl Fleet {
     pub(super) fn stop(&mut self, client: u128, rule: DecidingRule, pause: Option<u64>, now: ClusterTime) {
         self.is_followed = true;
         self.failures.retain(|own| own.client != client);
+        let earlier = self.stops.get(&client).filter(|_| self.is_controlled);
         let stop = Stop {
             rule,
-            since: now,
+            since: earlier.map_or(now, |earlier| earlier.since),
             pause_ms: pause.unwrap_or(THIRTY_DAYS),
             probe_at: pause.map(|ms| now.plus_ms(ms)),
-            reason: None,
+            reason: earlier.and_then(|earlier| earlier.reason.clone()),
             revision: 0,
             failed_probes: 0,
             is_confirmed: true,
@@ -175,8 +195,12 @@ impl Fleet {
         self.lifted.remove(&client);
     }
 
-    pub(super) fn begin_grace(&mut self, client: u128, probe_ms: u64, now: ClusterTime) {
-        let shortest = if self.others_are_busy(client, now) { 1 } else { 250 };
+    pub(super) fn begin_grace(&mut self, call: &Call, probe_ms: u64, now: ClusterTime) {
+        let shortest = match self.is_controlled {
+            true if self.has_others(call, now) => 100,
+            false if self.others_are_busy(call.reporter, now) => 1,
+            _ => 250,
+        };
         self.grace = (probe_ms >= shortest).then_some(Grace {
             began_at: now,
             probe_ms,
@@ -187,6 +211,11 @@ impl Fleet {
     /// Begins a generation. In an outage, these become doubtful: the clients that are known to
     /// fail alone, the first three other stopped ones, and the one with the most failures.
     pub(super) fn enter(&mut self, state: StateName) {
+        if self.is_controlled {
+            (self.wait, self.window_rule, self.grace) = (None, None, None);
+            self.order.take_if(|_| state != StateName::HalfOpen);
+            return;
+        }
         let mut stops: Vec<_> = std::mem::take(&mut self.stops).into_iter().collect();
         stops.sort_by_key(|(_, stop)| stop.since);
         let confirmed = stops.iter().filter(|(_, stop)| stop.is_confirmed);
@@ -223,6 +252,9 @@ impl ReferenceModel {
         }
         if !fleet.is_followed {
             return;
+        }
+        if fleet.is_controlled {
+            return self.follow_successes(at, call, is_late);
         }
         fleet.forget_absent(now);
         let successes = count(call.outcomes, Success);

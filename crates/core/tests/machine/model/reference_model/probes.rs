@@ -12,6 +12,12 @@ impl Circuit {
     /// Until when a client gets no permit. `Some(None)`: while the circuit is half-open.
     pub(crate) fn barred_until(&self, client: u128, now: ClusterTime) -> Option<Option<ClusterTime>> {
         let (fleet, status) = (&self.fleet, &self.status);
+        if let (StateName::HalfOpen, Some(order)) = (status.state, &fleet.order) {
+            let until = status
+                .changed_at
+                .plus_ms(*order.delays_ms.get(&client).unwrap_or(&order.default_delay_ms));
+            return (now < until).then_some(Some(until));
+        }
         if status.state != StateName::HalfOpen || !fleet.doubtful.contains(&client) {
             return None;
         }
@@ -30,6 +36,9 @@ impl Circuit {
 impl ReferenceModel {
     /// Follows the failed probe of a deciding client. Returns whether it does not count.
     pub(super) fn excuses(&mut self, at: usize, client: u128) -> bool {
+        if self.has_level_9 {
+            return self.is_spare_probe(at, client);
+        }
         let policy = self.policy_at(at);
         let Circuit { fleet, status, .. } = &mut self.circuits[at];
         let was_doubtful = !fleet.doubtful.insert(client);

@@ -12,6 +12,7 @@ use brama_core::report::{Outcome, Sample};
 use brama_core::{ClusterTime, SharedMetadata};
 
 use super::counting::open_period;
+use super::fleet::Verdict;
 use super::{Call, Circuit, ReferenceModel};
 
 /// A failure since the last success.
@@ -80,7 +81,7 @@ impl Found {
         })
     }
 
-    fn opens(&self, policy: &EffectivePolicy) -> bool {
+    pub(super) fn opens(&self, policy: &EffectivePolicy) -> bool {
         let min = policy.min_reporters as usize;
         min == 1 || (self.reporters.len() >= min && !self.needs_worst)
     }
@@ -109,7 +110,7 @@ pub(crate) fn failures_of(call: &Call, policy: &EffectivePolicy) -> Failures {
     }
 }
 
-fn uses_window(policy: &EffectivePolicy) -> bool {
+pub(super) fn uses_window(policy: &EffectivePolicy) -> bool {
     policy.failure_count_threshold > 0
         || policy.failure_rate_threshold > 0.0
         || policy.slow_call_duration_ms > 0
@@ -216,7 +217,7 @@ impl Circuit {
     }
 
     /// The runs that have reached their limits, in the order of their precedence.
-    fn full_runs(&self, policy: &EffectivePolicy) -> Vec<Found> {
+    pub(super) fn full_runs(&self, policy: &EffectivePolicy) -> Vec<Found> {
         let mut limits: Vec<(Option<&Name>, u32)> = Vec::new();
         for (class, rule) in &policy.classes {
             if let ClassRule::MaxAttempts(max) = rule {
@@ -269,7 +270,15 @@ impl ReferenceModel {
             .copied()
             .filter(|outcome| *outcome != Outcome::Ignored && !(ignored && *outcome == Outcome::Failure))
             .collect();
-        let in_grace = self.is_in_grace(at);
+        let expiry = retry_after(call, &outcomes, &policy);
+        let is_suspended = call.decides && self.circuits[at].fleet.stops.contains_key(&call.reporter);
+        if self.has_level_9 && is_suspended && expiry.is_none() && !outcomes.contains(&Outcome::Success) {
+            return self
+                .reached
+                .push("the failures of a suspended client do not count");
+        }
+        let checks_window = !self.is_in_grace(at) && self.circuits[at].fleet.checks_window();
+        let may_wait = expiry.is_none() && self.circuits[at].fleet.waits_for_decisions(call, self.now);
         let mut used = outcomes.len();
         if let Some(item) = self.new_item(at, &outcomes, slow, call, &policy) {
             if self.has_level_7 && matches!(policy.window, Window::Calls(_)) {
@@ -286,7 +295,7 @@ impl ReferenceModel {
                 self.circuits[at].items.push(item);
             }
         }
-        if !in_grace {
+        if checks_window {
             self.set_timer(at, &policy);
         }
 
@@ -303,8 +312,15 @@ impl ReferenceModel {
             }
         }
         let counted = picked.as_deref().unwrap_or(&outcomes[..used]);
-        let verdict = self.judge_client(at, (&outcomes, counted), (class, max), call, picked.is_some());
-        let expiry = retry_after(call, &outcomes, &policy);
+        let verdict = if self.has_level_9 {
+            Verdict {
+                counted: self.count_for_wait(at, &outcomes, counted, picked.is_some()),
+                may_wait,
+                ..Verdict::default()
+            }
+        } else {
+            self.judge_client(at, (&outcomes, counted), (class, max), call, picked.is_some())
+        };
         for outcome in &verdict.counted {
             let circuit = &mut self.circuits[at];
             if *outcome == Outcome::Success {
@@ -325,12 +341,15 @@ impl ReferenceModel {
         if verdict.may_wait
             && verdict.counted.last() == Some(&Outcome::Failure)
             && let Some(run) = runs.find(|run| run.opens(&policy))
-            && !self.waits(at, verdict.others_are_busy, picked.is_some())
         {
-            return self.open_by_run(run, at, expiry, call.reason.clone(), metadata);
+            if self.has_level_9 {
+                self.wait_for_decision(at, None, call);
+            } else if !self.waits(at, verdict.others_are_busy, picked.is_some()) {
+                return self.open_by_run(run, at, expiry, call.reason.clone(), metadata);
+            }
         }
 
-        self.judge(at, (&outcomes, slow), class, call, metadata);
+        self.judge(at, (&outcomes, slow), class, call, may_wait, metadata);
         if let Some((rule, others_succeeded)) = verdict.stop
             && self.circuits[at].status.state == StateName::Closed
         {
@@ -338,7 +357,7 @@ impl ReferenceModel {
         }
     }
 
-    fn open_by_run(
+    pub(super) fn open_by_run(
         &mut self,
         run: Found,
         at: usize,
@@ -367,20 +386,21 @@ impl ReferenceModel {
         if self.is_in_grace(at) {
             return;
         }
-        let circuit = &mut self.circuits[at];
-        let metadata = circuit.status.metadata.clone();
-        let mut runs = circuit.full_runs(&policy).into_iter();
-        if circuit.fleet.wait.take_if(|(_, end)| *end <= now).is_some()
-            && let Some(run) = runs.find(|run| run.opens(&policy))
-        {
-            self.reached.push("a wait ends without a success");
-            let reason = circuit.status.last_reason.clone();
-            return self.open_by_run(run, at, None, reason, &metadata);
+        if self.circuits[at].fleet.wait.is_some_and(|(_, end)| end <= now) && self.open_after_wait(at) {
+            return self.reached.push("a wait ends without a success");
         }
+        let circuit = &self.circuits[at];
+        let metadata = circuit.status.metadata.clone();
+        // The last client with a success stands for the reporter.
+        let mut call = Call::default();
+        if let Some((client, _)) = circuit.fleet.successes.last() {
+            (call.reporter, call.decides) = (*client, true);
+        }
+        let may_wait = call.decides && circuit.fleet.waits_for_decisions(&call, now);
         if circuit.shown_figures(&policy, now).is_some() {
             self.set_timer(at, &policy);
             if !self.window_rules(at, &policy).is_empty() {
-                self.judge(at, (&[], 0), None, &Call::default(), &metadata);
+                self.judge(at, (&[], 0), None, &call, may_wait, &metadata);
             }
         }
     }
@@ -436,7 +456,7 @@ impl ReferenceModel {
                     .window_rules(at, policy)
                     .iter()
                     .any(|found| found.opens(policy));
-                if opens && self.circuits[at].fleet.grace.is_none() {
+                if opens && self.circuits[at].fleet.checks_window() {
                     return used;
                 }
             }
@@ -458,18 +478,22 @@ impl ReferenceModel {
         (outcomes, slow): (&[Outcome], u64),
         class: Option<&Name>,
         call: &Call,
+        may_wait: bool,
         metadata: &SharedMetadata,
     ) {
         let policy = self.policy_at(at);
         let mut suspicion = self.suspect_run(at, &policy);
-        let in_grace = self.circuits[at].fleet.grace.is_some();
+        let skips_window = !self.circuits[at].fleet.checks_window();
         for found in self.other_rules(at, outcomes, class, call, &policy) {
             let rule = &found.rule;
-            if in_grace && rule.kind != RuleKind::RetryAfter {
+            if skips_window && rule.kind != RuleKind::RetryAfter {
                 self.reached.push("the window does not decide in a grace period");
                 continue;
             }
             self.reached.extend(found.worst_clients_rule(&policy));
+            if found.opens(&policy) && may_wait {
+                return self.wait_for_decision(at, Some(found), call);
+            }
             if found.opens(&policy) {
                 let circuit = &mut self.circuits[at];
                 circuit.end_runs(circuit.longest_run());
@@ -487,7 +511,7 @@ impl ReferenceModel {
                 suspicion = Some(found);
             }
         }
-        if in_grace {
+        if skips_window {
             return;
         }
         let fails = slow > 0 || outcomes.contains(&Outcome::Failure);
@@ -685,7 +709,7 @@ impl ReferenceModel {
         first.map(|first| (first.time, (ms / 10).min(1000)))
     }
 
-    fn open_by(
+    pub(super) fn open_by(
         &mut self,
         Found { rule, reporters, .. }: Found,
         at: usize,
