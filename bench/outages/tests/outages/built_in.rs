@@ -97,12 +97,7 @@ fn sick_replicas_cost_little_with_an_expiry_of_a_minute() {
 }
 
 /// Calls from before the stop succeed while the replica is stopped.
-///
-/// Brama fails this check. Such a success lifts the stop, and only a failed probe of generation 0
-/// resumes it. The Rust client reports its probes with their generation, so it pauses for the whole
-/// expiry. Remove `should_panic` with that fault.
 #[test]
-#[should_panic(expected = "recover: None")]
 fn a_stopped_replica_with_slow_calls_returns_soon() {
     let parameters = Parameters {
         latency: 0.5,

@@ -38,7 +38,7 @@ fn assert_breaks_at_most(is_adaptive: bool, allowed: [u32; 4]) {
 
 #[test]
 fn the_built_in_policy_breaks_no_more_cases_than_it_did() {
-    assert_breaks_at_most(false, [21, 0, 6, 1]);
+    assert_breaks_at_most(false, [6, 0, 0, 0]);
 }
 
 #[test]

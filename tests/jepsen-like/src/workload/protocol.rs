@@ -32,8 +32,8 @@ impl Protocol {
         item.details.by_sync = self == Self::Fleet;
         if item.details.by_sync && rng.random_bool(WITH_PICKS) {
             let successes = rng.random_range(0..=item.count('S'));
-            // Without a picked success, a node adds the last failures if it knows of a long run.
-            // No checker can tell what it knew, so these are always picked.
+            // Without a picked success, the last failures count if the run is long. The checkers
+            // do not model that, so these are always picked.
             let last = item.outcomes.rsplit('S').next().filter(|_| successes == 0);
             let least = last.map_or(0, |last| last.matches('F').count() as u32);
             let failures = rng.random_range(least..=item.count('F'));

@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use brama_node::control::{Control, Tuning};
 use brama_raft::environment::{BoxFuture, Environment, Incoming, LogWriter, PeerStream};
 use brama_raft::{Options, Replica, TimeSource};
 use brama_simulation::Broken;
@@ -358,6 +359,19 @@ fn installed(process: &Process) -> u64 {
         .map_or(0, |replica| replica.stats().snapshots_installed.micros.count)
 }
 
+/// Each controller has other numbers, as in a cluster of several versions. The hashes must agree.
+fn tuning(node: u64) -> Tuning {
+    Tuning {
+        first_period_ms: 100 * node,
+        period_growth: 1.0 + 0.1 * node as f64,
+        first_pause_ms: 70 * node,
+        steady_ms: 50 * node,
+        round_trip_ms: 20 * node,
+        busy_successes: 2 * node,
+        ..Tuning::default()
+    }
+}
+
 /// The main task of a node's process.
 async fn run(
     options: Options,
@@ -375,7 +389,8 @@ async fn run(
     };
     sim.log(format!("node {id} has started"));
     *slot.lock() = Some(replica.clone());
-    tokio::spawn(brama_node::timers::run(replica.clone(), stopped));
+    let control = Control::new(replica.clone(), tuning(id));
+    tokio::spawn(brama_node::timers::run_with(replica.clone(), control, stopped));
     let of_failure = (replica.clone(), sim.clone());
     tokio::spawn(async move {
         let (replica, sim) = of_failure;

@@ -578,6 +578,11 @@ impl Simulation {
                 && event.permit.is_some_and(|permit| expired.contains(&permit))
                 && !event.details.as_ref().is_some_and(|details| details.late)
         };
+        // Without `min_reporters`, only a decision suspends a client of this circuit.
+        let is_decided = |event: &Event| {
+            event.subkind == Some(EventSubkind::ReporterSuspect)
+                && event.name == Some(name(DECIDED_CIRCUITS[0]))
+        };
         let in_bulk = history.bulk.iter().filter_map(|command| command.done);
         let granted = history.probes.iter().filter(|probe| probe.granted.is_some());
         let seen = vec![
@@ -589,6 +594,7 @@ impl Simulation {
             ("expired permits", of_kind(EventKind::ProbeExpired, Cause::Expiry)),
             ("overdue probes that counted", count(&is_overdue_success)),
             ("suspensions", of_any_cause(EventSubkind::ReporterSuspect)),
+            ("suspensions by a controller", count(&is_decided)),
             ("sheddings", of_any_cause(EventSubkind::SheddingStarted)),
             (
                 "openings ended",
