@@ -43,8 +43,11 @@ impl Judge<'_> {
         let (table, tuning) = (self.table, self.tuning);
         let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
         let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
+        // If most calls fail, the few successes can be those of slow calls from before the outage.
+        let usual = table.usual_failure_rate;
+        let is_chance = usual <= 0.5 && usual.powf(table.run.counted as f64) > tuning.chance;
         witnesses.count() >= tuning.witnesses
-            && table.usual_failure_rate.powf(table.run.counted as f64) <= tuning.chance
+            && !is_chance
             && table
                 .run
                 .began_at
@@ -67,8 +70,14 @@ impl Judge<'_> {
         })?;
         let others = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
         let gone_at = others.map(|(_, client)| client.present_until(tuning)).max();
-        // After a stall of the cluster, all clients seem to be gone.
-        let gone_at = gone_at.map_or(began_at, |at| at.max(began_at.plus_ms(tuning.min_silence_ms)));
+        // After a stall of the cluster, all clients seem to be gone. One that is only idle must not
+        // lose a whole expiry.
+        let silence_ms = if self.has_short_periods() {
+            tuning.min_silence_ms
+        } else {
+            tuning.max_silence_ms
+        };
+        let gone_at = gone_at.map_or(began_at, |at| at.max(began_at.plus_ms(silence_ms)));
         let latest = run.met_at.map_or(gone_at, |at| at.plus_ms(tuning.max_silence_ms));
         self.has_come(gone_at.min(latest)).then(|| rule.clone())
     }
@@ -78,9 +87,13 @@ impl Judge<'_> {
         let is_by_clients = self
             .clients()
             .any(|(_, client)| client.failures() > 0 || client.recent.has_any_bad());
-        let is_short = self.circuit.has_built_in_expiry && is_by_clients && self.is_established();
+        let is_short = is_by_clients && self.has_short_periods();
         let period_ms = is_short.then_some(self.tuning.first_period_ms);
         self.actions.push(Action::Open { rule, period_ms });
+    }
+
+    fn has_short_periods(&self) -> bool {
+        self.circuit.has_built_in_expiry && self.is_established()
     }
 
     /// Whether several clients have had successes for a while. One process that restarts is no

@@ -144,6 +144,7 @@ impl Table {
     ) -> Option<ClusterTime> {
         for (id, suspended) in circuit.suspended {
             if let Some(client) = self.clients.get_mut(id) {
+                client.suspension.take_if(|last| last.0 != suspended.since);
                 client
                     .suspension
                     .get_or_insert_with(|| Box::new((suspended.since, suspended.rule.clone())));

@@ -46,8 +46,8 @@ fn compare_at(level: FeatureLevel, seeds: u64, scenario: &Scenario) -> Compared 
 }
 
 fn compare(scenario: &Scenario) -> Compared {
-    // In this scenario, the timing of one probe decides a single run.
-    let seeds = if scenario.name == "busy-hangs" {
+    // In these scenarios, the timing of one probe decides a single run.
+    let seeds = if ["busy-hangs", "busy-flaky"].contains(&scenario.name) {
         3
     } else {
         crate::seeds()
