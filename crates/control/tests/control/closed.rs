@@ -146,3 +146,14 @@ fn the_leader_comes_to_rest_after_any_outcomes() {
         assert_ne!(fleet.actions, []);
     }
 }
+
+#[test]
+fn an_idle_client_beside_a_suspended_one_loses_no_expiry() {
+    let mut fleet = Fleet::established(2, Policy::new().expiry(std::time::Duration::from_secs(60)));
+    fleet.run(2000, |client| client > 1);
+    fleet.clients = 1..2;
+    fleet.run(15_000, |_| false);
+    assert_eq!((fleet.suspended(), fleet.periods()), (vec![1], vec![]));
+    fleet.run(20_000, |_| false);
+    assert_eq!(fleet.periods(), [60_000]);
+}
