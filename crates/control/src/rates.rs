@@ -129,18 +129,25 @@ impl<'a> Judge<'a> {
         let is_too_early = self.circuit.policy.window_per_client
             && of_all.bad > 0.0
             && !self.is_met(&of_all, threshold, present().count());
+        // Just after its start, a fleet has reported few successes. The next one decides then.
+        let successes = rest.iter().map(|(_, client)| client.successes).sum::<u64>();
+        let is_starting = self.circuit.policy.window_per_client && successes > 1;
         if rest_calls && is_too_early {
             self.suspend_sick_clients(false);
             return self.actions.push(Action::Dismiss { rule: kind });
         }
         let of_rest = self.rate(kind, rest.iter().map(|(_, client)| *client));
-        if !rest_calls || sick.is_empty() || of_rest.share() >= threshold / 2.0 {
+        if !(rest_calls || is_starting) || sick.is_empty() || of_rest.share() >= threshold / 2.0 {
             return self.open(None);
         }
         let succeeds = |(_, client): &(_, &Client)| {
             client.failures() == 0 && client.succeeded.is_some_and(|(_, last)| last > waiting.began_at)
         };
-        if rest.iter().any(succeeds) || self.is_near(waiting.ends_at) {
+        let has_success = rest.iter().any(succeeds);
+        if has_success || self.is_near(waiting.ends_at) {
+            if !has_success && !rest_calls {
+                return self.open(None);
+            }
             for (id, client) in sick {
                 if !self.is_suspended(id) {
                     self.suspend(id, client, waiting.rule.clone(), self.now);
