@@ -43,6 +43,7 @@ EVERY_OPTION = Policy(
     ramp_duration=0.02,
     ramp_min=0.5,
     honor_retry_after=True,
+    window_per_client=True,
 )
 
 

@@ -31,6 +31,7 @@ const ALL_OPTIONS = {
   ...{ halfOpenTimeoutTo: "closed", windowCalls: 100, minimumCalls: 10, failureRateThreshold: 0.25 },
   ...{ failureCountThreshold: 7, slowCallDuration: 300, slowCallRateThreshold: 0.75, slowAsFailure: true },
   ...{ classes: { timeout: 2, 404: "ignored" }, rampDuration: 6000, rampMin: 0.5, honorRetryAfter: true },
+  windowPerClient: true,
 } as const satisfies Required<Omit<Policy, "window" | "adaptive">>;
 const logger = { debug: String, info: String, warn: String };
 

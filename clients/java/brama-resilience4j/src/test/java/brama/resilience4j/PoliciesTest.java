@@ -29,6 +29,7 @@ class PoliciesTest {
     Policy expected =
         Policy.empty()
             .maxAttempts(Policy.OFF)
+            .windowPerClient(true)
             .windowCalls(100)
             .minimumCalls(100)
             .failureRateThreshold(0.5)
