@@ -13,11 +13,11 @@ from io import BufferedReader
 from .expect import Json
 
 _DEFAULTS = {"running": 1000.0, "rate": 0.0, "share": 1.0, "max_call_ms": 600_000}
-# A client that obeys this share in place of the limit admits nothing.
-_SHARE, _REASON = 1e-9, "limited"
+# A client that obeys this share or this ramp in place of the limit admits nothing.
+_SHARE, _RAMP_MS, _REASON = 1e-9, 10**12, "limited"
 # The numbers of fleet.proto: in SyncResponse, in CircuitView, and in Reporting.
 _HAS_QUORUM, _VIEWS = 2, 4
-_ADMIT, _REPORT, _SHEDDING, _LIMIT = 4, 15, 20, 21
+_ADMIT, _RAMP, _REPORT, _SHEDDING, _LIMIT = 4, 10, 15, 20, 21
 _LOAD = 12
 _VARINT, _DOUBLE, _BYTES = 0, 1, 2
 
@@ -52,6 +52,7 @@ def _limited_json(line: bytes, limit: Json) -> bytes:
             view["report"]["load"] = True
         if view["admit"] == "all":
             view |= {"shedding": {"share": _SHARE, "cause": "overload", "reason": _REASON}, "limit": limit}
+            view["ramp"] = {"elapsed_ms": 0, "total_ms": _RAMP_MS, "min": 0.0}
     return line[:start] + json.dumps(message).encode()
 
 
@@ -83,6 +84,7 @@ def _limited_view(view: bytes, limit: Json) -> bytes:
         view += _field(_REPORT, _BYTES, _field(_LOAD, _VARINT, b"\1"))
     if fields[_ADMIT] != b"\1":
         return view
+    view += _field(_RAMP, _BYTES, _field(2, _VARINT, _varint(_RAMP_MS)))
     shedding = _doubles(_SHARE) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
     numbers = _doubles(limit["running"], limit["rate"], limit["share"])
     numbers += _field(4, _VARINT, _varint(limit["max_call_ms"]))
