@@ -1,6 +1,8 @@
 //! Says where values come from, and what they hide.
 
+use brama_core::FeatureLevel;
 use brama_core::layers::{Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target};
+use brama_core::policy::spec::OPTIONS;
 use brama_core::profile::ProfileStatus;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Machine, Name};
@@ -104,8 +106,17 @@ pub(super) fn origin(layers: &[Layer], effective: &Settings, field: Field) -> Op
     })
 }
 
+/// An option that is newer than 0.8.0 has an entry only if a layer sets it. So programs for that
+/// release find each entry at its position.
 fn origins(layers: &[Layer], effective: &Settings) -> Vec<v1::OptionOrigin> {
+    let is_newer = |field: Field| {
+        OPTIONS
+            .iter()
+            .any(|option| option.name == field.name() && option.level > FeatureLevel::EIGHTH)
+    };
+    let is_set = |field| layers.iter().any(|layer| layer_value(layer, field).is_some());
     Field::all()
+        .filter(|field| !is_newer(*field) || is_set(*field))
         .filter_map(|field| origin(layers, effective, field))
         .collect()
 }

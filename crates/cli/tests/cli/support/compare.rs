@@ -27,12 +27,6 @@ fn compare(
                 }
             }
         }
-        // This list has an entry for each option, so a new option is like a new field.
-        (Value::Array(old), Value::Array(new)) if path.ends_with(".origins") && new.len() > old.len() => {
-            let is_known = |new: &&Value| old.iter().any(|old| old["option"] == new["option"]);
-            let known: Vec<_> = new.iter().filter(is_known).cloned().collect();
-            compare(&old.clone().into(), &known.into(), same, path + "[known]", found);
-        }
         (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
             for (i, (old, new)) in old.iter().zip(new).enumerate() {
                 compare(old, new, same, format!("{path}[{i}]"), found);
