@@ -54,6 +54,13 @@ pub(super) fn relax(view: &mut v1::CircuitView, machine: &Machine, name: &Circui
         return;
     };
     (report.every_calls, report.every_ms) = (0, RELAXED_REPORT_MS);
+    // In a new fleet, one sick client would reach the rate before the others have reported at all.
+    let is_new = || {
+        machine
+            .health(name)
+            .is_some_and(|circuit| circuit.totals().successes < u64::from(length))
+    };
+    report.next_success |= policy.window_per_client && is_new();
     if view.mode.is_none() && policy.failure_rate_threshold > 0.0 && !relevance::has_run_rules(&policy) {
         view.hold_after = straining_run(length);
     }
