@@ -26,6 +26,8 @@ def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
     circuit.call(monotonic)
     until(lambda: runtime.shared.patience, {"$min": 0.2})
 
+    # The first success can be reported before the stream has told the pace.
+    circuit.call(monotonic)
     circuit.open()
     assert max(request["timeout_ms"] for request in proxy.requests) > 2000
 
@@ -42,4 +44,4 @@ def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
     until(lambda: runtime.link.reconnect_at > lost_at)
     proxy.set("pass")
     status = circuit.status()
-    assert (status.successes, status.rejected) == (1, 1)
+    assert (status.successes, status.rejected) == (2, 1)
