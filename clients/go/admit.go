@@ -18,7 +18,8 @@ const (
 // A ticket stands for one admitted call.
 type ticket struct {
 	*grant
-	timer timerID
+	timer  timerID
+	cohort *cohort // nil unless the call counts as running.
 	// Between these, the call has waited for the client.
 	askedAt, admittedAt instant
 	// The sum of the stalls of the process at admittedAt.
@@ -70,6 +71,9 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 		g.update(func(instant) {})
 	}
 	if t.grant = g.fast.Load(); t.grant != nil {
+		if g.load.young.Load() != nil {
+			g.load.begin(ctx, &t, timeout)
+		}
 		return t, nil
 	} else if g.isInsideProbe(ctx) {
 		t.grant = nestedGrant
@@ -82,7 +86,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
-		return g.start(t, g.quiet), nil
+		return g.start(ctx, t, g.quiet, timeout), nil
 	}
 	for {
 		if g.client.nodes.unreachable.Load() {
@@ -90,7 +94,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 		}
 		granted, waitUntil := g.decide(now, &call)
 		if granted != nil {
-			return g.start(t, granted), nil
+			return g.start(ctx, t, granted, timeout), nil
 		} else if waitUntil == 0 {
 			g.rejections.Add(1)
 			return ticket{}, g.rejection
@@ -111,7 +115,8 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 }
 
 // start needs the lock.
-func (g *gate) start(t ticket, granted *grant) ticket {
+func (g *gate) start(ctx context.Context, t ticket, granted *grant, timeout time.Duration) ticket {
+	g.load.begin(ctx, &t, timeout)
 	if t.grant = granted; g.view.slow != 0 {
 		slowAt := t.admittedAt.add(g.view.slow)
 		g.checkSlowCallsAt(slowAt)

@@ -54,6 +54,7 @@ type gate struct {
 	outcomes     outcomes
 	hurried      urgency // What the reporter was told since it took the outcomes.
 	timed        timedCalls
+	load         load
 	runs         []run
 	// With report.Rates: the calls of this generation, and when their rate causes the next report.
 	recent       window
@@ -154,7 +155,7 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, call)
-	case v.shedding != nil && rand.Float64() >= v.shedding.Share:
+	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
 		return g.reject(v.shedding.Reason, retryHint{pause: retrySoon})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
 		return g.reject("the circuit has just closed", retryHint{pause: retrySoon})

@@ -32,6 +32,9 @@ func (g *gate) end(t *ticket, o outcome) kind {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if t.cohort != nil {
+		g.load.end(t, &o)
+	}
 	becomesSlow := false
 	if t.timer.serial != 0 {
 		slowAt, running := g.timed.stop(t.timer)

@@ -69,7 +69,9 @@ func (g *gate) take(isRegular bool) (items []takenItem, every time.Duration) {
 	g.holdSent, g.hurried = g.holdUntil != never, 0
 	g.probes.onSent()
 	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
-	g.refresh(now)
+	if g.refresh(now); g.report.Load {
+		g.load.state(items, g.share, now)
+	}
 	return items, g.report.limit(forever)
 }
 
@@ -159,6 +161,7 @@ func (g *gate) onView(message *circuitView, fromStream bool) {
 			}
 			g.obey(message.Suspension, now)
 		}
+		g.load.follow(g.report.Load, g.view.limit, now)
 		if message.Error != nil {
 			g.registerAt, g.awaitViewUntil = now.add(registerPause), 0
 		}

@@ -29,6 +29,7 @@ type view struct {
 	rampTotal  time.Duration
 	rampMin    float64
 	shedding   *shedding
+	limit      *viewLimit
 	holdAfter  int
 	slow       time.Duration
 	classes    map[string]classRule
@@ -72,7 +73,7 @@ func newView(message *circuitView, own *Policy, now instant) view {
 	}
 	// With shedding, the ramp is only for clients that do not know it.
 	if v.admit == admitAll && message.Shedding != nil {
-		v.shedding = message.Shedding
+		v.shedding, v.limit = message.Shedding, message.Limit
 	} else if ramp.Elapsed < ramp.Total {
 		v.rampUntil = now.add((ramp.Total - ramp.Elapsed).duration())
 	}

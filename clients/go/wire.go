@@ -99,6 +99,14 @@ type reportItem struct {
 	RetryAfterMs int64        `json:"retry_after_ms,omitempty"`
 	Results      *callResults `json:"results,omitempty"`
 	Consecutive  *summary     `json:"consecutive,omitempty"`
+	Load         *statedLoad  `json:"load,omitempty"`
+}
+
+type statedLoad struct {
+	Running   int64   `json:"running"`
+	SuccessUs int64   `json:"success_us"`
+	TimeoutMs int64   `json:"timeout_ms"`
+	Share     float64 `json:"share"`
 }
 
 type callResults struct {
@@ -186,6 +194,7 @@ type circuitView struct {
 		Min     float64 `json:"min"`
 	} `json:"ramp"`
 	Shedding   *shedding            `json:"shedding"`
+	Limit      *viewLimit           `json:"limit"`
 	Suspension *suspension          `json:"suspension"`
 	HoldAfter  uint32               `json:"hold_after"`
 	Slow       millis               `json:"slow_ms"`
@@ -205,6 +214,11 @@ type circuitView struct {
 type shedding struct {
 	Share  float64 `json:"share"`
 	Reason string  `json:"reason"`
+}
+
+type viewLimit struct {
+	Running, Rate, Share float64
+	MaxCall              millis `json:"max_call_ms"`
 }
 
 type suspension struct {
@@ -231,6 +245,7 @@ type reporting struct {
 	EveryCalls    uint64   `json:"every_calls"`
 	Rates         bool     `json:"rates"`
 	Order         bool     `json:"order"`
+	Load          bool     `json:"load"`
 }
 
 // limit is the interval of regular reports if the client wants this one.

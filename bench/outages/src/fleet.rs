@@ -44,6 +44,8 @@ pub struct Setup {
     pub lives: Vec<Range<f64>>,
     /// When the node of the leader is killed, in seconds. It stays down.
     pub leader_dies_at: Option<f64>,
+    /// Whether the clients obey only a share, as those of 0.8.0.
+    pub has_released_clients: bool,
 }
 
 /// Runs a scenario on a cluster of this feature level. The policy gets the expiry of the scenario.
@@ -54,6 +56,7 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
         policy: policy.clone().expiry(expiry),
         lives: vec![0.0..f64::INFINITY; scenario.parameters.replicas],
         leader_dies_at: None,
+        has_released_clients: scenario.parameters.released_clients,
     };
     let mut world = World::new(scenario.clone(), seed);
     let journal = simulate(&mut world, seed, &setup);
@@ -126,7 +129,8 @@ impl Fleet {
             processes: Vec::new(),
         };
         for (index, life) in setup.lives.iter().enumerate() {
-            let process = Process::new(index, life.end, clock);
+            let mut process = Process::new(index, life.end, clock);
+            process.is_released = setup.has_released_clients;
             fleet.log.journal.add_session(process.session(), index);
             fleet.processes.push(process);
             clock.after(life.start, Event::Start(index));

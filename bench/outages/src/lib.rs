@@ -11,5 +11,6 @@ pub mod fleet;
 pub mod local;
 pub mod scenario;
 pub mod score;
+pub mod servers;
 pub mod simulation;
 pub mod world;

@@ -118,7 +118,7 @@ async fn serve(mut request: Request, world: Arc<Mutex<World>>, circuits: Arc<[Ci
             Ending::Success => permit.success(),
             Ending::Ignored => permit.ignore(),
             Ending::TimedOut => permit.failure("timed out"),
-            Ending::Chance | Ending::Refused => permit.failure("refused"),
+            Ending::Chance | Ending::Refused | Ending::Throttled => permit.failure("refused"),
         }
         let Some(retry) = world
             .lock()

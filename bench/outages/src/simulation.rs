@@ -50,6 +50,8 @@ pub enum Ending {
     Refused,
     /// The fault makes it pass its timeout.
     TimedOut,
+    /// A quota has refused it with a 429.
+    Throttled,
 }
 
 impl Ending {
@@ -60,7 +62,7 @@ impl Ending {
 
     /// Whether the fault has caused it.
     pub fn is_wasted(self) -> bool {
-        matches!(self, Self::Refused | Self::TimedOut)
+        matches!(self, Self::Refused | Self::TimedOut | Self::Throttled)
     }
 }
 
@@ -87,6 +89,10 @@ pub trait Load {
     fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request>;
     /// A guard has rejected a call. Returns the pause after which its caller asks again.
     fn reject(&mut self, request: &Request, now: f64) -> Option<f64>;
+    /// The time limit of the calls of a replica, if its client knows it.
+    fn time_limit(&self, _replica: usize) -> Option<f64> {
+        None
+    }
 }
 
 /// Decides about the calls of all processes.

@@ -164,7 +164,7 @@ impl Load for World {
             Ending::Success => self.good[(request.at / STEP) as usize] += 1,
             Ending::Ignored | Ending::Chance => {}
             _ if now >= self.scenario.parameters.length => {}
-            Ending::Refused | Ending::TimedOut => self.wasted[(now / STEP) as usize] += 1,
+            Ending::Refused | Ending::Throttled | Ending::TimedOut => self.wasted[(now / STEP) as usize] += 1,
         }
         answer
     }

@@ -295,6 +295,44 @@ defmodule Brama.ClusterTest do
     for _ <- 1..50, do: assert(Brama.call(id, fn -> :ok end) == :ok)
   end
 
+  test "a place returns after a kill, and after `available?` without a call", %{id: id} do
+    limit(id, %{"running" => 1, "rate" => 0})
+    elsewhere = &Task.await(Task.async(&1), :infinity)
+    free? = fn -> elsewhere.(fn -> Brama.call(id, fn -> :ok end) end) == :ok end
+
+    for _ <- 1..3, do: assert(Brama.available?(id))
+    refute free?.()
+    Brama.success(id)
+    assert elsewhere.(fn -> Brama.available?(id) end)
+    eventually(free?)
+
+    {_, ref} = spawn_monitor(fn -> Brama.call(id, fn -> Process.exit(self(), :kill) end) end)
+    assert_receive {:DOWN, ^ref, _, _, :killed}, 30_000
+    eventually(free?)
+    refute Brama.call(id, free?)
+  end
+
+  test "`available?` and the call after it need one token", %{id: id} do
+    limit(id, %{"running" => 1, "rate" => 1.0e-6})
+    assert Brama.available?(id)
+    assert Brama.call(id, fn -> :ok end) == :ok
+    refute Brama.available?(id)
+  end
+
+  defp limit(id, limit) do
+    Brama.register(id)
+    Brama.close(30_000)
+    view = %{"admit" => "all", "generation" => 9, "revision" => 2 ** 40, "shedding" => %{}}
+
+    view =
+      Map.merge(view, %{"limit" => Map.put(limit, "share", 1), "report" => %{"load" => true}})
+
+    circuit = Brama.ConnectionManager.whereis({nil, id})
+    Brama.Cluster.set_offline(false)
+    send(circuit, {:view, Brama.Cluster.get(:id), view, :watch})
+    :sys.get_state(circuit)
+  end
+
   test "more circuits than fit into one stream are all watched", %{id: id} do
     names = for n <- 1..1_010, do: "#{id}-#{n}"
     register = &({:ok, _} = Brama.register(&1, scope: id))

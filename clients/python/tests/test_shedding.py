@@ -1,5 +1,6 @@
 """A view with `shedding`."""
 
+from contextlib import suppress
 from math import inf
 
 from brama import Client, Rejected
@@ -19,3 +20,22 @@ def test_a_share_of_the_calls_is_admitted_while_the_client_is_online(brama_clien
 
     gate.set_offline_at(-inf)
     assert [call() for _ in range(100)] == [0] * 100
+
+
+def test_the_fast_path_of_a_decorator_counts_running_calls(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+    gate = circuit._gate()
+    gate.set_offline_at(inf)
+    gate.on_view({"admit": "all", "generation": 1, "report": {"load": True}}, streamed=True)
+
+    def running() -> int:
+        return int(gate.load.state(0, gate.shared.now())["running"])
+
+    for _ in range(3):
+        assert circuit(running)() == 1
+        with suppress(ValueError):
+            circuit(int)("no number")
+        numbers = circuit(lambda: (number for number in range(3)))()
+        assert running() == 1
+        del numbers
+        assert running() == 0

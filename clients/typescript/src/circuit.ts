@@ -41,6 +41,8 @@ export interface Status {
   readonly rejected: number;
   /** Set while an adaptive circuit admits only a share of the calls, from 0 to 1. */
   readonly shedding?: Shedding | undefined;
+  /** Set while it limits the running calls. */
+  readonly limit?: Limit | undefined;
   /** All fields of types.proto. */
   readonly data: Readonly<Record<string, unknown>>;
 }
@@ -50,6 +52,15 @@ export interface Shedding {
   readonly cause?: string;
   readonly reason?: string;
   readonly since?: unknown;
+}
+
+export interface Limit {
+  /** The running calls of one client, and of the fleet. */
+  readonly running: number;
+  readonly total: number;
+  /** The calls a second of one client. 0: any number. */
+  readonly rate: number;
+  readonly share: number;
 }
 
 export interface CallOptions {
@@ -144,7 +155,8 @@ export class Circuit {
     const { successes = 0, failures = 0, ignored = 0, rejected = 0 } = data.totals ?? {};
     const failureCount = data.failure_count ?? 0;
     const status = { state: data.state, failureCount, successes, failures, ignored, rejected, data };
-    return data.shedding ? { ...status, shedding: data.shedding } : status;
+    const { shedding, limit } = data;
+    return { ...status, ...(shedding && { shedding }), ...(limit && { limit }) };
   }
 
   /**

@@ -2,7 +2,7 @@
 
 export { type BreakerEvents, type BreakerOptions, CircuitBreaker } from "./circuit-breaker.js";
 export type { Call, FailureDetails } from "./call.js";
-export type { CallOptions, Circuit, CircuitOptions, Shedding, Status } from "./circuit.js";
+export type { CallOptions, Circuit, CircuitOptions, Limit, Shedding, Status } from "./circuit.js";
 export { Client, type Health, isolate, type SubscribeOptions } from "./client.js";
 export { BramaError, ClusterError, ConfigError, RejectedError, type State, TimeoutError } from "./errors.js";
 export { type FetchOptions, guardFetch, type OtherFetch } from "./fetch.js";

@@ -15,6 +15,7 @@ export class Reporting {
   readonly everyCalls: number;
   readonly rates: boolean;
   readonly order: boolean;
+  readonly load: boolean;
   /** Whether the calls since the last regular report matter. */
   readonly needsPeriod: boolean;
 
@@ -30,6 +31,7 @@ export class Reporting {
     this.everyCalls = wire.limit(report.every_calls);
     this.rates = report.rates ?? false;
     this.order = report.order ?? false;
+    this.load = report.load ?? false;
     this.needsPeriod = this.rates || this.everyCalls < Infinity;
   }
 }

@@ -54,6 +54,21 @@ export interface Reporting {
   every_calls?: number;
   rates?: boolean;
   order?: boolean;
+  load?: boolean;
+}
+
+export interface Limit {
+  running?: number;
+  rate?: number;
+  share?: number;
+  max_call_ms?: number;
+}
+
+export interface Load {
+  running: number;
+  success_us: number;
+  timeout_ms: number;
+  share: number;
 }
 
 export interface OfflineRules {
@@ -83,6 +98,7 @@ export interface View {
   mode?: { remaining_ms?: number };
   ramp?: { elapsed_ms?: number; total_ms?: number; min?: number };
   shedding?: { share?: number; reason?: string };
+  limit?: Limit;
   suspension?: Suspension;
   hold_after?: number;
   slow_ms?: number;
@@ -107,6 +123,7 @@ export interface Item extends Tally {
   generation?: number;
   permit_id?: string;
   results?: Tally;
+  load?: Load;
   consecutive?: Counts;
   reason?: string;
   retry_after_ms?: number | undefined;
@@ -147,6 +164,7 @@ export interface Status {
   failure_count?: number;
   totals?: Counts;
   shedding?: { share: number };
+  limit?: Required<Limit> & { total: number };
 }
 
 export interface Event {

@@ -8,6 +8,7 @@ use brama_core::observation::ReportedCalls;
 use brama_core::{ClusterTime, Name};
 
 use crate::Tuning;
+use crate::adaptive::ClientLoad;
 use crate::rates::RecentCalls;
 
 /// What the reports of one session say.
@@ -33,6 +34,7 @@ pub(crate) struct Client {
     /// Whether its last report has rejected calls and no success.
     pub(crate) is_rejecting: bool,
     pub(crate) recent: RecentCalls,
+    pub(crate) load: ClientLoad,
 }
 
 /// The consecutive failures of one client.
@@ -60,6 +62,11 @@ impl Client {
             self.gaps += f64::from(at > self.reported_at);
             self.gaps_ms += self.reported_at.ms_until(at) as f64;
             self.wanted_calls += summary.calls() as f64 + summary.rejected as f64;
+        }
+        if let Some(more) = &calls.adaptive {
+            let gap =
+                (self.reported_at != ClusterTime::ZERO).then(|| at.since(self.reported_at).as_secs_f64());
+            self.load.count(calls, more, gap);
         }
         self.reported_at = at;
         self.is_rejecting = summary.rejected > 0 && summary.successes == 0;

@@ -80,7 +80,10 @@ impl Controller {
         let (mut decisions, mut due_at) = (Vec::new(), None);
         if let Some(circuit) = machine.controlled(id) {
             let sweep_at = table.update(&circuit, &self.tuning, now);
-            let (actions, wake_at) = Judge::new(table, &circuit, &self.tuning, now).run();
+            let mut adaptive = table.adaptive.take().filter(|_| circuit.policy.adaptive);
+            let (actions, wake_at) =
+                Judge::new(table, &circuit, &self.tuning, now).run(adaptive.as_deref_mut());
+            table.adaptive = adaptive;
             let generation = circuit.generation;
             decisions.extend(actions.into_iter().map(|action| Decision {
                 circuit: id,

@@ -6,6 +6,7 @@ use brama_core::decision::Action;
 use brama_core::machine::ControlledCircuit;
 
 use crate::Tuning;
+use crate::adaptive::Adaptive;
 use crate::client::Client;
 use crate::table::Table;
 
@@ -36,7 +37,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Returns the actions, and when the circuit must be judged again without a report.
-    pub(crate) fn run(mut self) -> (Vec<Action>, Option<ClusterTime>) {
+    pub(crate) fn run(mut self, mut adaptive: Option<&mut Adaptive>) -> (Vec<Action>, Option<ClusterTime>) {
         if self.circuit.state != StateName::Closed {
             self.resume_after_opening();
             self.order_probes();
@@ -45,8 +46,17 @@ impl<'a> Judge<'a> {
             if !has_grace {
                 self.judge_opening();
             }
+            match &mut adaptive {
+                Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(&mut self),
+                None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
+                    self.actions.push(Action::EndShedding)
+                }
+                _ => {}
+            }
             if self.actions.is_empty() {
-                self.suspend_sick_clients(has_grace);
+                self.suspend_sick_clients(
+                    has_grace || adaptive.is_some_and(|adaptive| !adaptive.may_suspend()),
+                );
             }
         }
         let wake_at = if self.actions.is_empty() {
@@ -74,6 +84,11 @@ impl<'a> Judge<'a> {
 
     pub(crate) fn clients(&self) -> impl Iterator<Item = (u128, &'a Client)> + use<'a> {
         self.table.clients.iter().map(|(id, client)| (*id, &**client))
+    }
+
+    /// Whether the usual failure rate cannot explain this many failures in a row.
+    pub(crate) fn is_no_chance(&self, failures: u64) -> bool {
+        self.table.usual_failure_rate.powf(failures as f64) <= self.tuning.chance
     }
 
     pub(crate) fn is_present(&self, client: &Client) -> bool {

@@ -31,7 +31,10 @@
 //! 6. **The clients with the fewest failures probe first.** With those short periods, a sick client
 //!    gets no probe before a breaker of its own would send one (`probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
+//!
+//! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
 
+mod adaptive;
 mod client;
 mod controller;
 mod judge;

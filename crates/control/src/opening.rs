@@ -8,7 +8,9 @@ use crate::judge::Judge;
 impl Judge<'_> {
     pub(crate) fn judge_opening(&mut self) {
         let Some(waiting) = &self.circuit.waiting else {
-            if let Some(rule) = self.rule_if_none_works() {
+            if !self.circuit.policy.adaptive
+                && let Some(rule) = self.rule_if_none_works()
+            {
                 self.open(Some(rule));
             }
             return;
@@ -39,7 +41,7 @@ impl Judge<'_> {
     }
 
     /// Whether the run is neither chance nor the trouble of a few clients.
-    fn has_witnesses(&mut self) -> bool {
+    pub(crate) fn has_witnesses(&mut self) -> bool {
         let (table, tuning) = (self.table, self.tuning);
         let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
         let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
@@ -55,7 +57,7 @@ impl Judge<'_> {
     }
 
     /// The rule of a client that has failed since the last success, if no other can still work.
-    fn rule_if_none_works(&mut self) -> Option<DecidingRule> {
+    pub(crate) fn rule_if_none_works(&mut self) -> Option<DecidingRule> {
         let (run, tuning) = (&self.table.run, self.tuning);
         let began_at = run.began_at.filter(|_| run.failures > 0)?;
         let failing = || self.clients().filter(|(_, client)| client.failures() > 0);

@@ -4,13 +4,19 @@ use brama_core::ClusterTime;
 use brama_core::decision::{Action, MAX_CLIENTS};
 use brama_core::event::DecidingRule;
 use brama_core::limits::MAX_EXPIRY_MS;
+use brama_core::shedding::MAX_PAUSE_MS;
 
 use crate::client::Client;
 use crate::judge::Judge;
 
+/// With `adaptive`, the suspended clients together probe about this often, in milliseconds.
+const ADAPTIVE_PROBE_MS: u64 = 150;
+/// With `adaptive`, each pause has a decision for this long, in milliseconds.
+const ANNOUNCED_MS: u64 = 60_000;
+
 impl Judge<'_> {
-    /// In the grace period, no new suspension begins: the successes are still on their way.
-    pub(crate) fn suspend_sick_clients(&mut self, has_grace: bool) {
+    /// `only_renews`: no new suspension begins, because the failures can be those of the fleet.
+    pub(crate) fn suspend_sick_clients(&mut self, only_renews: bool) {
         let others_call = self.make_calls(self.healthy());
         for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
             let current = self
@@ -28,8 +34,10 @@ impl Judge<'_> {
             };
             if let Some((since, rule)) = current.or_else(obeyed) {
                 self.suspend(id, client, rule, since);
-            } else if !has_grace
+            } else if !only_renews
                 && (others_call || self.others_succeeded(client))
+                && (!self.circuit.policy.adaptive
+                    || self.table.stray_failure_rate.powf(client.failures() as f64) <= self.tuning.chance)
                 && let Some(rule) = client.met_rule().cloned().or_else(|| self.own_rate(id, client))
             {
                 self.suspend(id, client, rule, self.now);
@@ -51,9 +59,28 @@ impl Judge<'_> {
             .max(1);
         // A breaker of its own would probe at each multiple of the expiry.
         let own_ms = (longest_ms - age_ms % longest_ms).max(first_ms).min(longest_ms);
+        let mut pause_ms = own_ms.min(age_ms + first_ms);
+        if self.circuit.policy.adaptive {
+            // The clients of a zone are suspended together, and must not all probe together.
+            let of_all_ms =
+                (self.circuit.suspended.len() as u64 * ADAPTIVE_PROBE_MS).clamp(2 * first_ms, MAX_PAUSE_MS);
+            pause_ms = (age_ms + first_ms)
+                .min(longest_ms)
+                .min(of_all_ms - (id % u128::from(of_all_ms / 4)) as u64);
+            // Later pauses would fill the event log. The client then probes as without a cluster.
+            if age_ms > ANNOUNCED_MS
+                && self
+                    .circuit
+                    .suspended
+                    .get(&id)
+                    .is_some_and(|own| own.lasts(self.now.plus_ms(3 * MAX_PAUSE_MS)))
+            {
+                return;
+            }
+        }
         self.actions.push(Action::Suspend {
             client: id,
-            pause_ms: own_ms.min(age_ms + first_ms),
+            pause_ms,
             rule,
             reason: client.run.as_ref().and_then(|run| run.reason.clone()),
         });

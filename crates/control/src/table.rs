@@ -9,6 +9,7 @@ use brama_core::machine::ControlledCircuit;
 use brama_core::observation::{Observation, ReportedCalls};
 
 use crate::Tuning;
+use crate::adaptive::Adaptive;
 use crate::client::Client;
 use crate::rates::WindowClock;
 
@@ -29,8 +30,11 @@ pub(crate) struct Table {
     pub(crate) successes: u64,
     /// The share of failures among the calls that count for runs, before the current run.
     pub(crate) usual_failure_rate: f64,
+    /// The share of failures among the calls of the clients that also have successes.
+    pub(crate) stray_failure_rate: f64,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
+    pub(crate) adaptive: Option<Box<Adaptive>>,
 }
 
 /// The failures since the last success of any caller.
@@ -61,7 +65,14 @@ impl Table {
         let Some(calls) = &seen.calls else { return true };
         self.window.count_clients(&self.clients, calls, tuning, seen.at);
         let is_new = calls.client.is_some_and(|id| !self.clients.contains_key(&id));
-        let is_suspect = self.count(calls, seen.at, tuning);
+        let mut is_suspect = self.count(calls, seen.at, tuning);
+        if let Some(more) = &calls.adaptive {
+            is_suspect |=
+                self.adaptive
+                    .get_or_insert_default()
+                    .count(calls, more, self.clients.len(), seen.at);
+            is_suspect |= calls.summary.trailing_failures > 0 && self.run.failures >= tuning.witnesses as u64;
+        }
         if self.clients.len() > capacity {
             let mut rows: Vec<_> = std::mem::take(&mut self.clients).into_iter().collect();
             rows.sort_by_key(|(_, client)| client.reported_at);
@@ -90,6 +101,10 @@ impl Table {
         let client = calls
             .client
             .map_or(&mut plain, |id| self.clients.entry(id).or_default());
+        if summary.successes > 0 && !calls.is_late && client.suspension.is_none() {
+            let failures = (client.failures() + summary.failures - summary.trailing_failures) as f64;
+            self.stray_failure_rate = blended(self.stray_failure_rate, failures, summary.successes, tuning);
+        }
         client.on_report(calls, at);
         // After a closing, late failures are those of the outage, or the probes of a suspension.
         let was_suspended = calls.is_suspended || client.suspension.is_some();
@@ -106,8 +121,7 @@ impl Table {
         };
         if successes > 0 {
             let failures = std::mem::take(&mut self.run).counted as f64;
-            self.usual_failure_rate = (self.usual_failure_rate * tuning.usual_calls + failures)
-                / (tuning.usual_calls + failures + successes as f64);
+            self.usual_failure_rate = blended(self.usual_failure_rate, failures, successes, tuning);
             self.successes += u64::from(calls.client.is_some());
         } else if summary.successes > 0 {
             (self.run.failures, self.run.met_at) = (0, None);
@@ -161,4 +175,9 @@ impl Table {
         }
         (!self.clients.is_empty()).then_some(self.sweep_at)
     }
+}
+
+/// A failure rate after further calls.
+fn blended(rate: f64, failures: f64, successes: u64, tuning: &Tuning) -> f64 {
+    (rate * tuning.usual_calls + failures) / (tuning.usual_calls + failures + successes as f64)
 }

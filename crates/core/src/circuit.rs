@@ -34,6 +34,7 @@ pub(crate) mod policy_source;
 pub(crate) mod probe_rules;
 mod rule_input;
 mod rules;
+mod shedding;
 mod shown;
 mod window_rules;
 mod worst_clients;

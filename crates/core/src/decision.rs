@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{DecidingRule, RuleKind};
 use crate::ids::CircuitId;
+use crate::shedding::{RunningLimit, Shedding};
 use crate::time::ClusterTime;
 
 /// The most clients that a circuit suspends, and that a [`ProbeOrder`] names.
@@ -34,6 +35,7 @@ impl Decision {
         match self.action {
             Action::Suspend { client, .. } => client == session,
             Action::Open { .. } => true,
+            Action::Shed { shed, .. } => shed.is_stopped,
             _ => false,
         }
     }
@@ -73,6 +75,29 @@ pub enum Action {
     },
     /// Says who probes in the next half-open state, or in the current one.
     OrderProbes(ProbeOrder),
+    /// Sets what a closed, adaptive circuit admits.
+    Shed {
+        /// What it admits.
+        shed: Shed,
+        /// The shedding ends after this time, unless another decision renews it.
+        lease_ms: u64,
+    },
+    /// Ends the shedding, and its incident.
+    EndShedding,
+}
+
+/// What an adaptive circuit admits.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Shed {
+    /// The share and its cause. A shedding that lasts keeps its start.
+    pub shedding: Shedding,
+    /// Only with a share below 1.
+    pub limit: Option<RunningLimit>,
+    /// The calls a second for which both are meant. Another controller continues from it.
+    pub rate: f64,
+    /// Whether only a trickle passes. When that begins, the generation rises and all suspensions
+    /// end, so that the calls in flight are late.
+    pub is_stopped: bool,
 }
 
 /// When each client can get a permit. Callers of the plain API always can.

@@ -98,6 +98,7 @@ impl FeatureLevel {
     /// - The success of a probe counts also [after its permit has
     ///   expired](crate::circuit::probe_rules).
     /// - The [decisions](crate::decision) of a controller replace the rules for fleets.
+    /// - The controller also runs `adaptive`, which can limit the running calls.
     /// - The option `window_per_client`.
     pub const NINTH: Self = Self(9);
     /// The newest level that this program supports.

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use crate::circuit::Circuit;
 use crate::ids::{CircuitId, Name};
 use crate::policy::Window;
-use crate::report::{Sample, Summary};
+use crate::report::{Load, Sample, Summary};
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
-/// The observations that a machine keeps. They take about 4 MiB.
+/// The observations that a machine keeps. They take about 6 MiB.
 const MAX_OBSERVATIONS: usize = 16_384;
 
 /// A circuit with deciding clients, after a report item or another change.
@@ -29,6 +29,8 @@ pub struct Observation {
     pub state: StateName,
     /// Whether it waits for a decision.
     pub is_waiting: bool,
+    /// Whether it sheds calls. Most changes of what it admits have no event.
+    pub is_shedding: bool,
     /// `None`: the change is no report.
     pub calls: Option<ReportedCalls>,
 }
@@ -59,6 +61,23 @@ pub struct ReportedCalls {
     pub window: Option<Window>,
     /// The option `window_per_client`.
     pub window_per_client: bool,
+    /// Only with the option `adaptive`.
+    pub adaptive: Option<AdaptiveCalls>,
+}
+
+/// What a report item says about the capacity of the dependency.
+#[derive(Clone, Copy, Debug)]
+pub struct AdaptiveCalls {
+    /// `None`: the client is older than 0.9.0.
+    pub load: Option<Load>,
+    /// The calls for which a picked one stands. At least 1.
+    pub calls_per_pick: f64,
+    /// The failures of the class `timeout`.
+    pub timeouts: u64,
+    /// The failures with which the dependency has asked for fewer calls.
+    pub throttled: u64,
+    /// The option `slow_call_duration`, in milliseconds. 0: off.
+    pub slow_ms: u64,
 }
 
 /// The last observations, each with a position that only rises.
@@ -104,6 +123,7 @@ impl Observations {
             generation: circuit.generation,
             state: circuit.state_name(),
             is_waiting: fleet.wait.is_some(),
+            is_shedding: fleet.shed.is_some(),
             calls,
         });
     }

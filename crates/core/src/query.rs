@@ -13,7 +13,7 @@ use crate::mode::{Mode, ModeStatus};
 use crate::policy::EffectivePolicy;
 use crate::selector::Selector;
 use crate::shared_metadata::SharedMetadata;
-use crate::shedding::Shedding;
+use crate::shedding::{RunningLimit, Shedding};
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -92,6 +92,9 @@ pub struct CircuitStatus {
     /// What an adaptive circuit admits. With a mode: what it would admit.
     #[serde(with = "crate::feature_level::since_8")]
     pub shedding: Option<Shedding>,
+    /// The limit of running calls that belongs to the shedding.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub limit: Option<RunningLimit>,
 }
 
 impl CircuitStatus {

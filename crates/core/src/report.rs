@@ -78,10 +78,25 @@ pub struct ReportDetails {
     /// Whether the item can share its events with other such items of its log entry.
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub shares_events: bool,
-    /// The calls for which each call in `consecutive` stands, in thousandths. The node sets it for
-    /// adaptive circuits. Below 1,000, it stands for itself. Events do not have it.
+    /// The calls for which each call in `consecutive` stands, in thousandths. For an adaptive
+    /// circuit, the node sets it unless the client has stated its share.
+    /// Below 1,000, it stands for itself. Events do not have it.
     #[serde(with = "crate::feature_level::since_8_or_left_out")]
     pub calls_per_pick: u32,
+    /// For the controller of an adaptive circuit. Events do not have it.
+    #[serde(with = "crate::feature_level::since_9_or_left_out")]
+    pub load: Option<Load>,
+}
+
+/// What a client measures of its calls. 0 stands for a value that it does not know.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Load {
+    /// The calls that run.
+    pub running: u32,
+    /// How long the last success took, in microseconds.
+    pub success_us: u64,
+    /// The time limit of its calls, in milliseconds.
+    pub timeout_ms: u64,
 }
 
 /// The outcomes that a report item would have without `slow_call_duration`.

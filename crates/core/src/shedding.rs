@@ -40,6 +40,21 @@ impl Shedding {
     }
 }
 
+/// What each client of a shedding circuit obeys in place of the share. Clients before 0.9.0 do not.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RunningLimit {
+    /// The calls that one client may run at a time. A fraction is the probability of one more.
+    pub running: f64,
+    /// The calls that one client may begin in a second. 0: any number.
+    pub rate: f64,
+    /// The share of its calls that a client checks at all. It rejects the others.
+    pub share: f64,
+    /// After this time, in milliseconds, a call that has not ended gives its place back.
+    pub max_call_ms: u64,
+    /// About how many calls the whole fleet runs at this limit.
+    pub total: f64,
+}
+
 named_enum! {
     /// Why a circuit sheds calls.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

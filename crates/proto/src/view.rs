@@ -201,6 +201,7 @@ pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Samp
             }),
         },
         shedding: shedding.as_ref().map(Into::into),
+        limit: shedding.and(status.limit).map(Into::into),
         hold_after: hold_after(policy.max_attempts),
         slow_ms: policy.slow_call_duration_ms,
         classes: policy
@@ -294,6 +295,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         offline,
         status,
         shedding,
+        limit,
     } = view;
     let mut tag = DefaultHasher::new();
     (context, admit, state, generation, reason, hold_after, slow_ms).hash(&mut tag);
@@ -305,6 +307,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         report.map(|report| report.encode_to_vec()),
         offline.map(|rules| rules.encode_to_vec()),
         shedding.as_ref().map(|shedding| shedding.encode_to_vec()),
+        limit.map(|limit| limit.encode_to_vec()),
     )
         .hash(&mut tag);
     if let Some(status) = status {
@@ -378,6 +381,7 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
         every_ms,
         every_calls,
         rates,
+        load: policy.adaptive,
         order: (rates || has_count) && matches!(policy.window, Window::Calls(_)),
     }
 }

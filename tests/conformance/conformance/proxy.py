@@ -14,6 +14,7 @@ from http.client import parse_headers
 from io import BufferedReader
 from typing import Literal, get_args
 
+from . import limits
 from .expect import Json
 from .ports import HOST, reserve
 
@@ -53,6 +54,8 @@ class Proxy:
         self.streams = 0
         # The answers to the next batches, which reach no node.
         self.refusals: list[Json] = []
+        # The limit that the views of new connections get.
+        self.limit: Json | None = None
         if one_port:
             port = reserve(owner)
             self.addresses = [(f"127.0.0.{number}", port) for number, _ in enumerate(targets, 1)]
@@ -110,8 +113,9 @@ class Proxy:
                 self._links.remove(link)
 
     def _forward_replies(self, link: _Link) -> None:
-        with suppress(OSError):
-            while data := link.server.recv(1 << 16):
+        with suppress(OSError), link.server.makefile("rb") as reader:
+            unchanged = iter(lambda: link.server.recv(1 << 16), b"")
+            for data in unchanged if self.limit is None else limits.replies(reader, self.limit):
                 time.sleep(self._delay)
                 with self._changed:
                     self._changed.wait_for(lambda: self._mode != "hold")

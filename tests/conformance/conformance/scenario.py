@@ -111,12 +111,18 @@ class Run:
     # Clients
 
     def do_start(
-        self, proxy: Mode = "pass", environment: str = "", variables: Json | None = None, **settings: object
+        self,
+        proxy: Mode = "pass",
+        environment: str = "",
+        variables: Json | None = None,
+        limit: Json | None = None,
+        **settings: object,
     ) -> Json:
         # A client has several endpoints, even if they lead to one node.
         targets = self._cluster.ports if len(self._cluster.ports) > 1 else self._cluster.ports * 3
         link = Proxy(self._owner, targets, one_port=environment == "one_name")
         self._proxies[self._client] = link
+        link.limit = limit
         link.set(proxy)
         command, usual = self._command, self._variables(environment, link)
         if environment == "one_name":

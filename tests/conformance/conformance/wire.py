@@ -31,6 +31,7 @@ def inspect(requests: list[Json]) -> Json:
         "sessions": len({session for session, _ in batches}),
         "services": sorted({request["client"]["service"] for request in requests}),
         "items": len(items),
+        "load": items[-1].get("load") if items else None,
         "acquires": sum(bool(request.get("acquire")) for request in requests),
         "empty_samples": sum(map(_has_empty_sample, items)),
         "picked": picked,

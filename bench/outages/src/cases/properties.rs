@@ -126,6 +126,7 @@ impl<'a> Trial<'a> {
                 .map(|process| process.life.clone())
                 .collect(),
             leader_dies_at: case.leader_dies_at,
+            has_released_clients: false,
         };
         Self::new(case, |run| fleet::simulate(run, case.seed, &setup))
     }

@@ -41,6 +41,8 @@ pub(super) struct Process {
     logic: CircuitLogic,
     schedule: ReportSchedule,
     life: Life,
+    /// Whether it neither states its load nor obeys a limit, as a client of 0.8.0.
+    pub(super) is_released: bool,
     /// It closes its client at this time, or after its last call. `None`: never.
     closes_at: Option<Instant>,
     alarm: Alarm,
@@ -74,6 +76,7 @@ impl Process {
             logic: CircuitLogic::new(CIRCUIT.clone(), settings, clock.dice.random()),
             schedule: ReportSchedule::new(REPORT_INTERVAL, clock.dice.random()),
             life: Life::Running,
+            is_released: false,
             closes_at: lifetime.map(|lifetime| network::instant(clock) + lifetime),
             alarm: Alarm::default(),
             node: None,
@@ -121,6 +124,8 @@ impl Process {
 
     pub(super) fn ask(&mut self, request: Request, clock: &mut Clock<Fleet>) {
         let now = network::instant(clock);
+        self.logic
+            .on_time_limit(clock.load.time_limit(self.index).map(Duration::from_secs_f64));
         match self.logic.decide(false, now) {
             Some(verdict) => self.obey(request, verdict, clock),
             None => self.poll(request, Wait::new(None, now), clock),
@@ -129,12 +134,15 @@ impl Process {
     }
 
     pub(super) fn end(&mut self, call: Call, ending: Ending, clock: &mut Clock<Fleet>) {
-        let failure = |reason| logic::Ending::Failure(Outcomes::failure(reason, None, None));
+        let failure = |reason, class: Option<&str>| {
+            logic::Ending::Failure(Outcomes::failure(reason, class.map(Into::into), None))
+        };
         let ending = match ending {
             Ending::Success => logic::Ending::Success,
             Ending::Ignored => logic::Ending::Ignored,
-            Ending::Chance | Ending::Refused => failure("refused"),
-            Ending::TimedOut => failure("timed out"),
+            Ending::Chance | Ending::Refused => failure("refused", None),
+            Ending::TimedOut => failure("timed out", Some("timeout")),
+            Ending::Throttled => failure("too many requests", Some("429")),
         };
         self.running -= 1;
         self.logic
@@ -205,7 +213,11 @@ impl Process {
         self.advance(clock);
     }
 
-    fn on_view(&mut self, view: v1::CircuitView, source: Source, clock: &Clock<Fleet>) {
+    fn on_view(&mut self, mut view: v1::CircuitView, source: Source, clock: &Clock<Fleet>) {
+        if self.is_released {
+            view.limit = None;
+            view.report.iter_mut().for_each(|report| report.load = false);
+        }
         let view = View::received(view, network::cluster_time(clock)).expect("a node sends valid views");
         self.logic
             .on_view(view, source, [self.session.id, 0], network::instant(clock));

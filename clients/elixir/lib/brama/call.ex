@@ -5,7 +5,7 @@ defmodule Brama.Call do
 
   alias Brama.{CallOptions, Callers, Circuit, Clock, ConnectionManager, Deadline, Decorator}
   alias Brama.{EventDispatcher, Name, Outcome, Permit, Stalls, Status, Telemetry}
-  alias Brama.Circuit.Gate
+  alias Brama.Circuit.{Gate, Load}
 
   @typedoc "The function of `Brama` that asks for admission."
   @type via :: :call | :acquire | :available
@@ -104,6 +104,7 @@ defmodule Brama.Call do
          {:ok, permit} <-
            admit(permit(gate, [], System.monotonic_time()), take_permit(name), :available) do
       Process.put({__MODULE__, name}, permit)
+      if permit.place && !permit.monitor, do: Callers.hold(name, %{permit | gate: nil})
       true
     else
       _ -> false
@@ -137,6 +138,8 @@ defmodule Brama.Call do
   def release(permit, verdict), do: finish(permit, Outcome.new(verdict, permit.options))
 
   defp finish(%Permit{gate: gate} = permit, outcome) do
+    if permit.monitor == nil, do: Load.finish(permit, outcome)
+
     plain? =
       permit.monitor == nil and gate.admit == :all and not permit.nested and
         outcome.metadata == %{} and not Clock.passed?(permit.slow_at)
@@ -168,11 +171,15 @@ defmodule Brama.Call do
   @spec forget(Name.t()) :: :ok
   def forget(name), do: name |> take_permit() |> cancel()
 
-  defp take_permit(name), do: Process.delete({__MODULE__, name})
+  defp take_permit(name) do
+    with %Permit{place: {_, _}} = permit <- Process.delete({__MODULE__, name}),
+         do: tap(permit, fn _ -> Callers.hold(name, nil) end)
+  end
 
   defp cancel(%Permit{monitor: monitor} = permit) when monitor != nil,
     do: release(permit, :ignore)
 
+  defp cancel(%Permit{} = permit), do: Load.finish(permit, nil)
   defp cancel(_), do: :ok
 
   defp permit(gate, opts, asked) do
@@ -201,6 +208,12 @@ defmodule Brama.Call do
     end
   end
 
+  # No call has followed `available?/1`, or this is that call.
+  defp admit(permit, %Permit{place: {_, _}} = held, via) do
+    cancel(held)
+    admit(%{permit | paid: via != :available}, nil, via)
+  end
+
   defp admit(%{gate: gate} = permit, _held, via) do
     with {:error, status} <- decide(gate, permit, via) do
       Telemetry.execute([Telemetry.call(status, :rejected, nil)])
@@ -213,7 +226,7 @@ defmodule Brama.Call do
 
     cond do
       final? and gate.admit == :all and not Gate.tracks?(gate, via) ->
-        {:ok, permit}
+        {:ok, Load.begin(permit, gate.place)}
 
       final? and gate.admit == :none and not Clock.passed?(gate.retry_at) ->
         Gate.reject(gate, Clock.left(gate.retry_at))

@@ -43,6 +43,14 @@ defmodule Brama.Callers do
     put(server, starter, outer)
   end
 
+  @doc "Notes the permit of `available?`, or `nil`, so that an exit frees its place."
+  @spec hold(Brama.Name.t(), Permit.t() | nil) :: term()
+  def hold(name, permit) do
+    held = Map.put(Process.get(:brama_held, %{}), name, permit)
+    if !Process.put(:brama_held, held), do: send({__MODULE__, node()}, {:monitor, self()})
+    :ets.insert(__MODULE__, {{:held, self()}, held})
+  end
+
   @doc "The process that waits for this task, or else the one that has spawned this process."
   @spec starter() :: pid() | nil
   def starter do
@@ -79,6 +87,10 @@ defmodule Brama.Callers do
   end
 
   def handle_info({:DOWN, _, :process, pid, reason}, nil) do
+    for {_, held} <- :ets.take(__MODULE__, {:held, pid}),
+        {_name, %Permit{} = permit} <- held,
+        do: Brama.Circuit.Load.finish(permit, nil)
+
     for {_, starter, calls} <- :ets.take(__MODULE__, pid),
         {circuit, permit} <- calls,
         do: send(circuit, {:abandoned, permit, Brama.Failure.of_exit(reason, pid, starter)})

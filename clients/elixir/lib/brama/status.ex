@@ -9,7 +9,8 @@ defmodule Brama.Status do
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
   opening. Times are Unix milliseconds. For a rejected call, `retry_after` is the milliseconds after
   which to try again, if they are known, and a `reason` that is a text has no secrets. While the
-  fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`.
+  fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`. While it
+  limits the running calls, `limit` has `running` for a client, `total`, `rate` and `share`.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -52,6 +53,7 @@ defmodule Brama.Status do
     })
     |> opening(time(wire["opened_at"]), time(wire["expires_at"]))
     |> shedding(wire["shedding"])
+    |> limit(wire["limit"])
   end
 
   @doc false
@@ -79,6 +81,11 @@ defmodule Brama.Status do
         reason: wire["reason"],
         since: time(wire["since"])
       })
+
+  defp limit(status, nil), do: Map.delete(status, :limit)
+
+  defp limit(status, wire),
+    do: Map.put(status, :limit, Map.new(~w(running total rate share)a, &{&1, wire["#{&1}"]}))
 
   defp opening(status, nil, _until), do: status
   defp opening(status, since, nil), do: Map.put(status, :opened_at, since)

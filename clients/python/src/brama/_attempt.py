@@ -10,6 +10,7 @@ from math import inf
 from ._errors import CallTimeout, Rejected, log
 from ._failure import is_interruption, is_rejection_by
 from ._gate import Gate
+from ._load import Cohort
 from ._loops import (
     AsyncWakeup,
     Wakeup,
@@ -86,6 +87,8 @@ class Attempt(Running):
         now = self.began = gate.shared.now()
         if (ticket := gate.fast) and now < gate.shared.ticker.trusted_until and not self.timeout:
             self.ticket = ticket
+            if gate.standing.report.load:
+                self._count_as_running()
             if gate.standing.view.slow:
                 self._start_timers()
             return True
@@ -96,9 +99,9 @@ class Attempt(Running):
         self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
         return self._decide(first=True) is None
 
-    def resume(self, ticket: Ticket, began: float) -> "Attempt":
+    def resume(self, ticket: Ticket, began: float, cohort: Cohort | None = None) -> "Attempt":
         """Takes over a call that the fast path of a decorator has admitted."""
-        self.ticket, self.began = ticket, began
+        self.ticket, self.began, self.cohort = ticket, began, cohort
         return self
 
     def wait(self) -> None:
@@ -119,10 +122,10 @@ class Attempt(Running):
         """Admits the call, or returns the seconds for which it waits for a change."""
         gate, inline = self.gate, self._runtime.inline
         try:
-            answer = gate.decide(self._patience)
+            answer = gate.decide(self._patience, self)
             if inline and not first and not isinstance(answer, Ticket):
                 inline.work(answer - gate.shared.now())
-                answer = gate.decide(self._patience)
+                answer = gate.decide(self._patience, self)
         except Rejected:
             self.ended = True
             self._finish("rejected")
@@ -132,9 +135,19 @@ class Attempt(Running):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
         self.ticket, self.began = answer, now
+        if gate.standing.report.load:
+            self._count_as_running()
         if self.timeout or gate.standing.view.slow:
             self._start_timers()
         return None
+
+    def _count_as_running(self) -> None:
+        if self.cohort is None:
+            self.cohort = self.gate.load.begin()
+        if self.timeout or (self._is_async and not self.loop):
+            limit = min(self.timeout or inf, visible_deadline())
+            if limit < inf:
+                self.gate.load.timeout = limit
 
     def _start_timers(self) -> None:
         self.slow_at = self.began + (self.gate.standing.view.slow or inf)
@@ -180,6 +193,8 @@ class Attempt(Running):
     def succeed(self) -> None:
         if not self.ended:
             self.ended = True
+            if self.cohort is not None:
+                self.gate.load.end(self.cohort, self.began, "successes")
             self.gate.succeed(self)
             if self.rules.on_call or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
@@ -202,6 +217,8 @@ class Attempt(Running):
     def end(self, kind: Kind, failure: Failure | None = None) -> None:
         if not self.ended:
             self.ended = True
+            if self.cohort is not None:
+                self.gate.load.end(self.cohort, self.began, kind, failure)
             self.gate.end(self, kind, failure, self.gate.shared.random())
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
 

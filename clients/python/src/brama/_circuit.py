@@ -42,6 +42,11 @@ class Status:
         """`share`, `cause`, `reason` and `since`, while an adaptive circuit sheds load."""
         return self.data.get("shedding")
 
+    @property
+    def limit(self) -> Json | None:
+        """Set while running calls are limited: `running` for a client, `total` for the fleet."""
+        return self.data.get("limit")
+
 
 class Circuit:
     """A circuit; see `Client.circuit`. It is a decorator for `def` and `async def`.

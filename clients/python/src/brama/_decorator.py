@@ -120,10 +120,13 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             or runtime.needs_caller
         ):
             return admit_and_run(args, kwargs)
+        cohort = gate.load.begin() if gate.standing.report.load else None
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
             kind, failure = rules.judge(error, shared.now() - began)
+            if cohort is not None:
+                gate.load.end(cohort, began, kind, failure)
             if not (failure and gate.fail_quietly(ticket, began, failure)):
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure)
             raise
@@ -131,8 +134,10 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             returned, draw = object, shared.random()
             with shared.lock:
                 if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
+                    if cohort is not None:
+                        gate.load.end(cohort, began, "successes")
                     return result
-        return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result))
+        return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began, cohort), result))
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:
         attempt = circuit._begin()

@@ -34,6 +34,7 @@ class Gate:
         self.registration = Registration(shared, name, declared)
         self.standing = Standing(shared, name, View(offline_view(self.registration.policy, {}), shared.now()))
         self.recorder = Recorder(shared, self.key, self.standing, self.registration)
+        self.load = self.recorder.load
         self.permits = Permits(shared, self.key, self.recorder)
         self.timers = Timers(shared, self.key, self.recorder)
         # Whether nothing must be started for a call: a thread keeps the view current, or none can.
@@ -47,7 +48,7 @@ class Gate:
 
     # Admission
 
-    def decide(self, patience: Patience) -> Ticket | float:
+    def decide(self, patience: Patience, call: Running) -> Ticket | float:
         """A ticket, or the time until which the caller waits for a change. Raises `Rejected`."""
         shared, standing = self.shared, self.standing
         with shared.lock:
@@ -69,7 +70,11 @@ class Gate:
                 raise self._reject(view.state, view.reason, view.retry_at - now, now)
             if view.admit == "ask":
                 return self._decide_probe(patience, now)
-            if (share := view.admitted_share(now)) < 1 and shared.random() >= share:
+            if view.limit is not None:
+                if not self.load.admits(now):
+                    raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now)
+                call.cohort = self.load.begin()  # Under the lock, so no other thread takes it.
+            elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
                 reason = "the circuit has just closed" if view.shed_share is None else view.shed_reason
                 raise self._reject(view.state, reason, _RETRY_SOON, now)
             return standing.ticket
@@ -217,7 +222,7 @@ class Gate:
             steady = decides and now >= standing.offline_at and breaker.state == "closed"
         else:
             settled = standing.offline_at == inf and self.registration.asked_at is None and not standing.hold
-            steady = settled and view.admit == "all" and view.admitted_share(now) >= 1
+            steady = settled and view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
         self.fast = standing.ticket if steady and self.watched else None
         self.recorder.allow_quiet(steady)
 
@@ -265,6 +270,7 @@ class Gate:
                 # Otherwise all clients of a large fleet would ask for a permit at once.
                 self.permits.ask_at = now + shared.random() * shared.patience
             self.registration.on_view(view, bool(message.get("unregistered")), now)
+            self.load.follow(view.limit, now)
             standing.obey(message.get("suspension", {}), now)
         if "error" in message:
             self.on_refused()

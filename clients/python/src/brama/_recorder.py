@@ -10,6 +10,7 @@ from math import inf
 from ._breaker import Breaker, Window
 from ._failure import TIMEOUT
 from ._json import Json, Key
+from ._load import Load
 from ._outcomes import FAILED, SUCCEEDED, Item, Kind, Outcomes
 from ._reason import Failure
 from ._registration import Registration
@@ -25,6 +26,7 @@ _MAX_STREAK = 4096
 class Recorder:
     def __init__(self, shared: Shared, key: Key, standing: Standing, registration: Registration) -> None:
         self.outcomes = Outcomes()
+        self.load = Load(shared)
         self.report_next_success = False
         self._shared, self._key, self._standing, self._registration = shared, key, standing, registration
         self._recovered_at = -inf
@@ -278,4 +280,8 @@ class Recorder:
         self.settle(now)
         if standing.hold:
             standing.hold.sent = True
-        return self.outcomes.take(standing.report, standing.view.generation, regular)
+        items = self.outcomes.take(standing.report, standing.view.generation, regular)
+        if standing.report.load:
+            for _, item in items:
+                item["load"] = self.load.state(self._share, now)
+        return items

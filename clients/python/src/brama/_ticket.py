@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import NamedTuple
 
+from ._load import Cohort
 from ._outcomes import Kind
 from ._stalls import Ticker, Ticks
 
@@ -53,6 +54,8 @@ class Running:
     cancelled = rejected_inside = False
     # How it has counted. It counts once.
     counted: Kind | None = None
+    # Set if it counts as running.
+    cohort: Cohort | None = None
     # Its event loop, and the id of its task.
     loop: Ticks | None = None
     task = 0

@@ -24,6 +24,7 @@ class Reporting:
         self.every = seconds(report, "every_ms") or inf
         self.every_calls = int(report.get("every_calls", 0)) or inf
         self.rates = bool(report.get("rates"))
+        self.load = bool(report.get("load"))
         self.order = bool(report.get("order"))
 
 
@@ -55,6 +56,7 @@ class View:
         shedding = view.get("shedding")
         self.shed_share = float(shedding.get("share", 0)) if shedding is not None else None
         self.shed_reason: str | None = (shedding or {}).get("reason")
+        self.limit: Json | None = view.get("limit")
         self.slow = seconds(view, "slow_ms")
         self.hold_after = int(view.get("hold_after", 0)) or inf
         classes = view.get("classes", {}).items()

@@ -55,6 +55,7 @@ export class Admission {
   ): Decision | Promise<Decision> {
     const now = this.context.clock.now();
     if (this.nesting.isInsideProbe) return this.start(0, "", now);
+    if (timeout < Infinity) this.recorder.load.timeout = timeout;
     const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
     const patientUntil = signal?.aborted ? now : now + Math.min(timeout * PERMIT_PART, PROBE_PATIENCE);
     const caller = { askedAt: now, patientUntil, since: now, deadline };
@@ -119,7 +120,8 @@ export class Admission {
     if (view.admit === "none") return this.reject(view.state, view.reason, view.retryAt - now);
     if (view.admit === "ask") return this.decideProbe(now, caller);
     if (view.shedding) {
-      if (Math.random() >= view.shedding.share)
+      const { load } = this.recorder;
+      if (load.limit ? !load.admits(now) : Math.random() >= view.shedding.share)
         return this.reject(view.state, view.shedding.reason, RETRY_SOON);
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
       return this.reject(view.state, "the circuit has just closed", RETRY_SOON);

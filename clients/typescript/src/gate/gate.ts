@@ -72,6 +72,7 @@ export class Gate {
     }
     if (view.revision >= state.view.revision) {
       this.replaceView(view, now);
+      this.recorder.load.follow(message.limit, now);
       this.registration.onView(view, !!message.unregistered);
       const { suspension } = message;
       if (suspension?.sessions?.some((id) => context.sessions.includes(id))) state.suspend(suspension, now);

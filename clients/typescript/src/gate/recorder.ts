@@ -6,6 +6,7 @@ import type { Context } from "../context.js";
 import type { Failure } from "../failure.js";
 import type { Outcome } from "../hooks.js";
 import type * as wire from "../wire.js";
+import { Load } from "./load.js";
 import type { LocalBreaker } from "./local-breaker.js";
 import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
 import { RateAlarm } from "./rate-alarm.js";
@@ -30,6 +31,7 @@ export interface Urgency {
 
 export class Recorder {
   readonly outcomes = new Outcomes();
+  readonly load = new Load();
   reportNextSuccess = false;
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
@@ -49,6 +51,7 @@ export class Recorder {
     ticket.running = true;
     ticket.stalledBefore = clock.stalled;
     clock.beginCall();
+    if (this.state.report.load) this.load.begin(ticket);
     if (slow) this.slowCalls.add(ticket, slow);
   }
 
@@ -69,6 +72,7 @@ export class Recorder {
     const failure = typeof outcome === "string" ? undefined : outcome;
     if (ticket.running) context.clock.endCall();
     ticket.running = false;
+    this.load.end(ticket, outcome);
     if (context.closed) context.drop(1, CLOSED);
     this.outcomes.expire(this.oldBefore(now));
     this.slowCalls.remove(ticket, now);
@@ -98,7 +102,13 @@ export class Recorder {
     outcomes.expire(this.oldBefore(this.context.clock.now()));
     if (state.hold) state.hold.sent = true;
     state.probes.onSent();
-    return outcomes.take(name, state.report, state.view.generation, regular);
+    const taken = outcomes.take(name, state.report, state.view.generation, regular);
+    if (state.report.load) {
+      const share = Math.min(state.report.share ?? 0, this.context.maxShare);
+      const load = this.load.state(share, this.context.clock.now());
+      for (const { item } of taken) item.load = load;
+    }
+    return taken;
   }
 
   /** The calls so far no longer count for a rate. */

@@ -99,10 +99,16 @@ impl Circuit {
     // Not inlined, it would return the whole `Decision` in memory.
     #[inline(always)]
     pub fn decide(&self) -> Decision<'_> {
+        self.decide_within(None)
+    }
+
+    /// As [`Circuit::decide`], for a call with this time limit.
+    #[inline]
+    fn decide_within(&self, limit: Option<Duration>) -> Decision<'_> {
         if let Some(permit) = self.permit_if_closed() {
             return Decision::Pass(permit);
         }
-        match self.decide_slow() {
+        match self.decide_slow(limit) {
             Ok(Some(permit)) => Decision::Pass(permit),
             Ok(None) => Decision::Ask,
             Err(rejection) => Decision::Reject(*rejection),
@@ -119,11 +125,11 @@ impl Circuit {
     /// circuit stays in registers.
     #[cold]
     #[inline(never)]
-    fn decide_slow(&self) -> Result<Option<Permit<'_>>, Box<Rejection>> {
+    fn decide_slow(&self, limit: Option<Duration>) -> Result<Option<Permit<'_>>, Box<Rejection>> {
         let Ok(cached) = self.cached() else {
             return Ok(None);
         };
-        let key = decide(cached).transpose()?;
+        let key = decide(cached, limit).transpose()?;
         Ok(key.map(|key| Permit::new(cached, key)))
     }
 
@@ -157,7 +163,7 @@ impl Circuit {
     /// As [`Circuit::try_acquire`], for a call with this time limit.
     #[inline]
     pub(crate) async fn try_acquire_within(&self, limit: Option<Duration>) -> Result<Permit<'_>, NotMade> {
-        match self.decide() {
+        match self.decide_within(limit) {
             Decision::Pass(permit) => return Ok(permit),
             Decision::Reject(rejection) => return Err(rejection.into()),
             Decision::Ask => {}
@@ -223,7 +229,7 @@ impl Client {
 
     async fn try_acquire_key(&self, key: Key<'_>) -> Result<OwnedPermit, NotMade> {
         let cached = self.cached_key(key).map_err(CallError::Cluster)?;
-        let key = match cached.admit_if_closed().map(Ok).or_else(|| decide(&cached)) {
+        let key = match cached.admit_if_closed().map(Ok).or_else(|| decide(&cached, None)) {
             Some(verdict) => verdict?,
             // Boxed, so that the future of a closed circuit is small.
             None => ask_cluster(self, &cached, None).boxed().await?,
@@ -234,9 +240,12 @@ impl Client {
 
 /// Decides without waiting. `None`: the cache is not enough.
 #[cold]
-fn decide(cached: &CachedCircuit) -> Option<Result<CallKey, Rejection>> {
+fn decide(cached: &CachedCircuit, limit: Option<Duration>) -> Option<Result<CallKey, Rejection>> {
     let is_nested = is_inside_probe(cached);
     cached
-        .decide(|logic, now| logic.decide(is_nested, now).ok_or(()))
+        .decide(|logic, now| {
+            logic.on_time_limit(limit);
+            logic.decide(is_nested, now).ok_or(())
+        })
         .ok()
 }

@@ -283,7 +283,7 @@ impl CircuitLogic {
                 Some(hold) if now < hold.until => Err(Need::Answer(hold.until)),
                 Some(_) => self.offline_decision(began, now),
                 None if self.offline.is_suspended => self.by_local_breaker(began, now),
-                None => match self.view.reject_by_ramp(self.random.random(), now) {
+                None => match self.reject_by_load(now) {
                     Some(rejection) => self.refuse(rejection.into(), began),
                     None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
                 },
@@ -300,6 +300,17 @@ impl CircuitLogic {
             Phase::NotRegistered => Err(Need::Registration),
             Phase::Offline => self.offline_decision(began, now),
         }
+    }
+
+    /// Obeys a ramp, the share of a shedding, or its limit.
+    fn reject_by_load(&mut self, now: Instant) -> Option<Admission> {
+        let draw = match &self.view.limit {
+            Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
+            // Above any share of a shedding.
+            Some(_) => 1.0,
+            None => self.random.random(),
+        };
+        self.view.reject_by_ramp(draw, now)
     }
 
     fn offline_decision(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {

@@ -34,6 +34,8 @@ pub struct Call {
     waited: Duration,
     /// Its number among the [`WatchedCalls`].
     number: Option<u64>,
+    /// Set if it counts as running: see [`super::load`].
+    turn: Option<u32>,
 }
 
 /// Which permit an admitted call holds.
@@ -107,6 +109,7 @@ impl Call {
             admitted_at,
             waited: Duration::ZERO,
             number: None,
+            turn: None,
         }
     }
 
@@ -152,11 +155,17 @@ impl WatchedCalls {
 }
 
 impl CircuitLogic {
+    /// Remembers the time limit of a call, for the load in reports.
+    pub fn on_time_limit(&mut self, limit: Option<Duration>) {
+        self.load.on_time_limit(limit);
+    }
+
     pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Call {
         let mut call = Call::new(generation, permit, Some(now));
         if call.is_probe() {
             self.probes.begin(now);
         }
+        call.turn = self.reporting.load.then(|| self.load.begin());
         let watched = &mut self.watched_calls;
         if let Some(limit) = watched.limit {
             call.number = Some(watched.next_number);
@@ -197,6 +206,16 @@ impl CircuitLogic {
         now: Instant,
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
+        if let Some(turn) = call.turn {
+            self.load.end(turn, &mut self.random);
+            match &ending {
+                Ending::Success => self.load.on_success(call.age(now)),
+                Ending::Failure(failure) if failure.class == Some(class::TIMEOUT) => {
+                    self.load.on_timeout(call.age(now))
+                }
+                _ => {}
+            }
+        }
         let drop_limit = self
             .settings
             .drop_limit

@@ -12,6 +12,7 @@ use rand::{Rng, SeedableRng};
 
 use super::call::WatchedCalls;
 use super::hold::Holds;
+use super::load::LoadMeter;
 use super::local_breaker::Offline;
 use super::own_rate::OwnRate;
 use super::pending_outcomes::PendingOutcomes;
@@ -134,6 +135,7 @@ pub struct CircuitLogic {
     /// The limit of the node for the share of picked calls.
     pub(super) max_share: f64,
     pub(super) own_rate: OwnRate,
+    pub(super) load: LoadMeter,
     pub(super) watched_calls: WatchedCalls,
 }
 
@@ -168,6 +170,7 @@ impl CircuitLogic {
             success_matters: false,
             counted: Counted::default(),
             pending: PendingOutcomes::default(),
+            load: LoadMeter::default(),
             own_rate: OwnRate::default(),
             watched_calls: WatchedCalls::default(),
         }
@@ -206,7 +209,8 @@ impl CircuitLogic {
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
         let measures_calls = self.settings.drop_limit.is_some()
             || self.watched_calls.limit.is_some()
-            || self.reporting.every_calls > 0;
+            || self.reporting.every_calls > 0
+            || (self.reporting.load && self.load.needs_calls());
         (self.allows_all() && !measures_calls).then_some((self.generation, self.success_matters))
     }
 

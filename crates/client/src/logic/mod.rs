@@ -29,6 +29,7 @@ mod call;
 mod circuit;
 mod failure_rule;
 mod hold;
+mod load;
 mod local_breaker;
 mod local_policy;
 mod outcomes;

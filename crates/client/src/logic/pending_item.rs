@@ -92,6 +92,7 @@ impl PendingItem {
             consecutive: self.picked,
             shares_events: false,
             calls_per_pick: 0,
+            load: None,
         };
         ReportItem {
             name: name.clone(),

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::report::{Outcome, Summary};
+use brama_proto::view::calls_per_pick;
 
 use super::call::{Call, HeldPermit};
 use super::circuit::{CircuitLogic, OnUnreachable, Phase, reported};
@@ -51,8 +52,15 @@ impl CircuitLogic {
             self.pending
                 .add_samples(kind, self.reported_generation(), &self.view);
         }
+        let load = self.reporting.load.then(|| self.load.report(now));
+        let share = self.reporting.share.unwrap_or(1.0).min(self.max_share);
         while let Some(item) = self.pending.items.pop_front() {
-            if !take(item.into_item(&self.name)) && !self.pending.items.is_empty() {
+            let mut item = item.into_item(&self.name);
+            if load.is_some() {
+                let details = item.details.get_or_insert_default();
+                (details.load, details.calls_per_pick) = (load, calls_per_pick(share));
+            }
+            if !take(item) && !self.pending.items.is_empty() {
                 return false;
             }
         }

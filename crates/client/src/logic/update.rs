@@ -75,6 +75,8 @@ impl CircuitLogic {
         }
 
         let may_suspend = view.generation == new.generation && !new.has_mode;
+        self.load.refill(self.view.limit.as_ref(), now);
+        self.load.refill(new.limit.as_ref(), now);
         self.view = new;
         self.obey_view(now);
         let is_own = |id: &Vec<u8>| sessions.iter().any(|own| *own != 0 && *id == own.to_be_bytes());

@@ -68,6 +68,8 @@ pub(super) struct CachedView {
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
     /// Why the cluster sheds calls. `ramp` then has the share.
     pub(super) shedding: Option<Arc<str>>,
+    /// It takes the place of the share of the shedding.
+    pub(super) limit: Option<v1::RunningLimit>,
     /// Whether an operator decides about the calls.
     pub(super) has_mode: bool,
     pub(super) rules: Rules,
@@ -192,6 +194,7 @@ impl CachedView {
             reason: reason.map(Arc::from),
             retry_at: after_ms(view.retry_after_ms, now),
             ramp: view.ramp.map(|ramp| (ramp, now)),
+            limit: view.limit,
             shedding: view
                 .shedding
                 .as_ref()

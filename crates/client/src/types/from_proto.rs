@@ -51,6 +51,7 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
         slow_failures: circuit.slow_failures,
         incident: circuit.incident.as_deref().map(convert::incident).map(Box::new),
         mode: circuit.mode.as_ref().and_then(convert::mode_status).map(Box::new),
+        limit: circuit.limit.map(Into::into),
         shedding: circuit.shedding.as_deref().and_then(convert::shedding),
     })
 }

@@ -53,19 +53,12 @@ impl Circuit {
         }
     }
 
-    /// Creates the state of a fleet, or converts it to the kind that applies now.
+    /// Creates the state of a fleet, or converts it after an upgrade.
     fn prepare_fleet(&mut self, rules: Rules<'_>) {
-        let is_controlled = rules.level.has_controller() && !rules.policy.adaptive;
-        let fleet = match (self.fleet(), is_controlled) {
+        let fleet = match (self.fleet(), rules.level.has_controller()) {
             (None, true) => FleetState::Controlled(Controlled::default()),
             (None, false) => FleetState::Level8(level_8::Fleet::default()),
-            // The end of the shedding needs its event first.
-            (Some(FleetState::Level8(old)), true) if old.adaptive.is_none() => {
-                FleetState::Controlled(old.to_controlled())
-            }
-            (Some(FleetState::Controlled(old)), false) => {
-                FleetState::Level8(level_8::Fleet::of_controlled(old))
-            }
+            (Some(FleetState::Level8(old)), true) => FleetState::Controlled(old.to_controlled(rules.now)),
             _ => return,
         };
         self.rule_state.get_or_insert_default().fleet = Some(Box::new(fleet));
@@ -87,6 +80,9 @@ impl Circuit {
         let Some(fleet) = self.controlled_mut() else {
             return self.follow_client_8(input, is_late, reason, rules);
         };
+        if decides {
+            fleet.adaptive_at = rules.policy.adaptive.then_some(now);
+        }
         if is_closed {
             fleet.sweep(now);
         }
@@ -328,7 +324,7 @@ impl Circuit {
             Some(FleetState::Level8(fleet)) if closes => fleet.on_closed(),
             Some(FleetState::Level8(fleet)) => fleet.on_outage(),
             Some(FleetState::Controlled(fleet)) => {
-                (fleet.wait, fleet.grace) = (None, None);
+                (fleet.wait, fleet.grace, fleet.shed) = (None, None, None);
                 if closes {
                     (fleet.period_ms, fleet.probe_order) = (None, None);
                     // Clients forget a suspension with its generation, so each gets it again.

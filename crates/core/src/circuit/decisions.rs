@@ -27,6 +27,10 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
+        let rules = Rules {
+            adapts: self.adapts(rules),
+            ..rules
+        };
         let is_closed = self.state == State::Closed;
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {
@@ -48,6 +52,8 @@ impl Circuit {
                 return self.open_by_decision(rule.as_ref(), *period_ms, rules, effect);
             }
             (Action::OrderProbes(order), false) => fleet.probe_order = Some(order.clone()),
+            (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
+            (Action::EndShedding, true) => self.end_shedding(effect),
             _ => {}
         }
         None

@@ -1,8 +1,7 @@
-//! The rules for fleets of feature level 8. **This module is frozen.**
+//! The rules for fleets, and the adaptive policy, of feature level 8. **This module is frozen.**
 //!
 //! Old logs and clusters at that level must get the same results for ever, so change no rule and no
 //! number here. From level 9 on, the controller makes these judgements: see [`crate::decision`].
-//! Only circuits with `adaptive` still use this module then.
 //!
 //! The code keeps the terms of its release. A *stop* is a suspension.
 
@@ -16,6 +15,5 @@ mod half_open;
 mod own_runs;
 mod stops;
 
-pub(crate) use self::adaptive_rules::SheddingChange;
 pub(crate) use self::fleet::Fleet;
 pub(super) use self::stops::Stop;

@@ -8,7 +8,7 @@ use crate::command::ReportItem;
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
-use crate::observation::ReportedCalls;
+use crate::observation::{AdaptiveCalls, ReportedCalls};
 use crate::policy::{EffectivePolicy, Expiry};
 use crate::relevance::has_rate_rules;
 use crate::report::{Order, Sample, Summary};
@@ -232,7 +232,27 @@ impl<'a> RuleInput<'a> {
             reason: item.reason.clone(),
             window: has_rate_rules(rules.policy).then_some(rules.policy.window),
             window_per_client: rules.policy.window_per_client,
+            adaptive: rules.policy.adaptive.then(|| AdaptiveCalls {
+                load: item.details.as_ref().and_then(|details| details.load),
+                calls_per_pick: self
+                    .consecutive
+                    .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
+                timeouts: self.failures_of(&["timeout", "504"]),
+                throttled: self
+                    .failures_of(&["429", "RESOURCE_EXHAUSTED"])
+                    .max(self.retry_after_ms.is_some().into()),
+                slow_ms: rules.policy.slow_call_duration_ms,
+            }),
         }
+    }
+
+    fn failures_of(&self, classes: &[&str]) -> u64 {
+        let named = self
+            .ended()
+            .classes
+            .iter()
+            .filter(|(class, _)| classes.contains(&class.as_str()));
+        named.map(|(_, failures)| failures).sum()
     }
 
     /// Whether it reports failures or slow calls.

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::counting::{EnoughReporters, Run, saturating_u32};
-use super::level_8::SheddingChange;
 use super::rule_input::{RuleInput, longest_expiry};
+use super::shedding::SheddingChange;
 use super::{Circuit, Rules, Transition};
 use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::ids::Name;
@@ -116,7 +116,13 @@ impl Circuit {
         if self.fleet_8().is_some() {
             return self.apply_rules_8(input, reason, rules, effect);
         }
-        let retry_after = input.retry_after(rules.policy);
+        let rules = Rules {
+            adapts: self.adapts(rules),
+            ..rules
+        };
+        let retry_after = input
+            .retry_after(rules.policy)
+            .filter(|_| !self.has_quota(input, rules));
         if retry_after.is_none() && self.is_own_failure(input) {
             return None;
         }
@@ -146,7 +152,7 @@ impl Circuit {
         // Most reports skip this.
         if met.is_none() && (has_several_runs || window_holds || rules.policy.honor_retry_after) {
             let found = [
-                self.asked_to_wait(input, rules.policy),
+                retry_after.and_then(|_| self.asked_to_wait(input, rules.policy)),
                 opening_call.map(|call| call.met),
             ];
             let mut found = found.into_iter().flatten();
@@ -183,6 +189,11 @@ impl Circuit {
         if self.fleet_8().is_some() {
             return self.check_rules_8(rules, effect);
         }
+        let rules = Rules {
+            adapts: self.adapts(rules),
+            ..rules
+        };
+        self.end_lease(rules, effect);
         self.rule_state.as_mut()?.check_at = OptionalTime::NONE;
         if self.continue_grace(rules) {
             return None;

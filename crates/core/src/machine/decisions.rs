@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Machine;
 use super::policy_resolver::ResolvedPolicy;
 use super::report_events::record_decisions;
-use crate::decision::{Action, Decision, Waiting};
+use crate::decision::{Action, Decision, Shed, Waiting};
 use crate::ids::{CircuitId, CircuitName};
 use crate::observation::Observations;
 use crate::policy::EffectivePolicy;
@@ -37,6 +37,8 @@ pub struct ControlledCircuit<'a> {
     pub has_probe_order: bool,
     /// The last open period in milliseconds, if the controller has chosen it.
     pub period_ms: Option<u64>,
+    /// What it admits, and when that ends without another decision.
+    pub shed: Option<(Shed, ClusterTime)>,
 }
 
 impl Machine {
@@ -48,6 +50,11 @@ impl Machine {
     /// The id by which observations and decisions name a circuit.
     pub fn circuit_id(&self, name: &CircuitName) -> Option<CircuitId> {
         self.circuits.id(name)
+    }
+
+    /// The name of the circuit with this id.
+    pub fn circuit_name(&self, id: CircuitId) -> Option<&CircuitName> {
+        Some(&self.circuits.get(id)?.name)
     }
 
     /// `None`: the circuit does not exist, or needs no controller.
@@ -64,6 +71,7 @@ impl Machine {
             generation: circuit.generation,
             waiting: circuit.waiting(resolved.rules(self.state.feature_level, self.state.time, draw)),
             grace_ends_at: fleet.grace.map(|grace| grace.ends_at),
+            shed: fleet.shed.as_deref().copied(),
             suspended: &fleet.suspended,
             half_opens_at: circuit
                 .expires_at()

@@ -8,7 +8,7 @@ use crate::incident::Incident;
 use crate::mode::Mode;
 use crate::report::Totals;
 use crate::selector::Selector;
-use crate::shedding::Shedding;
+use crate::shedding::{RunningLimit, Shedding};
 use crate::state::StateName;
 use crate::time::ClusterTime;
 
@@ -48,9 +48,18 @@ impl<'a> CircuitHealth<'a> {
         obeyed.map_or(1.0, |shedding| shedding.share())
     }
 
+    /// The limit of running calls that clients obey.
+    pub fn running_limit(self) -> Option<RunningLimit> {
+        self.0.running_limit().filter(|_| self.mode() == Mode::Normal)
+    }
+
     /// Whether it has been adaptive at its last report.
     pub fn is_adaptive(self) -> bool {
         self.0.fleet_8().is_some_and(|fleet| fleet.adaptive.is_some())
+            || self
+                .0
+                .controlled()
+                .is_some_and(|fleet| fleet.adaptive_at.is_some())
     }
 
     /// The number of its suspended clients. It includes those that have left in the last minute.

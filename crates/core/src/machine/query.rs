@@ -80,6 +80,7 @@ impl Machine {
             mode: circuit.mode_status().map(Box::new),
             incident: circuit.incident().map(Box::new),
             shedding: circuit.shedding().filter(|_| policy.adaptive),
+            limit: circuit.running_limit().filter(|_| policy.adaptive),
             policy,
         }
     }

@@ -238,7 +238,7 @@ fn report_details(
     if let Some(report) = &mut report {
         // The same without a sample.
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
-        (report.order, report.calls_per_pick) = (Order::default(), 0);
+        (report.order, report.calls_per_pick, report.load) = (Order::default(), 0, None);
         report.consecutive.take_if(|_| !level.has_fleet_protocol());
         report.shares_events &= level.has_fleet_protocol();
         report.results.take_if(|_| !level.has_call_results());

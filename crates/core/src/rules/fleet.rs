@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::suspended::Suspended;
 use crate::circuit::{MetRule, Reporter, level_8};
-use crate::decision::ProbeOrder;
+use crate::decision::{ProbeOrder, Shed};
 use crate::feature_level::coding_level;
 use crate::limits::SESSION_IDLE_MS;
 use crate::time::ClusterTime;
@@ -40,6 +40,10 @@ pub(crate) struct Controlled {
     pub(crate) period_ms: Option<u64>,
     /// It lasts until the circuit opens again or closes.
     pub(crate) probe_order: Option<ProbeOrder>,
+    /// The last report of a deciding client, while the policy is adaptive.
+    pub(crate) adaptive_at: Option<ClusterTime>,
+    /// With the end of its lease.
+    pub(crate) shed: Option<Box<(Shed, ClusterTime)>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -122,7 +126,11 @@ impl Controlled {
     fn due_at(&self) -> Option<ClusterTime> {
         // A wait never ends before the grace period.
         let of_grace = self.grace.map(|grace| grace.ends_at);
-        of_grace.or(self.wait.as_ref().map(|wait| wait.ends_at))
+        let of_rules = of_grace.or(self.wait.as_ref().map(|wait| wait.ends_at));
+        of_rules
+            .into_iter()
+            .chain(self.shed.as_deref().map(|(_, ends_at)| *ends_at))
+            .min()
     }
 }
 

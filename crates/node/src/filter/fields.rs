@@ -213,6 +213,7 @@ pub(super) fn sample() -> Event {
                 consecutive: None,
                 shares_events: false,
                 calls_per_pick: 0,
+                load: None,
             })),
             reporters: 2,
             caller: Caller {

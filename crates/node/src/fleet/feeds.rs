@@ -76,6 +76,8 @@ pub(super) struct Feeds {
     next_id: StreamId,
     /// The marks include the events up to this revision.
     position: u64,
+    /// The marks include the observations before this position.
+    observed: u64,
     has_quorum: bool,
     /// Whether new events have a failure, or change what a client must do.
     has_trouble: bool,
@@ -113,6 +115,7 @@ impl Feeds {
             unrefreshed: Vec::new(),
             next_id: 0,
             position: 0,
+            observed: 0,
             has_quorum: false,
             has_trouble: false,
         }
@@ -232,6 +235,14 @@ impl Feeds {
             }
         }
         self.position = self.position.max(newest);
+        replica.read(|machine| {
+            let observations = machine.observations();
+            let new = observations.since(std::mem::replace(&mut self.observed, observations.end()));
+            let decided = new.filter(|seen| seen.is_shedding && seen.calls.is_none());
+            for name in decided.filter_map(|seen| machine.circuit_name(seen.circuit)) {
+                changed.entry(name.clone()).or_default().changes_view = true;
+            }
+        });
         if has_new_policies || has_lost_events {
             self.epoch = self.epoch.wrapping_add(1);
             self.has_trouble = true;
@@ -244,7 +255,7 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(&name) else {
                 continue;
             };
-            // Most changes of the admitted share have only the events of their reports.
+            // At level 8, most changes of the admitted share have only the events of their reports.
             let told = self.shedding.get(&name).copied().unwrap_or(1.0);
             let admitted = if feed.is_adaptive {
                 admitted_share(replica, &name)
@@ -493,7 +504,11 @@ impl Feeds {
             if let Some(feed) = feed.filter(|_| has_changed) {
                 on_new_load(feed, name, &self.shares, &mut self.streams);
             }
-            if let Some(details) = item.details.as_mut().filter(|_| admitted.is_some()) {
+            if let Some(details) = item
+                .details
+                .as_mut()
+                .filter(|details| admitted.is_some() && details.calls_per_pick == 0)
+            {
                 details.calls_per_pick = calls_per_pick(share);
             }
         }

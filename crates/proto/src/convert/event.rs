@@ -138,6 +138,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             consecutive: _,
             shares_events: _,
             calls_per_pick: _,
+            load: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);
@@ -174,6 +175,7 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
         consecutive: None,
         shares_events: false,
         calls_per_pick: 0,
+        load: None,
     };
     let suspects = message.suspects.iter();
     let details = EventDetails {

@@ -3,7 +3,7 @@
 use brama_core::Name;
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::incident::{Incident, Trigger};
-use brama_core::shedding::{ALL_CALLS, Shedding, SheddingCause};
+use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 
 use super::{cluster_time, timestamp};
 use crate::v1;
@@ -39,6 +39,30 @@ impl From<&Shedding> for v1::Shedding {
             reason: shedding.cause.reason().to_owned(),
             since: Some(timestamp(shedding.since)),
             capacity: shedding.capacity,
+        }
+    }
+}
+
+impl From<RunningLimit> for v1::RunningLimit {
+    fn from(limit: RunningLimit) -> Self {
+        Self {
+            running: limit.running,
+            rate: limit.rate,
+            share: limit.share,
+            max_call_ms: limit.max_call_ms,
+            total: limit.total,
+        }
+    }
+}
+
+impl From<v1::RunningLimit> for RunningLimit {
+    fn from(limit: v1::RunningLimit) -> Self {
+        Self {
+            running: limit.running,
+            rate: limit.rate,
+            share: limit.share,
+            max_call_ms: limit.max_call_ms,
+            total: limit.total,
         }
     }
 }

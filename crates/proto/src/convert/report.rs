@@ -8,11 +8,12 @@ use brama_core::limits::{
     MAX_METADATA_VALUE_BYTES,
 };
 use brama_core::name::cut;
-use brama_core::report::{CallResults, Order, Outcome, ReportDetails, Sample};
+use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
 use brama_core::{Metadata, Name, Refusal, Summary};
 
 use super::{circuit_name, metadata_message, permit_id, reason, within};
 use crate::v1;
+use crate::view::calls_per_pick;
 
 /// Converts a `Report` request to a command.
 ///
@@ -70,7 +71,15 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         results: item.results.as_deref().map(call_results),
         consecutive: item.consecutive.as_ref().map(summary_of),
         shares_events: false,
-        calls_per_pick: 0,
+        calls_per_pick: item
+            .load
+            .filter(|load| load.share > 0.0)
+            .map_or(0, |load| calls_per_pick(load.share)),
+        load: item.load.map(|load| Load {
+            running: load.running,
+            success_us: load.success_us,
+            timeout_ms: load.timeout_ms,
+        }),
     }
     .boxed();
     if let Some(details) = &details {
@@ -327,6 +336,23 @@ impl From<&ReportItem> for v1::ReportItem {
             sample: details.and_then(|details| details.sample.as_ref().map(Into::into)),
             order: details.map_or_else(Vec::new, |details| details.order.encoded().to_vec()),
             consecutive: details.and_then(|details| details.consecutive.as_ref().map(Into::into)),
+            load: details.and_then(|details| {
+                let Load {
+                    running,
+                    success_us,
+                    timeout_ms,
+                } = details.load?;
+                let share = match details.calls_per_pick {
+                    0 => 0.0,
+                    calls => 1000.0 / f64::from(calls),
+                };
+                Some(v1::Load {
+                    running,
+                    success_us,
+                    timeout_ms,
+                    share,
+                })
+            }),
             results: details.and_then(|details| Some(Box::new(details.results.as_deref()?.into()))),
         }
     }

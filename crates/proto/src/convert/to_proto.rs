@@ -115,6 +115,7 @@ impl From<&CircuitStatus> for v1::Circuit {
                 .incident
                 .as_deref()
                 .map(|incident| Box::new(incident.into())),
+            limit: status.limit.map(Into::into),
             shedding: status.shedding.map(|shedding| Box::new((&shedding).into())),
             mode: status.mode.as_deref().map(Into::into),
         }

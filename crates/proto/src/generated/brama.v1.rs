@@ -590,6 +590,28 @@ pub struct Circuit {
     /// What an adaptive circuit admits. With a mode: what it would admit.
     #[prost(message, optional, boxed, tag = "29")]
     pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
+    /// The limit of running calls that belongs to `shedding`. From feature level 9 on.
+    #[prost(message, optional, tag = "30")]
+    pub limit: ::core::option::Option<RunningLimit>,
+}
+/// What each client of a shedding circuit admits. See docs/reference/protocol.md.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct RunningLimit {
+    /// The calls that one client may run at a time. A fraction is the probability of one more.
+    #[prost(double, tag = "1")]
+    pub running: f64,
+    /// The calls that one client may begin in a second. 0: any number.
+    #[prost(double, tag = "2")]
+    pub rate: f64,
+    /// The share of its calls that a client checks at all. It rejects the others.
+    #[prost(double, tag = "3")]
+    pub share: f64,
+    /// After this time, a call that has not ended gives its place back.
+    #[prost(uint64, tag = "4")]
+    pub max_call_ms: u64,
+    /// About how many calls the whole fleet runs at this limit.
+    #[prost(double, tag = "5")]
+    pub total: f64,
 }
 /// An adaptive circuit admits only a share of the calls. This lasts until it has admitted all calls
 /// for some seconds, so the share can be 1.
@@ -1300,6 +1322,25 @@ pub struct ReportItem {
     /// level 7 on.
     #[prost(message, optional, tag = "13")]
     pub consecutive: ::core::option::Option<Summary>,
+    /// For an adaptive circuit, whose view asks for it.
+    #[prost(message, optional, tag = "14")]
+    pub load: ::core::option::Option<Load>,
+}
+/// What a client measures of its calls. 0 stands for a value that it does not know.
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct Load {
+    /// The calls that run.
+    #[prost(uint32, tag = "1")]
+    pub running: u32,
+    /// How long the last success took, in microseconds.
+    #[prost(uint64, tag = "2")]
+    pub success_us: u64,
+    /// The time limit of its calls, or else the duration of its last timeout.
+    #[prost(uint64, tag = "3")]
+    pub timeout_ms: u64,
+    /// The probability with which it picks a success.
+    #[prost(double, tag = "4")]
+    pub share: f64,
 }
 /// The outcomes that a report item would have without slow_call_duration_ms.
 ///
@@ -10651,6 +10692,9 @@ pub struct CircuitView {
     /// then says the same, for clients that do not know this field.
     #[prost(message, optional, tag = "20")]
     pub shedding: ::core::option::Option<Shedding>,
+    /// Only with `shedding`. Obey it in place of that share.
+    #[prost(message, optional, tag = "21")]
+    pub limit: ::core::option::Option<RunningLimit>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewMode {
@@ -10733,6 +10777,9 @@ pub struct Reporting {
     /// With `share`: failures are picked this many times as often as successes. At least 1.
     #[prost(double, tag = "11")]
     pub failure_factor: f64,
+    /// Count the running calls, and give each item a `load`.
+    #[prost(bool, tag = "12")]
+    pub load: bool,
 }
 /// A simple breaker for the time without a cluster.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

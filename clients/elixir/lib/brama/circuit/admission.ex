@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Admission do
   # Decides about the calls that the gate cannot: those that wait, probes, and calls inside a probe.
 
   alias Brama.{Call, Clock, Cluster, Outcome, Permit, Settings}
-  alias Brama.Circuit.{Gate, Reports, Running, State, View}
+  alias Brama.Circuit.{Gate, Load, Reports, Running, State, View}
 
   # `waiting` has the callers by their order. `asking` is the request for a permit that is in
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
@@ -143,8 +143,13 @@ defmodule Brama.Circuit.Admission do
     do: reject(circuit, caller, Clock.left(circuit.gate.retry_at))
 
   defp decide(%{view: view} = circuit, :share, caller) do
+    {passes?, circuit} =
+      if view.limit,
+        do: get_and_update_in(circuit.reports.load, &Load.admit(&1, caller.permit.paid)),
+        else: {:rand.uniform() < View.admitted_share(view), circuit}
+
     cond do
-      :rand.uniform() < View.admitted_share(view) -> admit(circuit, caller, [])
+      passes? -> admit(circuit, caller, [])
       view.shedding -> reject(circuit, caller, @retry_soon, %{reason: view.shedding.reason})
       true -> reject(circuit, caller, @retry_soon)
     end
@@ -309,6 +314,7 @@ defmodule Brama.Circuit.Admission do
     %Permit{} =
       permit = struct!(caller.permit, [epoch: gate.epoch, monitor: monitor] ++ times ++ fields)
 
+    permit = Load.begin(permit, Load.place(circuit.reports.load))
     GenServer.reply(caller.from, {:ok, %{permit | gate: gate}})
     if monitor, do: Running.track(circuit, permit, caller), else: circuit
   end

@@ -14,7 +14,7 @@ defmodule Brama.Circuit.Gate do
   alias Brama.Circuit.Agenda
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, probing: false, follows: false, options: %{}]
+              [:pause, :place, probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
 

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Reports do
   # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings, Telemetry}
-  alias Brama.Circuit.{Agenda, Breaker, Gate, Outbox, Running, State, View, Window}
+  alias Brama.Circuit.{Agenda, Breaker, Gate, Load, Outbox, Running, State, View, Window}
   alias Brama.Cluster.Reporter
 
   defstruct [
@@ -19,6 +19,7 @@ defmodule Brama.Circuit.Reports do
     :unprepared,
     # The failures of `Brama.Circuit.Repeats`, as one outcome.
     :repeats,
+    :load,
     outbox: %Outbox{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
@@ -73,6 +74,7 @@ defmodule Brama.Circuit.Reports do
         | admit: admit,
           status: State.public_status(circuit, admit),
           pause: circuit.pause,
+          place: Load.place(circuit.reports.load),
           probing: Running.probing?(circuit),
           options: circuit.options,
           follows: circuit.follows,
@@ -425,6 +427,9 @@ defmodule Brama.Circuit.Reports do
     {items, outbox} =
       Outbox.take(reports.outbox, circuit.view, regular? or reports.regular, cutoff(circuit))
 
+    share = min(circuit.view.report["share"] || 0, Cluster.get(:max_share))
+    {items, load} = Load.state(reports.load, items, share)
+
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
         wanted = State.wanted(circuit, :sync)
@@ -440,7 +445,8 @@ defmodule Brama.Circuit.Reports do
         Map.put(part, :declares?, wanted.register != nil and not circuit.declaration.answered)
       end
 
-    {part, %{circuit | reports: %{reports | outbox: outbox, due: nil, regular: false}}}
+    {part,
+     %{circuit | reports: %{reports | outbox: outbox, load: load, due: nil, regular: false}}}
   end
 
   @doc "The outcomes up to `mark` are answered. `count` is the cluster's failure count after them."

@@ -3,7 +3,7 @@ defmodule Brama.Circuit.Running do
   # The calls that a circuit monitors, and what the end of each call counts as.
 
   alias Brama.{Call, Clock, Failure, Outcome, Permit, Telemetry}
-  alias Brama.Circuit.{Admission, Reports, State}
+  alias Brama.Circuit.{Admission, Load, Reports, State}
 
   # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
   # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit.
@@ -94,6 +94,7 @@ defmodule Brama.Circuit.Running do
         {[], circuit}
 
       {%{permit: permit} = call, circuit} ->
+        Load.finish(permit, outcome)
         Process.demonitor(monitor, [:flush])
         if call.timer, do: Process.cancel_timer(call.timer)
 
@@ -146,6 +147,7 @@ defmodule Brama.Circuit.Running do
     late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
     cause = if cause == :cancelled and late?, do: :timeout, else: cause
     circuit = if cause == :cancelled, do: Admission.cancel(circuit, permit.monitor), else: circuit
+    if permit.monitor == nil, do: Load.finish(permit, Outcome.abandoned(cause))
     end_for_caller(circuit, permit, Outcome.abandoned(cause))
   end
 

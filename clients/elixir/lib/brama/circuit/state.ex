@@ -5,6 +5,7 @@ defmodule Brama.Circuit.State do
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Policy, Reason, Settings}
   alias Brama.{Stalls, Status, Text}
   alias Brama.Circuit.{Admission, Backup, Breaker, Declaration, Gate, Reports, Running, View}
+  alias Brama.Circuit.Load
 
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
@@ -158,7 +159,7 @@ defmodule Brama.Circuit.State do
     cond do
       circuit.stale_until -> :stale
       circuit.reports.hold -> :hold
-      view.admit == :all and View.admitted_share(view) < 1 -> :share
+      view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
       true -> view.admit
     end
   end
@@ -362,6 +363,7 @@ defmodule Brama.Circuit.State do
     tag = if source != :sync and current?, do: new.tag
     circuit = if source == :sync, do: circuit, else: %{circuit | stale_until: nil}
     circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
+    circuit = update_in(circuit.reports.load, &Load.follow(&1, circuit.view))
     if streamed?, do: Reports.obey_stream(%{circuit | watched: true}), else: circuit
   end
 

@@ -5,7 +5,7 @@ defmodule Brama.Circuit.View do
 
   alias Brama.Clock
 
-  defstruct [:tag, :generation, :reason, :retry_at, :mode, :ramp, :hold_after, :slow_ms] ++
+  defstruct [:tag, :generation, :reason, :retry_at, :mode, :ramp, :hold_after, :slow_ms, :limit] ++
               [:shedding, admit: :missing, revision: 0, classes: %{}, report: %{}, offline: %{}]
 
   @type t :: %__MODULE__{}
@@ -24,6 +24,7 @@ defmodule Brama.Circuit.View do
       mode: mode(wire["mode"], wire["status"]["mode"]["underlying_state"]),
       ramp: ramp(wire["ramp"]),
       shedding: shedding(wire["shedding"]),
+      limit: wire["shedding"] && wire["limit"],
       hold_after: positive(wire["hold_after"]),
       slow_ms: positive(wire["slow_ms"]),
       classes: wire["classes"] || %{},

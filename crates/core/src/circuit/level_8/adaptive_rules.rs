@@ -11,21 +11,15 @@ use super::Stop;
 use super::adaptive::{Adaptive, CALL, Outcomes, Verdict};
 use crate::circuit::rule_input::RuleInput;
 use crate::circuit::rules::{MetRule, RuleEffect};
+use crate::circuit::shedding::SheddingChange;
 use crate::circuit::{Circuit, Rules};
 use crate::event::EventSubkind;
 use crate::rules::classes::without_failures;
 use crate::shedding::Shedding;
 
-/// A change of the shedding that has an event.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SheddingChange {
-    pub(crate) subkind: EventSubkind,
-    pub(crate) shedding: Shedding,
-}
-
 impl Circuit {
     /// Also underneath a mode.
-    pub(crate) fn shedding(&self) -> Option<Shedding> {
+    pub(in crate::circuit) fn shedding_8(&self) -> Option<Shedding> {
         self.adaptive()?.shedding()
     }
 

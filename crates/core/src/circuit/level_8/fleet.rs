@@ -9,7 +9,8 @@ use super::adaptive::Adaptive;
 use super::callers::Callers;
 use super::doubts::Doubts;
 use super::own_runs::OwnRuns;
-use super::stops::{Stop, Stops};
+use super::stops::Stops;
+use crate::decision::Shed;
 use crate::limits::SESSION_IDLE_MS;
 use crate::rules::fleet::{self, Controlled};
 use crate::time::{ClusterTime, OptionalTime};
@@ -64,7 +65,7 @@ pub(crate) struct Grace {
 
 impl Fleet {
     /// What the controller takes over when the cluster has left level 8.
-    pub(crate) fn to_controlled(&self) -> Controlled {
+    pub(crate) fn to_controlled(&self, now: ClusterTime) -> Controlled {
         let stops = self.stops.iter();
         Controlled {
             suspended: stops
@@ -79,21 +80,24 @@ impl Fleet {
                 ends_at: grace.ends_at,
                 has_success: grace.has_success,
             }),
+            shed: self
+                .adaptive
+                .as_ref()
+                .and_then(|adaptive| adaptive.shedding())
+                .map(|shedding| {
+                    let is_stopped = shedding.rejects_calls();
+                    Box::new((
+                        Shed {
+                            shedding,
+                            limit: None,
+                            rate: 0.0,
+                            is_stopped,
+                        },
+                        now.plus_ms(SWEEP_MS),
+                    ))
+                }),
             ..Controlled::default()
         }
-    }
-
-    /// Continues the suspensions of a circuit that has become adaptive.
-    pub(crate) fn of_controlled(controlled: &Controlled) -> Self {
-        let mut fleet = Self::default();
-        for (client, suspended) in &controlled.suspended {
-            let stop = Stop {
-                suspended: suspended.clone(),
-                successes: None,
-            };
-            fleet.stops.insert(*client, stop);
-        }
-        fleet
     }
 
     /// Whether deciding clients use the circuit. If not, only [`Fleet::stops`] has an effect.

@@ -183,6 +183,7 @@ fn reports_are_converted_with_all_fields() {
         consecutive: None,
         shares_events: false,
         calls_per_pick: 0,
+        load: None,
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -288,6 +289,7 @@ fn single_outcomes_are_converted_to_reports() {
         consecutive: None,
         shares_events: false,
         calls_per_pick: 0,
+        load: None,
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }

@@ -167,6 +167,7 @@ fn details() -> EventDetails {
             consecutive: None,
             shares_events: false,
             calls_per_pick: 0,
+            load: None,
         })),
         late: true,
         reporters: 17,

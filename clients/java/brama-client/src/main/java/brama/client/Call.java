@@ -46,6 +46,11 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends the call without counting it, for {@link Circuit#pastCall}. A probe is ignored. */
   void forget();
 
+  /** Is {@link #forget}, but it counts as running until a {@link Circuit#pastCall} ends. */
+  default void detach() {
+    forget();
+  }
+
   /** Cancels the call unless it has ended. */
   @Override
   default void close() {

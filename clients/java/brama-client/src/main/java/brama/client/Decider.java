@@ -22,6 +22,7 @@ final class Decider {
   static final class Ask {
     final Judge judge;
     final long askedAt;
+    final long timeout;
 
     /** The time that the call has, or 0 if it must not wait. */
     long deadline;
@@ -36,7 +37,8 @@ final class Decider {
 
     boolean waitsForProbe;
 
-    Ask(Judge judge, long askedAt, long deadline) {
+    Ask(Judge judge, long askedAt, long deadline, long timeout) {
+      this.timeout = timeout;
       this.waitsSince = askedAt;
       this.judge = judge;
       this.askedAt = askedAt;
@@ -88,7 +90,9 @@ final class Decider {
       return reject(view.state, view.reason, view.retryAt, now);
     } else if (view.admit == Admit.ASK) {
       return decideProbe(ask, now);
-    } else if (ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
+    } else if (view.limited
+        ? !gate.load.admits(now)
+        : ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
       String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
       return reject(view.state, reason, now + RETRY_SOON, now);
     }
@@ -182,6 +186,7 @@ final class Decider {
 
   private Ticket start(Ask ask, Origin origin, long now) {
     var ticket = new Ticket(gate, ask.judge, origin, now, gate.view.slow);
+    gate.load.begin(ticket, ask.timeout);
     ticket.waited = now - ask.askedAt;
     if (ticket.slow > 0) {
       gate.running.add(ticket);

@@ -40,6 +40,7 @@ final class Gate {
   final Context context;
   final Lane lane = new Lane(this::refresh);
   final RunningCalls running = new RunningCalls();
+  final Load load = new Load();
   final Registration registration = new Registration(this);
   final Decider decider = new Decider(this);
   final Probes probes = new Probes(this);
@@ -225,6 +226,7 @@ final class Gate {
               + " for all processes. `brama mode` ends that");
     }
     view = next;
+    load.follow(message.object("limit"), now);
     decider.returnOldPermit(now);
   }
 
@@ -291,6 +293,7 @@ final class Gate {
             : source != null
                 && hold == null
                 && view.admit == Admit.ALL
+                && !view.limited
                 && view.admittedShare(now) >= 1;
     Lane.Open open = lane.open;
     if (healthy) {

@@ -206,7 +206,7 @@ final class Guard implements Circuit {
   private Admission admit(long deadline) {
     long now = context.clock.now();
     Ticket ticket = takeLane(now);
-    return ticket != null ? ticket : await(new Ask(judge, now, deadline));
+    return ticket != null ? ticket : await(new Ask(judge, now, deadline, timeout));
   }
 
   private @Nullable Ticket takeLane(long now) {
@@ -215,6 +215,7 @@ final class Guard implements Circuit {
       return null;
     }
     var ticket = new Ticket(gate, judge, lane.origin(), now, lane.view().slow);
+    gate.load.begin(ticket, timeout);
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -241,7 +242,7 @@ final class Guard implements Circuit {
       return CompletableFuture.completedFuture(ticket);
     }
     var result = new CompletableFuture<Admission>();
-    decideAsync(new Ask(judge, now, timeout), now, result);
+    decideAsync(new Ask(judge, now, timeout, timeout), now, result);
     return result;
   }
 
@@ -276,7 +277,8 @@ final class Guard implements Circuit {
   @Override
   public Call pastCall(Duration duration) {
     long began = context.clock.now() - Checks.nanos(duration);
-    return new Ticket(gate, judge, gate.originAt(began), began, gate.view.slow).took(duration);
+    var ticket = new Ticket(gate, judge, gate.originAt(began), began, gate.view.slow);
+    return gate.load.resume(ticket).took(duration);
   }
 
   @Override

@@ -158,7 +158,11 @@ final class Recorder {
       gate.hold.sent = true;
     }
     gate.probes.onSent();
-    return outcomes.take(gate.report, gate.view.generation, regular);
+    List<Taken> items = outcomes.take(gate.report, gate.view.generation, regular);
+    double share = Math.max(Math.min(gate.report.share(), gate.context.maxShare), 0);
+    Json load = gate.report.load() ? gate.load.state(share, now) : null;
+    items.forEach(taken -> taken.item().put("load", load));
+    return items;
   }
 
   /** The calls so far no longer count for a rate. */

@@ -31,6 +31,7 @@ final class Ticket implements Call {
   String permit = "";
   boolean probe;
   long waited;
+  Load.@Nullable Cohort cohort;
 
   // Only probes use these.
   @Nullable Object period;
@@ -161,7 +162,17 @@ final class Ticket implements Call {
       ignore();
     } else if (PHASE.getAndSet(this, ENDED) != ENDED) {
       gate.running.remove(this);
+      gate.load.end(this, Outcome.IGNORED, null);
     }
+  }
+
+  @Override
+  public void detach() {
+    if (cohort != null && isRunning()) {
+      cohort.detached().incrementAndGet();
+      cohort = null;
+    }
+    forget();
   }
 
   Outcome end(Outcome outcome, @Nullable Cause failure) {
@@ -184,6 +195,7 @@ final class Ticket implements Call {
       return null;
     }
     gate.running.remove(this);
+    gate.load.end(this, outcome, failure);
     Clock clock = judge.context.clock;
     Lane.Open lane = gate.lane.open;
     double draw =

@@ -35,6 +35,7 @@ final class View {
       long every,
       long everyCalls,
       boolean rates,
+      boolean load,
       boolean order) {
     static Reporting of(Json json) {
       long every = Clock.millis(json, "every_ms", 0);
@@ -49,6 +50,7 @@ final class View {
           every > 0 ? every : NEVER,
           limit(json, "every_calls"),
           json.is("rates"),
+          json.is("load"),
           json.is("order"));
     }
 
@@ -74,6 +76,7 @@ final class View {
   final Map<String, ClassRule> classes = new HashMap<>();
   final Rules offline;
   final Json json;
+  final boolean limited;
   private final double shedShare;
   private final long rampFrom;
   private final long rampTime;
@@ -92,6 +95,7 @@ final class View {
     slow = Clock.millis(json, "slow_ms", 0);
     holdAfter = limit(json, "hold_after");
     shedShare = json.has("shedding") ? json.object("shedding").number("share", 0) : -1;
+    limited = json.has("limit");
     rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
     // The views that a standalone client makes for a mode have no rules either.

@@ -118,7 +118,7 @@ final class SharedBreaker implements CircuitBreaker {
     }
     Call call = decision.call();
     if (call != null && !probes.adopt(call)) {
-      call.forget(); // Its end brings the duration, from which the client makes a new call.
+      call.detach(); // Its end brings the duration, from which the client makes a new call.
     }
     return true;
   }
@@ -137,6 +137,7 @@ final class SharedBreaker implements CircuitBreaker {
       standIn.releasePermission();
     }
     probes.release();
+    circuit.pastCall(Duration.ZERO).forget(); // Frees the place of a detached call.
   }
 
   @Override

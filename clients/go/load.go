@@ -1,0 +1,119 @@
+package brama
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	maxCallWithoutLimit = 10 * time.Minute
+	// After so many successes in one report, only a sample pays for a reading of the clock.
+	timedSuccesses, timeEvery = 1024, 16
+)
+
+// A cohort counts the calls that began in one turn. Those that never end are forgotten with it.
+type cohort struct {
+	began atomic.Int64
+	ended int64
+}
+
+// A load counts and limits the running calls of a gate: "Limit" in docs/reference/protocol.md.
+// All but begin need the lock of the gate.
+type load struct {
+	young              atomic.Pointer[cohort] // nil without report.load.
+	old                *cohort
+	limit              viewLimit
+	turnedAt, filledAt instant
+	// rounding decides whether the fraction of limit.Running is a place.
+	rounding, tokens  float64
+	successes         uint64 // Since the last report.
+	success, timedOut time.Duration
+	timeoutMs         atomic.Int64
+}
+
+func (l *load) follow(counts bool, limit *viewLimit, now instant) {
+	if !counts {
+		l.young.Store(nil)
+	} else if l.young.Load() == nil {
+		l.young.Store(&cohort{})
+		l.old, l.turnedAt, l.rounding = &cohort{}, now, rand.Float64()
+	}
+	l.running(now)
+	l.fill(now)
+	l.limit = *cmp.Or(limit, &viewLimit{})
+	// A shorter turn must not forget the calls that have just begun.
+	l.turnedAt = max(l.turnedAt, now.add(-l.turn()))
+}
+
+func (l *load) turn() time.Duration { return cmp.Or(l.limit.MaxCall.duration(), maxCallWithoutLimit) }
+
+func (l *load) running(now instant) int64 {
+	young := l.young.Load()
+	if young == nil {
+		return 0
+	}
+	if age := now.since(l.turnedAt); age >= l.turn() {
+		if l.old, young = young, new(cohort); age/2 >= l.turn() {
+			l.old = &cohort{}
+		}
+		l.young.Store(young)
+		l.turnedAt = now.add(-age % l.turn())
+	}
+	return max(0, young.began.Load()-young.ended+l.old.began.Load()-l.old.ended)
+}
+
+func (l *load) fill(now instant) {
+	if rate := l.limit.Rate; rate == 0 {
+		l.tokens, l.filledAt = 1, now
+	} else if now > l.filledAt {
+		l.tokens, l.filledAt = min(2+rate/2, l.tokens+rate*now.since(l.filledAt).Seconds()), now
+	}
+}
+
+// admits takes a token if the call passes.
+func (l *load) admits(now instant) bool {
+	places := max(1, math.Floor(l.limit.Running+l.rounding))
+	if l.fill(now); rand.Float64() >= l.limit.Share || float64(l.running(now)) >= places || l.tokens < 1 {
+		return false
+	}
+	l.tokens--
+	return true
+}
+
+func (l *load) begin(ctx context.Context, t *ticket, timeout time.Duration) {
+	if t.cohort = l.young.Load(); t.cohort == nil {
+		return
+	}
+	t.cohort.began.Add(1)
+	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
+		timeout = min(cmp.Or(timeout, forever), deadline.Sub(clockStart)-t.askedAt.since(clockOrigin))
+	}
+	if ms := int64((timeout-1)/time.Millisecond + 1); timeout > 0 && ms != l.timeoutMs.Load() {
+		l.timeoutMs.Store(ms)
+	}
+}
+
+func (l *load) end(t *ticket, o *outcome) {
+	if t.cohort.ended++; l.limit.Running > 0 {
+		l.rounding = rand.Float64()
+	}
+	if o.kind == succeeded {
+		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 {
+			l.success = max(time.Microsecond, clock().since(t.admittedAt))
+		}
+	} else if o.class == classTimeout {
+		l.timedOut = clock().since(t.admittedAt)
+	}
+}
+
+func (l *load) state(items []takenItem, share float64, now instant) {
+	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
+	for _, item := range items {
+		item.Load = &statedLoad{running, min(l.success.Microseconds(), math.MaxUint32), min(timeout, math.MaxUint32), share}
+	}
+	l.successes = 0
+}

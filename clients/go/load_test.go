@@ -1,0 +1,63 @@
+package brama
+
+import (
+	"context"
+	"testing"
+	"time"
+)
+
+func limited(t testing.TB, limit *viewLimit, counts bool) *Circuit {
+	config := muteConfig(t)
+	config.UnreachableAfter = time.Hour
+	circuit := newClient(t, config).MustCircuit(Settings{Name: "pay"})
+	message := circuitView{Admit: admitAll, State: StateClosed, Generation: 1, Limit: limit, Report: &reporting{Load: counts}}
+	if limit != nil {
+		message.Shedding = &shedding{0, "overload"}
+	}
+	circuit.gate.onView(&message, true)
+	circuit.gate.setOfflineAt(never)
+	return circuit
+}
+
+func TestALimitReplacesTheShareWhileTheClientIsOnline(t *testing.T) {
+	circuit := limited(t, &viewLimit{Running: 1, Share: 1}, true)
+	ctx, cancel := context.WithTimeout(background, time.Hour)
+	defer cancel()
+	call, err := circuit.Allow(ctx)
+	must(t, err)
+	equal(t, circuit.Do(background, succeed) != nil, true)
+	equal(t, (circuit.gate.load.timeoutMs.Load()+30_000)/60_000, 60)
+	call.Ignore()
+	_, err = circuit.Allow(background)
+	must(t, err)
+	circuit.gate.setOfflineAt(0)
+	must(t, circuit.Do(background, succeed))
+}
+
+func TestACallThatNeverEndsCountsForOneToTwoTurns(t *testing.T) {
+	const second = instant(time.Second)
+	var l load
+	var lost ticket
+	l.follow(true, nil, second)
+	l.begin(background, &lost, 0)
+	l.follow(true, &viewLimit{Running: 1, Share: 1, MaxCall: 2000}, 100*second)
+	equal(t, l.admits(101*second), false)
+	equal(t, l.admits(104*second), true)
+	l.begin(background, &ticket{}, 0)
+	l.end(&lost, &outcome{kind: ignored})
+	equal(t, l.running(105*second), 1)
+	equal(t, l.running(108*second), 0)
+}
+
+func BenchmarkLoad(b *testing.B) {
+	for name, counts := range map[string]bool{"without": false, "with": true} {
+		b.Run(name, func(b *testing.B) {
+			circuit := limited(b, nil, counts)
+			b.ResetTimer()
+			for range b.N {
+				circuit.Do(background, succeed)
+			}
+			b.StopTimer()
+		})
+	}
+}

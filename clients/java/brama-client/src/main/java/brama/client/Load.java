@@ -1,0 +1,114 @@
+package brama.client;
+
+import static brama.client.Clock.MILLI;
+import static brama.client.Clock.NEVER;
+import static brama.client.Clock.SECOND;
+import static java.util.concurrent.ThreadLocalRandom.current;
+
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.atomic.LongAdder;
+import org.jspecify.annotations.Nullable;
+
+/** "Limit" in protocol.md. The methods that take the time need the gate's lock. */
+final class Load {
+  private static final long TURN_WITHOUT_LIMIT = 600 * SECOND;
+
+  /** So many successes of a report pay for reading the clock, and then one in so many. */
+  private static final int TIMED = 256;
+
+  /** The calls that began in one turn. Those that never end are forgotten with it. */
+  record Cohort(long since, LongAdder running, AtomicLong detached) {
+    Cohort(long since) {
+      this(since, new LongAdder(), new AtomicLong());
+    }
+
+    boolean attach() {
+      return detached.getAndUpdate(count -> Math.max(count - 1, 0)) > 0;
+    }
+  }
+
+  private volatile Cohort young = new Cohort(-NEVER);
+  private volatile Cohort old = new Cohort(-NEVER);
+  private volatile double rounding = current().nextDouble();
+  private volatile long success;
+  private volatile long timeout;
+  private volatile long timedOut;
+  private int timed; // A lost update only times one more call.
+  private Json limit = Json.EMPTY;
+  private long turn = TURN_WITHOUT_LIMIT;
+  private long turnedAt;
+  private double tokens = 1;
+  private long filledAt;
+
+  void follow(Json next, long now) {
+    advance(now);
+    limit = next;
+    long longest = Clock.millis(next, "max_call_ms", 0);
+    turn = longest > 0 ? longest : TURN_WITHOUT_LIMIT;
+    turnedAt = Math.max(turnedAt, now - turn); // A shorter turn must not forget young calls.
+  }
+
+  /** Takes a token if the call passes. */
+  boolean admits(long now) {
+    boolean hasPlace = advance(now) < Math.max(1, (long) (limit.number("running", 0) + rounding));
+    boolean passes = current().nextDouble() < limit.number("share", 0) && hasPlace && tokens >= 1;
+    tokens -= passes ? 1 : 0;
+    return passes;
+  }
+
+  Json state(double share, long now) {
+    timed = 0;
+    return Json.of("running", advance(now), "share", share)
+        .put("success_us", Math.min(success / 1000, Integer.MAX_VALUE))
+        .put("timeout_ms", Math.min((timeout > 0 ? timeout : timedOut) / MILLI, Integer.MAX_VALUE));
+  }
+
+  /** Lets the time pass, and returns the running calls. */
+  private long advance(long now) {
+    double rate = limit.number("rate", 0);
+    double gained = rate * (double) Math.max(now - filledAt, 0) / SECOND;
+    tokens = rate > 0 ? Math.min(2 + rate / 2, tokens + gained) : 1;
+    filledAt = Math.max(now, filledAt);
+    if (now - turnedAt >= turn) {
+      old = now - turnedAt < 2 * turn ? young : new Cohort(now - turn);
+      young = new Cohort(now);
+      turnedAt = now - (now - turnedAt) % turn;
+    }
+    return Math.max(young.running.sum() + old.running.sum(), 0);
+  }
+
+  void begin(Ticket ticket, long limitOfCall) {
+    if (ticket.gate.report.load()) {
+      ticket.cohort = young;
+      ticket.cohort.running.increment();
+      if (limitOfCall != NEVER && limitOfCall != timeout) {
+        timeout = limitOfCall;
+      }
+    }
+  }
+
+  /** Gives a past call the place of a detached one. Its start is not exact. */
+  Ticket resume(Ticket ticket) {
+    if (ticket.gate.report.load() && ticket.began >= old.since) {
+      Cohort likely = ticket.began >= young.since ? young : old;
+      Cohort other = ticket.began >= young.since ? old : young;
+      ticket.cohort = likely.attach() ? likely : other.attach() ? other : null;
+    }
+    return ticket;
+  }
+
+  void end(Ticket ticket, Outcome outcome, @Nullable Cause failure) {
+    if (ticket.cohort == null) {
+      return;
+    } else if (ticket.gate.view.limited) {
+      rounding = current().nextDouble();
+    }
+    ticket.cohort.running.decrement();
+    if (outcome == Outcome.SUCCESS && (timed < TIMED || current().nextInt(TIMED) == 0)) {
+      timed++;
+      success = Math.max(ticket.duration(Clock.read()), 1000);
+    } else if (failure != null && failure.isTimeout()) {
+      timedOut = ticket.duration(Clock.read());
+    }
+  }
+}

@@ -1,0 +1,80 @@
+/** Counts and limits the running calls of one circuit: "Limit" in docs/reference/protocol.md. */
+
+import type { Failure } from "../failure.js";
+import type * as wire from "../wire.js";
+import type { Ticket } from "./ticket.js";
+
+const TURN_WITHOUT_LIMIT = 600_000;
+const LARGEST = 2 ** 32 - 1;
+
+export class Load {
+  limit: wire.Limit | undefined;
+  /** The last known time limit of a call. */
+  timeout = 0;
+  /** The calls that began in this turn and in the last one. Older ones are forgotten. */
+  private young = { running: 0 };
+  private old = { running: 0 };
+  private turn = TURN_WITHOUT_LIMIT;
+  private turnedAt = 0;
+  /** Decides whether the fraction of the limit is a place. */
+  private rounding = Math.random();
+  private tokens = 1;
+  private filledAt = 0;
+  private success = 0;
+  private timedOut = 0;
+
+  follow(limit: wire.Limit | undefined, now: number): void {
+    this.advance(now);
+    this.limit = limit;
+    const longest = limit?.max_call_ms ?? 0;
+    this.turn = longest > 0 ? longest : TURN_WITHOUT_LIMIT;
+    // A shorter turn must not forget the calls that have just begun.
+    this.turnedAt = Math.max(this.turnedAt, now - this.turn);
+  }
+
+  /** Takes a token if the call passes. */
+  admits(now: number): boolean {
+    const { share = 0, running = 0 } = this.limit ?? {};
+    const places = Math.max(1, Math.floor(running + this.rounding));
+    if (Math.random() >= share || this.advance(now) >= places || this.tokens < 1) return false;
+    this.tokens--;
+    return true;
+  }
+
+  begin(ticket: Ticket): void {
+    ticket.cohort = this.young;
+    this.young.running++;
+  }
+
+  end(ticket: Ticket, outcome: "success" | "ignored" | Failure): void {
+    if (!ticket.cohort) return;
+    ticket.cohort.running--;
+    ticket.cohort = undefined;
+    if (this.limit) this.rounding = Math.random();
+    if (outcome === "success") this.success = Math.max(ticket.endedAt - ticket.began, 0.001);
+    else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = ticket.endedAt - ticket.began;
+  }
+
+  state(share: number, now: number): wire.Load {
+    return {
+      running: this.advance(now),
+      success_us: Math.min(Math.ceil(this.success * 1000), LARGEST),
+      timeout_ms: Math.min(Math.ceil(this.timeout || this.timedOut), LARGEST),
+      share,
+    };
+  }
+
+  /** Lets the time pass, and returns the running calls. */
+  private advance(now: number): number {
+    const rate = this.limit?.rate ?? 0;
+    this.tokens = rate ? Math.min(2 + rate / 2, this.tokens + (rate * (now - this.filledAt)) / 1000) : 1;
+    this.filledAt = now;
+    const age = now - this.turnedAt;
+    if (age >= this.turn) {
+      this.old = age < 2 * this.turn ? this.young : { running: 0 };
+      this.young = { running: 0 };
+      this.turnedAt = now - (age % this.turn);
+    }
+    return this.young.running + this.old.running;
+  }
+}
