@@ -1,0 +1,54 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// A cluster is three nodes in one process.
+type cluster struct {
+	*process
+	endpoints []string
+}
+
+// startCluster runs `brama dev` with the program that BRAMA_BIN names.
+func startCluster(children *processes, port int) (*cluster, error) {
+	program := os.Getenv("BRAMA_BIN")
+	if program == "" {
+		return nil, errors.New("BRAMA_BIN must name the node's program; scripts/bench servers builds it")
+	}
+	program, err := filepath.Abs(program)
+	if err != nil {
+		return nil, fmt.Errorf("find BRAMA_BIN: %w", err)
+	}
+	command := exec.Command(program, "dev", "--json", "--port", strconv.Itoa(port))
+	child, err := children.start("the cluster", command, nil, syscall.SIGINT)
+	if err != nil {
+		return nil, err
+	}
+	c := &cluster{process: child}
+	return c, child.await(c.readEndpoints)
+}
+
+func (c *cluster) readEndpoints() error {
+	log, err := os.ReadFile(c.log)
+	if err != nil {
+		return err
+	}
+	for line := range bytes.Lines(log) {
+		var ready struct{ Endpoints string }
+		if json.Unmarshal(line, &ready) == nil && ready.Endpoints != "" {
+			c.endpoints = strings.Split(ready.Endpoints, ",")
+			return nil
+		}
+	}
+	return errors.New("it has printed no endpoints")
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+)
+
+const (
+	// A long call, and a patient replica, have this multiple as their timeout.
+	longTimeouts, patientTimeouts = 5, 5
+	// One replica in so many is patient.
+	replicasPerPatient = 5
+	// The batch job runs in so many more replicas.
+	jobReplicas = 2
+)
+
+// An outage is a fault during which the server answers nothing.
+type outage int
+
+const (
+	noOutage outage = iota
+	lockOutage
+	restartOutage
+)
+
+// A scenario is a fleet, a server and a fault. Times are seconds.
+type scenario struct {
+	name, fault            string
+	server                 serverKind
+	replicas, retries      int
+	rate, latency, timeout float64
+	// A light scenario makes few calls. So it lasts `stretch` times as long, beside the others.
+	light   bool
+	stretch float64
+	// The fault multiplies the load or the time of a call, or adds to that time.
+	spike, slowdown, added float64
+	outage                 outage
+	// The workers of a batch job, whose own requests are not counted as good.
+	workers int
+	// So many replicas have a longer timeout.
+	patient int
+}
+
+// scenarios lists them in the order of the table.
+func scenarios(p *parameters) []scenario {
+	slower := fmt.Sprintf("calls %g times as long", p.factor)
+	busier := fmt.Sprintf("%g times the load", p.factor)
+	longCalls := fmt.Sprintf(", calls of %g s", p.long)
+	all := []scenario{
+		{name: "backlog", fault: "gunicorn: " + slower, server: gunicorn, slowdown: p.factor},
+		{name: "three", fault: "gunicorn: " + slower + ", 3 replicas",
+			server: gunicorn, slowdown: p.factor, replicas: 3},
+		{name: "quiet", fault: fmt.Sprintf("gunicorn: %s, %g calls/s", slower, p.rate/20),
+			server: gunicorn, slowdown: p.factor,
+			light: true, rate: p.rate / 20, latency: 10 * p.latency, timeout: 10 * p.timeout},
+		{name: "spike", fault: "gunicorn: " + busier + ", one retry",
+			server: gunicorn, spike: p.factor, retries: 1},
+		{name: "long-spike", fault: "gunicorn: " + busier + longCalls,
+			server: gunicorn, spike: p.factor,
+			light: true, rate: p.rate / 10, latency: p.long, timeout: longTimeouts * p.long},
+		{name: "pool", fault: "PgBouncer: " + slower, server: pgbouncer, slowdown: p.factor},
+		{name: "batch", fault: "gunicorn: a batch job retries rejections",
+			server: gunicorn, workers: p.workers},
+		{name: "lock", fault: "PostgreSQL: a lock blocks all queries",
+			server: pgbouncer, outage: lockOutage},
+		{name: "restart", fault: "PgBouncer is down", server: pgbouncer, outage: restartOutage},
+		{name: "quota", fault: "nginx: 429 at " + busier, server: nginxQuota, spike: p.factor},
+		{name: "retry-after", fault: "nginx: 429 with Retry-After",
+			server: nginxRetryAfter, spike: p.factor},
+		{name: "long-quota", fault: "nginx: 429 at " + busier + longCalls,
+			server: nginxQuota, spike: p.factor,
+			light: true, rate: p.rate / 10, latency: p.long, timeout: longTimeouts * p.long},
+		{name: "counted", fault: "HAProxy: refused calls count against the quota",
+			server: haproxy, spike: p.factor},
+		{name: "far", fault: fmt.Sprintf("nginx: %.3g s more latency", p.added*p.timeout),
+			server: nginx, added: p.added * p.timeout},
+		{name: "two-services", fault: fmt.Sprintf("nginx: %g s more latency, two timeouts", p.timeout),
+			server: nginx, added: p.timeout, patient: max(1, p.replicas/replicasPerPatient)},
+	}
+	for i := range all {
+		all[i].fillIn(p)
+	}
+	return all
+}
+
+// fillIn sets what the scenario leaves open.
+func (s *scenario) fillIn(p *parameters) {
+	s.replicas = cmp.Or(s.replicas, p.replicas)
+	s.rate = cmp.Or(s.rate, p.rate)
+	s.latency = cmp.Or(s.latency, p.latency)
+	s.timeout = cmp.Or(s.timeout, p.timeout)
+	s.spike = cmp.Or(s.spike, 1)
+	s.slowdown = cmp.Or(s.slowdown, 1)
+	s.stretch = 1
+	if s.light {
+		s.stretch = p.stretch
+	}
+}
+
+// capacity is what the healthy server takes: calls at once, and calls a second.
+func (s *scenario) capacity(headroom float64) capacity {
+	return capacity{
+		slots: int(math.Round(headroom * s.rate * s.latency)),
+		quota: int(math.Round(headroom * s.rate)),
+	}
+}
+
+// possibleShare is the share of the requests that the server can answer during the fault.
+func (s *scenario) possibleShare(headroom float64) float64 {
+	if s.outage != noOutage {
+		return 0
+	}
+	return min(1, headroom/s.slowdown/s.spike)
+}
+
+func (s *scenario) isPatient(replica int) bool { return replica < s.patient }
+func (s *scenario) isJob(replica int) bool     { return replica >= s.replicas }
+
+func (s *scenario) timeoutOf(replica int) float64 {
+	if s.isPatient(replica) {
+		return patientTimeouts * s.timeout
+	}
+	return s.timeout
+}

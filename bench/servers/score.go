@@ -1,0 +1,56 @@
+package main
+
+import (
+	"slices"
+	"sync"
+)
+
+// A tally counts the calls that succeeded, and those that were made and failed.
+type tally struct{ good, wasted int }
+
+// A score counts from the start of the fault to the end of the run.
+type score struct {
+	mutex sync.Mutex
+	// The requests that the server could have answered, and the longest delay of the load.
+	possible, late float64
+	// The seconds of each good request, without those of the batch job.
+	times           []float64
+	wasted, jobGood int
+	seconds         map[int]tally
+}
+
+// expect notes a request that the server can answer with this probability.
+func (s *score) expect(possible, late float64) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.possible += possible
+	s.late = max(s.late, late)
+}
+
+// add notes a request that began in this second, and has ended.
+func (s *score) add(second int, calls tally, took float64, isJob bool) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.seconds == nil {
+		s.seconds = map[int]tally{}
+	}
+	before := s.seconds[second]
+	s.seconds[second] = tally{before.good + calls.good, before.wasted + calls.wasted}
+	s.wasted += calls.wasted
+	if isJob {
+		s.jobGood += calls.good
+	} else if calls.good > 0 {
+		s.times = append(s.times, took)
+	}
+}
+
+// goodPercent can be above 100, because a server also has a queue or a burst.
+func (s *score) goodPercent() float64 { return 100 * float64(len(s.times)) / s.possible }
+
+func (s *score) p99() float64 {
+	if len(s.times) == 0 {
+		return 0
+	}
+	slices.Sort(s.times)
+	return s.times[len(s.times)*99/100]
+}

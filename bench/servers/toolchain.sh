@@ -1,0 +1,16 @@
+# What `scripts/bench servers` and `check` share. For `source`, after scripts/common.sh.
+
+# The toolchain of the Go client turns downloads off. The libraries here need them, and Go 1.25.
+proxy=${GOPROXY:-}
+source clients/go/toolchain.sh
+export GOPROXY=$proxy GOTOOLCHAIN=auto
+
+server_packages="gunicorn haproxy libnginx-mod-http-echo nginx pgbouncer postgresql"
+
+# Whether the servers are there. Installs them if it can.
+have_servers() {
+  have gunicorn haproxy nginx pgbouncer || return
+  # These two put no program of their name on the PATH.
+  [ -e /usr/lib/nginx/modules/ngx_http_echo_module.so ] || have libnginx-mod-http-echo || return
+  compgen -G '/usr/lib/postgresql/*/bin/initdb' > /dev/null || have postgresql
+}
