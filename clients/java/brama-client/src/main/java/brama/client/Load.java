@@ -98,12 +98,14 @@ final class Load {
   }
 
   void end(Ticket ticket, Outcome outcome, @Nullable Cause failure) {
-    if (ticket.cohort == null) {
-      return;
-    } else if (ticket.gate.view.limited) {
-      rounding = current().nextDouble();
+    if (ticket.cohort != null) {
+      if (ticket.gate.view.limited) {
+        rounding = current().nextDouble();
+      }
+      ticket.cohort.running.decrement();
+    } else if (!ticket.gate.report.load()) {
+      return; // Otherwise the time of a past call counts, also if it has no place.
     }
-    ticket.cohort.running.decrement();
     if (outcome == Outcome.SUCCESS && (timed < TIMED || current().nextInt(TIMED) == 0)) {
       timed++;
       success = Math.max(ticket.duration(Clock.read()), 1000);

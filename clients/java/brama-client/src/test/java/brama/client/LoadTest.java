@@ -26,5 +26,8 @@ class LoadTest {
     assertEquals(1, running.getAsLong());
     kept.cancel();
     assertEquals(0, running.getAsLong());
+
+    circuit.pastCall(Duration.ofMillis(9)).succeed();
+    assertEquals(9000, gate.load.state(0, Clock.read()).integer("success_us", 0));
   }
 }
