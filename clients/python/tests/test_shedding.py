@@ -39,3 +39,16 @@ def test_the_fast_path_of_a_decorator_counts_running_calls(brama_client: Client)
         assert running() == 1
         del numbers
         assert running() == 0
+
+
+def test_a_result_after_the_timeout_is_no_success_of_the_load(brama_client: Client) -> None:
+    circuit = brama_client.circuit("pay")
+    gate = circuit._gate()
+    gate.set_offline_at(inf)
+    gate.on_view({"admit": "all", "generation": 1, "report": {"load": True}}, streamed=True)
+    attempt = circuit._begin()
+    assert attempt.admit_at_once()
+    attempt.counted = "failures"  # As its timer does in a thread that nothing can interrupt.
+    attempt.succeed()
+    load = gate.load.state(0, gate.shared.now())
+    assert (load["running"], load["success_us"]) == (0, 0)

@@ -194,7 +194,8 @@ class Attempt(Running):
         if not self.ended:
             self.ended = True
             if self.cohort is not None:
-                self.gate.load.end(self.cohort, self.began, "successes")
+                # After its `timeout`, it has counted as a failure.
+                self.gate.load.end(self.cohort, self.began, self.counted or "successes")
             self.gate.succeed(self)
             if self.rules.on_call or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
