@@ -312,6 +312,16 @@ defmodule Brama.ClusterTest do
     refute Brama.call(id, free?)
   end
 
+  test "the place of `available?` returns after a restart of the monitor", %{id: id} do
+    limit(id, %{"running" => 1, "rate" => 0})
+    {:ok, holder} = Agent.start(fn -> true = Brama.available?(id) end)
+    :ok = Supervisor.terminate_child(Brama.Supervisor, Brama.Callers)
+    {:ok, _} = Supervisor.restart_child(Brama.Supervisor, Brama.Callers)
+    refute Brama.available?(id)
+    Agent.stop(holder)
+    eventually(fn -> Brama.available?(id) end)
+  end
+
   test "`available?` and the call after it need one token", %{id: id} do
     limit(id, %{"running" => 1, "rate" => 1.0e-6})
     assert Brama.available?(id)

@@ -46,9 +46,10 @@ defmodule Brama.Callers do
   @doc "Notes the permit of `available?`, or `nil`, so that an exit frees its place."
   @spec hold(Brama.Name.t(), Permit.t() | nil) :: term()
   def hold(name, permit) do
-    held = Map.put(Process.get(:brama_held, %{}), name, permit)
-    if !Process.put(:brama_held, held), do: send({__MODULE__, node()}, {:monitor, self()})
+    held = Process.get(:brama_held, %{})
+    held = if permit, do: Map.put(held, name, permit), else: Map.delete(held, name)
     :ets.insert(__MODULE__, {{:held, self()}, held})
+    if !Process.put(:brama_held, held), do: send({__MODULE__, node()}, {:monitor, self()})
   end
 
   @doc "The process that waits for this task, or else the one that has spawned this process."
@@ -77,6 +78,7 @@ defmodule Brama.Callers do
     # A monitor that comes after the exit cannot tell its reason.
     Process.flag(:priority, :high)
     for {pid, _, _} <- :ets.tab2list(__MODULE__), do: Process.monitor(pid)
+    for {{:held, pid}, _} <- :ets.tab2list(__MODULE__), do: Process.monitor(pid)
     {:ok, nil}
   end
 
@@ -88,7 +90,7 @@ defmodule Brama.Callers do
 
   def handle_info({:DOWN, _, :process, pid, reason}, nil) do
     for {_, held} <- :ets.take(__MODULE__, {:held, pid}),
-        {_name, %Permit{} = permit} <- held,
+        {_name, permit} <- held,
         do: Brama.Circuit.Load.finish(permit, nil)
 
     for {_, starter, calls} <- :ets.take(__MODULE__, pid),
