@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::{DecidingRule, RuleKind};
 use crate::ids::CircuitId;
-use crate::shedding::{RunningLimit, Shedding};
+use crate::shedding::{ALL_CALLS, RunningLimit, Shedding};
 use crate::time::ClusterTime;
 
 /// The most clients that a circuit suspends, and that a [`ProbeOrder`] names.
@@ -77,9 +77,10 @@ pub enum Action {
     OrderProbes(ProbeOrder),
     /// Sets what a closed, adaptive circuit admits.
     Shed {
-        /// What it admits.
+        /// What it admits. The circuit stores it [bounded](Shed::bounded).
         shed: Shed,
-        /// The shedding ends after this time, unless another decision renews it.
+        /// The shedding ends after this time, unless another decision renews it. At most
+        /// [`MAX_LEASE_MS`](crate::limits::MAX_LEASE_MS) apply.
         lease_ms: u64,
     },
     /// Ends the shedding, and its incident.
@@ -98,6 +99,23 @@ pub struct Shed {
     /// Whether only a trickle passes. When that begins, the generation rises and all suspensions
     /// end, so that the calls in flight are late.
     pub is_stopped: bool,
+}
+
+impl Shed {
+    /// The nearest decision that clients can obey. A limit that makes no sense is left out, so
+    /// that the share applies.
+    ///
+    /// A command has the decisions for many circuits. So one bad number must not have it refused.
+    #[must_use]
+    pub fn bounded(mut self) -> Self {
+        self.shedding.share_ppm = self.shedding.share_ppm.clamp(1, ALL_CALLS);
+        let limit = self.limit.filter(|_| self.shedding.rejects_calls());
+        self.limit = limit.and_then(RunningLimit::bounded);
+        if !(0.0..f64::INFINITY).contains(&self.rate) {
+            self.rate = 0.0;
+        }
+        self
+    }
 }
 
 /// When each client can get a permit. Callers of the plain API always can.

@@ -88,6 +88,12 @@ pub const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 /// Timers in one `Fire` command, and circuits that one timer may change. So no log entry delays the
 /// following ones for long.
 pub const MAX_FIRE: usize = 500;
+/// The longest time for which one decision lets a circuit shed calls, in milliseconds.
+pub const MAX_LEASE_MS: u64 = 5 * 60 * 1000;
+/// The longest call, and the longest time limit, that the option `adaptive` knows, in milliseconds.
+pub const MAX_CALL_MS: u64 = 3600 * 1000;
+/// The most running calls of one client that the option `adaptive` knows.
+pub const MAX_RUNNING_CALLS: u32 = 1_000_000;
 /// Circuits that a step of a bulk command changes. All subscribers are notified of them at once,
 /// and reports wait for that.
 pub const MAX_BULK_STEP: usize = 100;

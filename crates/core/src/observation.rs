@@ -68,11 +68,11 @@ pub struct ReportedCalls {
 /// What a report item says about the capacity of the dependency.
 #[derive(Clone, Copy, Debug)]
 pub struct AdaptiveCalls {
-    /// `None`: the client is older than 0.9.0.
+    /// `None`: the client is older than 0.9.0, or does not decide. The values are only its claim.
     pub load: Option<Load>,
     /// The calls for which a picked one stands. At least 1.
     pub calls_per_pick: f64,
-    /// The failures of the class `timeout`.
+    /// The failures of the classes `timeout` and `504`.
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.
     pub throttled: u64,

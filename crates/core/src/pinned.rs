@@ -423,6 +423,7 @@ fn report_details() -> ReportDetails {
         consecutive: None,
         shares_events: false,
         calls_per_pick: 0,
+        load: None,
     }
 }
 

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::order::Order;
 use crate::ids::Name;
+use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
 
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,8 +80,8 @@ pub struct ReportDetails {
     #[serde(with = "crate::feature_level::since_7_or_left_out")]
     pub shares_events: bool,
     /// The calls for which each call in `consecutive` stands, in thousandths. For an adaptive
-    /// circuit, the node sets it unless the client has stated its share.
-    /// Below 1,000, it stands for itself. Events do not have it.
+    /// circuit, the node sets it unless the client has stated its share. Below 1,000, it stands for
+    /// itself. Events do not have it.
     #[serde(with = "crate::feature_level::since_8_or_left_out")]
     pub calls_per_pick: u32,
     /// For the controller of an adaptive circuit. Events do not have it.
@@ -97,6 +98,17 @@ pub struct Load {
     pub success_us: u64,
     /// The time limit of its calls, in milliseconds.
     pub timeout_ms: u64,
+}
+
+impl Load {
+    /// Limits the values, so that their sums over a fleet cannot overflow.
+    pub(crate) fn bounded(self) -> Self {
+        Self {
+            running: self.running.min(MAX_RUNNING_CALLS),
+            success_us: self.success_us.min(1000 * MAX_CALL_MS),
+            timeout_ms: self.timeout_ms.min(MAX_CALL_MS),
+        }
+    }
 }
 
 /// The outcomes that a report item would have without `slow_call_duration`.

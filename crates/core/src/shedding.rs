@@ -1,7 +1,9 @@
-//! Shedding: with the option `adaptive`, a closed circuit admits only a share of the calls.
+//! Shedding: with the option `adaptive`, a closed circuit admits only a share of the calls, or
+//! limits those that run.
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::MAX_CALL_MS;
 use crate::named_enum::named_enum;
 use crate::time::ClusterTime;
 
@@ -53,6 +55,19 @@ pub struct RunningLimit {
     pub max_call_ms: u64,
     /// About how many calls the whole fleet runs at this limit.
     pub total: f64,
+}
+
+impl RunningLimit {
+    /// `None`: a number is negative or not finite, or no call would pass.
+    pub(crate) fn bounded(self) -> Option<Self> {
+        let numbers = [self.running, self.rate, self.share, self.total];
+        let are_valid = numbers.iter().all(|number| (0.0..f64::INFINITY).contains(number));
+        (are_valid && self.share > 0.0).then_some(Self {
+            share: self.share.min(1.0),
+            max_call_ms: self.max_call_ms.clamp(1, MAX_CALL_MS),
+            ..self
+        })
+    }
 }
 
 named_enum! {

@@ -80,9 +80,6 @@ impl Circuit {
         let Some(fleet) = self.controlled_mut() else {
             return self.follow_client_8(input, is_late, reason, rules);
         };
-        if decides {
-            fleet.adaptive_at = rules.policy.adaptive.then_some(now);
-        }
         if is_closed {
             fleet.sweep(now);
         }

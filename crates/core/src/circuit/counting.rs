@@ -115,7 +115,7 @@ impl Circuit {
         if let Some(more) = &more {
             self.remember(more, rules.now);
             next_pause = self.follow_client(more, other_generation, reason, rules);
-            shedding = self.count_demand(more, rules);
+            shedding = self.follow_adaptive(more, rules);
         }
         let probe = item.permit.filter(|_| reporter.decides);
         let probe_ms = probe.and_then(|permit| self.probe_ms(permit, rules));

@@ -11,7 +11,7 @@ impl Circuit {
         let wait = self.current_wait()?;
         let rule = match &wait.window_rule {
             Some(met) => met.rule.clone(),
-            None => self.run_at_limit(rules)?.rule,
+            None => self.run_at_limit(self.adapted(rules))?.rule,
         };
         Some(Waiting {
             rule,
@@ -27,10 +27,7 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        let rules = Rules {
-            adapts: self.adapts(rules),
-            ..rules
-        };
+        let rules = self.adapted(rules);
         let is_closed = self.state == State::Closed;
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {

@@ -11,7 +11,7 @@ use crate::limits::MAX_EXPIRY_MS;
 use crate::observation::{AdaptiveCalls, ReportedCalls};
 use crate::policy::{EffectivePolicy, Expiry};
 use crate::relevance::has_rate_rules;
-use crate::report::{Order, Sample, Summary};
+use crate::report::{Load, Order, Sample, Summary};
 use crate::rules::classes::{FailuresCount, without_failures};
 use crate::rules::fleet::Controlled;
 
@@ -232,27 +232,32 @@ impl<'a> RuleInput<'a> {
             reason: item.reason.clone(),
             window: has_rate_rules(rules.policy).then_some(rules.policy.window),
             window_per_client: rules.policy.window_per_client,
-            adaptive: rules.policy.adaptive.then(|| AdaptiveCalls {
-                load: item.details.as_ref().and_then(|details| details.load),
-                calls_per_pick: self
-                    .consecutive
-                    .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
-                timeouts: self.failures_of(&["timeout", "504"]),
-                throttled: self
-                    .failures_of(&["429", "RESOURCE_EXHAUSTED"])
-                    .max(self.retry_after_ms.is_some().into()),
-                slow_ms: rules.policy.slow_call_duration_ms,
-            }),
+            adaptive: rules
+                .policy
+                .adaptive
+                .then(|| self.adaptive_calls(item, rules.policy)),
         }
     }
 
-    fn failures_of(&self, classes: &[&str]) -> u64 {
-        let named = self
-            .ended()
-            .classes
-            .iter()
-            .filter(|(class, _)| classes.contains(&class.as_str()));
-        named.map(|(_, failures)| failures).sum()
+    fn adaptive_calls(&self, item: &ReportItem, policy: &EffectivePolicy) -> AdaptiveCalls {
+        let load = item.details.as_ref().and_then(|details| details.load);
+        let failures = self.ended().summary.failures;
+        let failures_of = |classes: [&str; 2]| {
+            let all = self.ended().classes.iter();
+            let named = all.filter(|(class, _)| classes.contains(&class.as_str()));
+            named.map(|(_, count)| count).sum::<u64>()
+        };
+        let throttled = failures_of(["429", "RESOURCE_EXHAUSTED"]).max(self.retry_after_ms.is_some().into());
+        AdaptiveCalls {
+            load: load.filter(|_| self.reporter.decides).map(Load::bounded),
+            calls_per_pick: self
+                .consecutive
+                .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
+            // The classes still name the failures that the policy ignores.
+            timeouts: failures_of(["timeout", "504"]).min(failures),
+            throttled: throttled.min(failures),
+            slow_ms: policy.slow_call_duration_ms,
+        }
     }
 
     /// Whether it reports failures or slow calls.

@@ -116,10 +116,7 @@ impl Circuit {
         if self.fleet_8().is_some() {
             return self.apply_rules_8(input, reason, rules, effect);
         }
-        let rules = Rules {
-            adapts: self.adapts(rules),
-            ..rules
-        };
+        let rules = self.adapted(rules);
         let retry_after = input
             .retry_after(rules.policy)
             .filter(|_| !self.has_quota(input, rules));
@@ -189,10 +186,7 @@ impl Circuit {
         if self.fleet_8().is_some() {
             return self.check_rules_8(rules, effect);
         }
-        let rules = Rules {
-            adapts: self.adapts(rules),
-            ..rules
-        };
+        let rules = self.adapted(rules);
         self.end_lease(rules, effect);
         self.rule_state.as_mut()?.check_at = OptionalTime::NONE;
         if self.continue_grace(rules) {

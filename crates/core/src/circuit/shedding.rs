@@ -6,7 +6,7 @@ use super::rules::RuleEffect;
 use super::{Circuit, Rules};
 use crate::decision::Shed;
 use crate::event::EventSubkind;
-use crate::limits::SESSION_IDLE_MS;
+use crate::limits::{MAX_LEASE_MS, SESSION_IDLE_MS};
 use crate::shedding::{ALL_CALLS, RunningLimit, Shedding};
 
 /// For this long after a success, in milliseconds, a `retry_after` means a quota and no outage.
@@ -31,17 +31,42 @@ impl Circuit {
             .or_else(|| self.shedding_8())
     }
 
+    /// Also underneath a mode.
     pub(crate) fn running_limit(&self) -> Option<RunningLimit> {
         self.shed()?.limit
     }
 
-    /// Whether the controller decides in place of `max_attempts`.
-    pub(super) fn adapts(&self, rules: Rules<'_>) -> bool {
+    /// Sets [`Rules::adapts`].
+    pub(super) fn adapted<'a>(&self, rules: Rules<'a>) -> Rules<'a> {
         let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
-        rules.policy.adaptive && reported_at.is_some_and(|at| rules.now < at.plus_ms(SESSION_IDLE_MS))
+        let is_used = reported_at.is_some_and(|at| rules.now < at.plus_ms(SESSION_IDLE_MS));
+        Rules {
+            adapts: rules.policy.adaptive && is_used,
+            ..rules
+        }
     }
 
-    /// Whether a `retry_after` is left to the controller, because other calls of the fleet succeed.
+    /// Follows any item, also a late one. Returns the end of the shedding if the policy is no
+    /// longer adaptive.
+    pub(super) fn follow_adaptive(
+        &mut self,
+        input: &RuleInput<'_>,
+        rules: Rules<'_>,
+    ) -> Option<SheddingChange> {
+        let Some(fleet) = self.controlled_mut() else {
+            return self.count_demand(input, rules);
+        };
+        if !rules.policy.adaptive {
+            fleet.adaptive_at = None;
+            return self.take_shed();
+        }
+        if input.reporter.decides {
+            fleet.adaptive_at = Some(rules.now);
+        }
+        None
+    }
+
+    /// Whether a `retry_after` is left to the controller, because other calls succeed.
     pub(super) fn has_quota(&self, input: &RuleInput<'_>, rules: Rules<'_>) -> bool {
         rules.adapts
             && self
@@ -56,18 +81,17 @@ impl Circuit {
     /// Applies [`Action::Shed`](crate::decision::Action::Shed). Most changes have no event.
     pub(super) fn set_shed(
         &mut self,
-        mut shed: Shed,
+        shed: Shed,
         lease_ms: u64,
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) {
-        let before = self.shed().copied();
+        let (before, mut shed) = (self.shed().copied(), shed.bounded());
         let Some(fleet) = self.controlled_mut().filter(|_| rules.policy.adaptive) else {
-            return;
+            return self.end_shedding(effect);
         };
         shed.shedding.since = before.map_or(rules.now, |before| before.shedding.since);
-        shed.shedding.share_ppm = shed.shedding.share_ppm.clamp(1, ALL_CALLS);
-        fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms))));
+        fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)))));
         let stops = shed.is_stopped && !before.is_some_and(|before| before.is_stopped);
         if stops {
             fleet.suspended.clear();
@@ -88,16 +112,22 @@ impl Circuit {
         effect.reason.clone_from(&self.last_reason);
     }
 
+    /// Applies [`Action::EndShedding`](crate::decision::Action::EndShedding).
     pub(super) fn end_shedding(&mut self, effect: &mut Option<Box<RuleEffect>>) {
-        if let Some(ended) = self.controlled_mut().and_then(|fleet| fleet.shed.take()) {
-            effect.get_or_insert_default().shedding = Some(SheddingChange {
-                subkind: EventSubkind::SheddingEnded,
-                shedding: Shedding {
-                    share_ppm: ALL_CALLS,
-                    ..ended.0.shedding
-                },
-            });
+        if let Some(ended) = self.take_shed() {
+            effect.get_or_insert_default().shedding = Some(ended);
         }
+    }
+
+    fn take_shed(&mut self) -> Option<SheddingChange> {
+        let (shed, _) = *self.controlled_mut()?.shed.take()?;
+        Some(SheddingChange {
+            subkind: EventSubkind::SheddingEnded,
+            shedding: Shedding {
+                share_ppm: ALL_CALLS,
+                ..shed.shedding
+            },
+        })
     }
 
     /// Ends a shedding that no decision has renewed.

@@ -95,12 +95,14 @@ impl Machine {
                 Action::Suspend { reason, .. } => reason,
                 _ => &None,
             };
+            // An opening has its failures in its rule.
+            let failures = opened.map_or(circuit.longest_run(), |_| 0);
             let metadata = circuit.metadata.clone();
             record_decisions(
                 &[opened],
                 found.as_deref(),
                 (reason, &metadata),
-                0,
+                failures.into(),
                 circuit,
                 rules,
                 events,

@@ -288,7 +288,12 @@ impl Digest {
                     self.words(adaptive.digest_words());
                 }
             }
-            Some(FleetState::Controlled(fleet)) => self.words(fleet.digest_words()),
+            Some(FleetState::Controlled(fleet)) => {
+                self.words(fleet.digest_words());
+                if let Some(words) = fleet.adaptive_words() {
+                    self.words(words);
+                }
+            }
             None => {}
         }
         if let Some(shares) = shares {

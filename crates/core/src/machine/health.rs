@@ -48,9 +48,9 @@ impl<'a> CircuitHealth<'a> {
         obeyed.map_or(1.0, |shedding| shedding.share())
     }
 
-    /// The limit of running calls that clients obey.
+    /// The limit of running calls that belongs to [`CircuitHealth::shedding`].
     pub fn running_limit(self) -> Option<RunningLimit> {
-        self.0.running_limit().filter(|_| self.mode() == Mode::Normal)
+        self.0.running_limit()
     }
 
     /// Whether it has been adaptive at its last report.

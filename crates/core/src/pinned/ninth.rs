@@ -1,8 +1,10 @@
 //! Values that set each field which feature level 9 has added.
 
 use super::*;
-use crate::decision::{Action, Decision, ProbeOrder};
+use crate::decision::{Action, Decision, ProbeOrder, Shed};
+use crate::report::Load;
 use crate::report::Outcome::{Failure, Success};
+use crate::shedding::{RunningLimit, Shedding, SheddingCause};
 
 pub(super) fn circuits() -> Vec<Circuit> {
     let state = State::HalfOpen {
@@ -20,13 +22,16 @@ pub(super) fn circuits() -> Vec<Circuit> {
     }]
 }
 
-/// At its end, one circuit is open by a decision, and one waits for a decision. The entries of
-/// [`eighth`] leave a grace period.
+/// At its end, one circuit is open by a decision, one waits for a decision, and one has a limit.
+/// The entries of [`eighth`] leave a grace period.
 pub(super) fn batch(level: FeatureLevel) -> Batch {
     let register = |circuit| {
         Command::Register(Box::new(Register {
             name: name(None, circuit),
-            policy: Policy::new().failure_count_threshold(2).window_per_client(true),
+            policy: Policy::new()
+                .failure_count_threshold(2)
+                .window_per_client(true)
+                .adaptive(circuit == "shed"),
             metadata: Metadata::new(),
             if_exists: IfExists::Refuse,
             knows_added_options: true,
@@ -44,9 +49,23 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             metadata: Metadata::new(),
             details: None,
         };
+        let load = Load {
+            running: 3,
+            success_us: 20_000,
+            timeout_ms: 1000,
+        };
+        let with_load = ReportItem {
+            summary: Summary::of(Success),
+            details: ReportDetails {
+                load: Some(load),
+                ..ReportDetails::default()
+            }
+            .boxed(),
+            ..item("shed")
+        };
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id, sequence: 1 }),
-            items: vec![item("open"), item("wait"), item("wait")],
+            items: vec![item("open"), item("wait"), item("wait"), with_load],
             is_deciding: true,
         })
     };
@@ -68,7 +87,33 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         spare_probes: 2,
         next_period_ms: Some(1250),
     };
+    let shed = Shed {
+        shedding: Shedding {
+            share_ppm: 450_000,
+            cause: SheddingCause::Overload,
+            since: TIME,
+            capacity: Some(300),
+        },
+        limit: Some(RunningLimit {
+            running: 2.5,
+            rate: 40.0,
+            share: 0.5,
+            max_call_ms: 2000,
+            total: 12.0,
+        }),
+        rate: 310.0,
+        is_stopped: true,
+    };
+    let of_adaptive = |action| Decision {
+        circuit: CircuitId(2),
+        ..decision(1, action)
+    };
     let decisions = vec![
+        of_adaptive(Action::EndShedding),
+        of_adaptive(Action::Shed {
+            shed,
+            lease_ms: 20_000,
+        }),
         decision(
             1,
             Action::Suspend {
@@ -112,6 +157,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             Command::RaiseFeatureLevel { level },
             register("open"),
             register("wait"),
+            register("shed"),
             report(300, Success),
             report(301, Success),
             report(302, Failure),
@@ -147,7 +193,27 @@ fn the_pinned_state_has_every_part() {
         "grace: Some(",
         " period_ms: Some(1000)",
         "probe_order: Some(",
+        "adaptive_at: Some(",
+        "limit: Some(",
     ] {
         assert!(state.contains(part), "{part} is missing: {state}");
     }
+}
+
+/// Nodes of 0.8.0 can be in such a cluster.
+#[test]
+fn a_report_at_level_8_loses_its_load_and_is_not_refused() {
+    let mut commands = batch(FeatureLevel::NINTH).commands.into_iter();
+    let Some(Command::Report(mut report)) = commands.find(|command| matches!(command, Command::Report(_)))
+    else {
+        panic!("the batch has a report");
+    };
+    let with_load = Command::Report(report.clone());
+    assert_eq!(with_load.check_level(FeatureLevel::EIGHTH), Ok(()));
+    let details = report.items.last_mut().unwrap().details.as_mut();
+    assert!(details.unwrap().load.take().is_some());
+    assert_eq!(
+        encode_command(FeatureLevel::EIGHTH, &with_load),
+        encode_command(FeatureLevel::EIGHTH, &Command::Report(report))
+    );
 }

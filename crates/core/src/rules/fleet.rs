@@ -42,7 +42,7 @@ pub(crate) struct Controlled {
     pub(crate) probe_order: Option<ProbeOrder>,
     /// The last report of a deciding client, while the policy is adaptive.
     pub(crate) adaptive_at: Option<ClusterTime>,
-    /// With the end of its lease.
+    /// What the closed circuit admits, and the end of that lease.
     pub(crate) shed: Option<Box<(Shed, ClusterTime)>>,
 }
 
@@ -121,6 +121,17 @@ impl Controlled {
             self.period_ms.unwrap_or(0),
             self.due_at().map_or(0, ClusterTime::as_micros),
         ]
+    }
+
+    /// A summary of `adaptive` for the state hash. The limit follows from commands.
+    pub(crate) fn adaptive_words(&self) -> Option<[u64; 3]> {
+        let reported_at = self.adaptive_at.map_or(0, ClusterTime::as_micros);
+        let Some((shed, ends_at)) = self.shed.as_deref() else {
+            return self.adaptive_at.map(|_| [reported_at, 0, 0]);
+        };
+        let flags = u64::from(shed.limit.is_some()) << 1 | u64::from(shed.is_stopped);
+        let admitted = u64::from(shed.shedding.share_ppm) << 2 | flags;
+        Some([reported_at, admitted, ends_at.as_micros()])
     }
 
     fn due_at(&self) -> Option<ClusterTime> {

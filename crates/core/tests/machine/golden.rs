@@ -39,6 +39,7 @@ scripts! {
     a_rate_holds_without_the_worst_clients
     acquire
     adaptive
+    adaptive_rules
     added_options
     available
     batches
@@ -113,6 +114,8 @@ scripts! {
     sessions
     set_limits
     shadow_transitions
+    shedding_by_decisions
+    shedding_ends
     short_periods
     slow_calls
     stale_timers
@@ -121,6 +124,7 @@ scripts! {
     suspensions
     token_limits
     unregister
+    upgrade_in_a_shedding
     upgrade_in_an_outage
     warnings
     window_of_calls

@@ -70,6 +70,11 @@ proptest! {
     }
 
     #[test]
+    fn sheddings_agree_with_the_reference_model(operations in operation::adaptive_fleet(40)) {
+        compare_with_restarts(FeatureLevel::NEWEST, &operations)?;
+    }
+
+    #[test]
     fn long_runs_of_picked_calls_agree_with_the_reference_model(operations in operation::long_runs()) {
         compare_at_both_levels(&operations)?;
     }
@@ -97,7 +102,7 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
     Ok(())
 }
 
-/// Events of the cluster, and one that is counted by rule.
+/// Events of the cluster, and those that are counted by rule.
 const NOT_IN_MODEL: [&str; 9] = [
     "entry_changed",
     "shedding_started",
@@ -236,6 +241,19 @@ fn the_operations_reach_every_rule_for_decisions() {
         &operation::controlled_fleet(80),
         &CONTROLLED_RULES,
     );
+}
+
+#[test]
+fn the_operations_reach_every_rule_for_sheddings() {
+    let rules = [
+        "a decision ends a shedding",
+        "a lease ends",
+        "a report ends a shedding without the option",
+        "a stop ends suspensions",
+        "a stop or another cause has an event",
+        "another share has no event",
+    ];
+    assert_reached(FeatureLevel::NEWEST, &operation::adaptive_fleet(30), &rules);
 }
 
 fn assert_reached(

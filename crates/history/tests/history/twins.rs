@@ -359,6 +359,7 @@ fn item(
         consecutive: None,
         shares_events: false,
         calls_per_pick: 0,
+        load: None,
     };
     ReportItem {
         name: name(circuit),

@@ -24,6 +24,7 @@ use self::episode::{Episode, Load, Phase};
 use self::evidence::{Fraction, Witnesses};
 pub(crate) use self::traffic::CALL;
 use self::traffic::{Answers, Picks, Rate, scale};
+use crate::decision::Shed;
 use crate::policy::EffectivePolicy;
 use crate::report::Summary;
 use crate::shedding::{ALL_CALLS, Shedding};
@@ -123,6 +124,11 @@ pub(crate) enum Verdict {
 impl Adaptive {
     pub(crate) fn shedding(&self) -> Option<Shedding> {
         self.episode.as_ref().map(Episode::shedding)
+    }
+
+    /// The shedding as a decision, from which the controller continues after an upgrade.
+    pub(crate) fn to_shed(&self) -> Option<Shed> {
+        self.episode.as_ref().map(Episode::to_shed)
     }
 
     /// Whether one client makes few calls. Shares would then have too little to go by.

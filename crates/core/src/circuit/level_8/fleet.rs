@@ -10,7 +10,6 @@ use super::callers::Callers;
 use super::doubts::Doubts;
 use super::own_runs::OwnRuns;
 use super::stops::Stops;
-use crate::decision::Shed;
 use crate::limits::SESSION_IDLE_MS;
 use crate::rules::fleet::{self, Controlled};
 use crate::time::{ClusterTime, OptionalTime};
@@ -19,6 +18,8 @@ use crate::time::{ClusterTime, OptionalTime};
 pub(super) const MAX_CLIENTS: usize = 4096;
 /// The time between two searches for clients that have left, in milliseconds.
 const SWEEP_MS: u64 = 10_000;
+/// The lease of a shedding that the controller takes over, in milliseconds.
+const HANDOVER_MS: u64 = 10_000;
 /// The stopped clients that stay doubtful after an opening, of those that no success of another
 /// client has followed. In a total outage, many are stopped just before the circuit opens.
 const FIRST_TO_FAIL: usize = 3;
@@ -67,6 +68,7 @@ impl Fleet {
     /// What the controller takes over when the cluster has left level 8.
     pub(crate) fn to_controlled(&self, now: ClusterTime) -> Controlled {
         let stops = self.stops.iter();
+        let shed = self.adaptive.as_ref().and_then(|adaptive| adaptive.to_shed());
         Controlled {
             suspended: stops
                 .map(|(client, stop)| (client, stop.suspended.clone()))
@@ -80,22 +82,8 @@ impl Fleet {
                 ends_at: grace.ends_at,
                 has_success: grace.has_success,
             }),
-            shed: self
-                .adaptive
-                .as_ref()
-                .and_then(|adaptive| adaptive.shedding())
-                .map(|shedding| {
-                    let is_stopped = shedding.rejects_calls();
-                    Box::new((
-                        Shed {
-                            shedding,
-                            limit: None,
-                            rate: 0.0,
-                            is_stopped,
-                        },
-                        now.plus_ms(SWEEP_MS),
-                    ))
-                }),
+            adaptive_at: self.adaptive.as_ref().and(self.reported_at.get()),
+            shed: shed.map(|shed| Box::new((shed, now.plus_ms(HANDOVER_MS)))),
             ..Controlled::default()
         }
     }

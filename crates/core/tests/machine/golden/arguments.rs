@@ -109,6 +109,7 @@ impl<'a> Arguments<'a> {
             consecutive: self.text("picked").map(|text| Summary::of_all(outcomes(text))),
             shares_events: false,
             calls_per_pick: 0,
+            load: None,
         };
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))
     }

@@ -62,6 +62,7 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         }
         "declare" | "entry" | "apply" | "layers" => layers::run(script, command, arguments),
         "decide" => decisions::run(script, arguments),
+        "admits" => decisions::admits(script, arguments),
         "many" => many(script, arguments),
         "suspended" => suspended(script, arguments),
         "success" | "failure" | "ignored" | "report" | "summary" => {

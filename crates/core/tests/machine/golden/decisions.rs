@@ -1,11 +1,13 @@
 //! The decisions of a controller in scripts.
 
-use brama_core::Command;
-use brama_core::decision::{Action, Decision, ProbeOrder};
+use brama_core::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
+use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
+use brama_core::{ClusterTime, Command};
 
 use crate::golden::arguments::{Arguments, Result};
 use crate::golden::run::Script;
+use crate::golden::show;
 use crate::support::{TERM, five_failures, name};
 
 /// `decide a open period=1s`. The term and the generation are the current ones by default.
@@ -49,6 +51,67 @@ fn action(arguments: &mut Arguments<'_>) -> Result<Action> {
             spare_probes: arguments.number("spare_probes")?.unwrap_or(0),
             next_period_ms: arguments.duration("next_period")?,
         }),
+        "shed" => Action::Shed {
+            shed: shed(arguments)?,
+            lease_ms: arguments.duration("lease")?.unwrap_or(20_000),
+        },
+        "end_shedding" => Action::EndShedding,
         other => return Err(format!("unknown action {other}").into()),
+    })
+}
+
+/// `share=0.5`. `capacity=30` makes it an overload, `running=2` adds a limit, and `stop=true` makes
+/// it a stop.
+fn shed(arguments: &mut Arguments<'_>) -> Result<Shed> {
+    let share: f64 = arguments.number("share")?.ok_or("share is missing")?;
+    let (running, capacity) = (arguments.number("running")?, arguments.number("capacity")?);
+    let limit = RunningLimit {
+        running: running.unwrap_or_default(),
+        rate: arguments.number("rate")?.unwrap_or(0.0),
+        share: arguments.number("checked")?.unwrap_or(1.0),
+        max_call_ms: arguments.duration("max_call")?.unwrap_or(2000),
+        total: 10.0,
+    };
+    Ok(Shed {
+        shedding: Shedding {
+            share_ppm: (share * f64::from(ALL_CALLS)) as u32,
+            cause: capacity.map_or(SheddingCause::Outage, |_| SheddingCause::Overload),
+            since: ClusterTime::ZERO,
+            capacity,
+        },
+        limit: running.map(|_| limit),
+        rate: 30.0,
+        is_stopped: arguments.number("stop")?.unwrap_or(false),
+    })
+}
+
+/// `admits a`: what the circuit admits, and its incident.
+pub(crate) fn admits(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
+    let circuit = name(arguments.required("the circuit")?);
+    let status = script.machine.status(&circuit).ok_or("not found")?;
+    let mut text = match status.shedding {
+        Some(shedding) => format!("share={} since={}", shedding.share(), show::time(shedding.since)),
+        None => "no shedding".to_owned(),
+    };
+    if let Some(limit) = status.limit {
+        let RunningLimit {
+            running,
+            rate,
+            share,
+            max_call_ms,
+            total: _,
+        } = limit;
+        text += &format!(" running={running} rate={rate} checked={share} max_call={max_call_ms}ms");
+    }
+    let id = script.machine.circuit_id(&circuit).ok_or("not found")?;
+    if let Some((shed, ends_at)) = script.machine.controlled(id).and_then(|circuit| circuit.shed) {
+        text += &format!(" stop={} lease_until={}", shed.is_stopped, show::time(ends_at));
+    }
+    Ok(match status.incident {
+        Some(incident) => format!(
+            "{text}, incident #{} with {} failures",
+            incident.id, incident.failures
+        ),
+        None => text + ", no incident",
     })
 }

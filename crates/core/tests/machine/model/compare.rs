@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::{Bootstrap, ClusterId, Command, Due, ReportBatch, ReportItem, SessionStamp};
-use brama_core::event::{Event, EventDetails, EventSubkind};
+use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, GlobalOptions, Policy};
 use brama_core::query::CircuitStatus;
@@ -20,7 +20,7 @@ use proptest::prelude::*;
 
 use self::expected::metadata_of;
 use crate::model::operation::{Generation, Item, NAMES, Operation};
-use crate::model::reference_model::ReferenceModel;
+use crate::model::reference_model::{ReferenceModel, kind_without_mode};
 use crate::support::{Driver, TERM, name};
 
 /// One less than the number of names, so that the limit is reached.
@@ -246,24 +246,28 @@ impl Pair {
 
     /// Takes the incident out of a status. The model has none, but its events say when one begins.
     fn check_incident(&self, status: &mut CircuitStatus) -> Result<(), TestCaseError> {
-        let first_opening = self.model.events.iter().rfind(|event| {
-            let states = match event.details.as_ref().and_then(|details| details.shadow) {
-                Some(shadow) => (Some(shadow.previous_state), Some(shadow.new_state)),
-                None => (event.previous_state, event.new_state),
-            };
-            event.name.as_ref() == Some(&status.name)
-                && event.subkind != Some(EventSubkind::ModeChanged)
-                && states == (Some(StateName::Closed), Some(StateName::Open))
-        });
-        let lasts = self.machine.machine.feature_level().has_incidents()
-            && status.underlying_state() != StateName::Closed;
+        let mut start = None;
+        let events = self.model.events.iter();
+        for event in events.filter(|event| event.name.as_ref() == Some(&status.name)) {
+            match (kind_without_mode(event), event.subkind) {
+                (_, Some(EventSubkind::ModeChanged)) => {}
+                (EventKind::CircuitOpened, _) | (_, Some(EventSubkind::SheddingStarted)) => {
+                    start = start.or(Some(event));
+                }
+                (EventKind::CircuitClosed | EventKind::CircuitReset | EventKind::Registration, _)
+                | (_, Some(EventSubkind::SheddingEnded)) => start = None,
+                _ => {}
+            }
+        }
+        prop_assert!(start.is_some() || status.underlying_state() == StateName::Closed);
+        let has_incidents = self.machine.machine.feature_level().has_incidents();
         prop_assert_eq!(
             status
                 .incident
                 .take()
                 .map(|incident| (incident.id, incident.started_at, incident.reason)),
-            first_opening
-                .filter(|_| lasts)
+            start
+                .filter(|_| has_incidents)
                 .map(|event| (event.revision, event.time, event.reason.clone()))
         );
         Ok(())
@@ -308,6 +312,7 @@ impl Pair {
                 .iter()
                 .map(|(_, until)| *until)
                 .chain(circuit.mode.as_ref().and_then(|mode| mode.ends_at))
+                .chain(circuit.fleet.shed.map(|(_, end)| end))
                 .chain(circuit.status.expires_at)
                 .chain(circuit.status.half_open_until);
             for deadline in deadlines {

@@ -20,7 +20,7 @@ use proptest::option::{of, weighted};
 use proptest::prelude::*;
 use proptest::sample::select;
 
-pub(crate) use self::fleet::{CLIENTS, controlled_fleet, fleet, long_runs};
+pub(crate) use self::fleet::{CLIENTS, adaptive_fleet, controlled_fleet, fleet, long_runs};
 
 pub(crate) const NAMES: [&str; 4] = ["a", "b", "s/a", "t/a"];
 const CLASSES: [&str; 3] = ["503", "404", "timeout"];
@@ -148,6 +148,7 @@ impl Item {
             consecutive: self.picked().map(Summary::of_all),
             shares_events: false,
             calls_per_pick: 0,
+            load: None,
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }

@@ -8,6 +8,7 @@ mod fleet;
 mod options;
 mod probes;
 mod rules;
+mod shedding;
 mod worst_clients;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use brama_core::reply::{Admission, ItemReply};
 use brama_core::report::{Outcome, ReportDetails, Sample};
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Metadata, Summary};
 
+pub(crate) use self::control::kind_without_mode;
 use self::control::{SetMode, through_mode};
 use self::counting::boxed;
 use self::fleet::Fleet;
@@ -157,7 +159,10 @@ impl ReferenceModel {
         let (at, now) = (self.find(name)?, self.shown_at);
         let circuit = &self.circuits[at];
         let policy = self.policy_at(at);
+        let shed = circuit.fleet.shed.filter(|_| policy.adaptive);
         let status = CircuitStatus {
+            shedding: shed.map(|(shed, _)| shed.shedding),
+            limit: shed.and_then(|(shed, _)| shed.limit),
             failure_count: circuit.longest_run(),
             probes_in_flight: circuit.permits.len() as u32,
             ramp_ends_at: circuit.ramp.map(|(end, _)| end).filter(|end| *end > now),
@@ -227,8 +232,8 @@ impl ReferenceModel {
             ramp_min: first!(ramp_min).unwrap_or(0.1),
             expiry_jitter: first!(expiry_jitter).unwrap_or(0.0),
             honor_retry_after: first!(honor_retry_after).unwrap_or(false),
-            // It has no exact answers. `bench/outages` tests it against simulated dependencies.
-            adaptive: false,
+            // Only from level 9 on. The rules of level 8 have no exact answers.
+            adaptive: first!(adaptive).unwrap_or(false),
             window_per_client: first!(window_per_client).unwrap_or(false),
             own_added: own.added_options(),
             profile: profiles.first().map(|profile| profile.name.clone()),
@@ -283,6 +288,7 @@ impl ReferenceModel {
             slow_failures: 0,
             incident: None,
             shedding: None,
+            limit: None,
         };
         self.circuits.push(Circuit {
             id: self.next_id - 1,
@@ -456,6 +462,7 @@ impl ReferenceModel {
         for circuit in &self.circuits {
             let (id, generation) = (CircuitId(circuit.id), circuit.status.generation);
             let checks = circuit.check_at.into_iter().chain(circuit.fleet.deadline());
+            let checks = checks.chain(circuit.fleet.shed.map(|(_, end)| end));
             if let Some(until) = circuit.status.expires_at.or(checks.min()) {
                 let due = Due::Expiry {
                     circuit: id,
@@ -499,7 +506,9 @@ impl ReferenceModel {
             Due::Expiry { circuit, .. } => {
                 let at = self.circuits.iter().position(|c| c.id == circuit.0).unwrap();
                 if self.circuits[at].status.state == StateName::Closed {
+                    let ended = self.end_lease(at);
                     self.end_wait(at);
+                    self.record_end_of_shedding(at, ended);
                     return self.record_pause(at, &None);
                 }
                 self.circuits[at].fleet.enter(StateName::HalfOpen);

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::evidence::Majority;
 use super::traffic::{Answers, CALL, Period, scale};
+use crate::decision::Shed;
 use crate::report::Summary;
 use crate::shedding::{ALL_CALLS, Shedding, SheddingCause};
 use crate::time::ClusterTime;
@@ -133,6 +134,15 @@ impl Episode {
             cause: self.cause,
             since: self.since,
             capacity: self.capacity.map(|rate| rate.div_ceil(CALL)),
+        }
+    }
+
+    pub(super) fn to_shed(&self) -> Shed {
+        Shed {
+            shedding: self.shedding(),
+            limit: None,
+            rate: self.allowed as f64 / CALL as f64,
+            is_stopped: matches!(self.phase, Phase::Stopped { .. }),
         }
     }
 

@@ -3,12 +3,14 @@
 //! They stay within the bounds in which the tables of the machine are exact: there are seven
 //! reporters, a window of calls has at most 16, and the order of the calls in an item is known.
 
+use brama_core::ClusterTime;
 use brama_core::command::PermitId;
-use brama_core::decision::{Action, ProbeOrder};
+use brama_core::decision::{Action, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
 use brama_core::mode::Mode;
 use brama_core::policy::{ClassRule, Expiry, GlobalOptions, Policy, Window};
 use brama_core::report::Outcome::{self, Failure, Success};
+use brama_core::shedding::{RunningLimit, Shedding, SheddingCause};
 use proptest::collection::{btree_map, vec};
 use proptest::option::weighted;
 use proptest::prelude::*;
@@ -73,6 +75,66 @@ pub(crate) fn controlled_fleet(max_len: usize) -> impl Strategy<Value = Vec<Oper
             .flat_map(|(operation, decision)| [operation].into_iter().chain(decision))
             .collect()
     })
+}
+
+/// As [`controlled_fleet`], with decisions that shed calls. The circuit is mostly adaptive.
+pub(crate) fn adaptive_fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
+    let configure = |adaptive| Operation::Configure {
+        circuit: Some("a"),
+        set: Policy::new().adaptive(adaptive),
+        clear: Cleared::default(),
+        global: GlobalOptions::default(),
+        revision: None,
+    };
+    let decide = |action| Operation::Decide {
+        action,
+        this_term: true,
+        this_generation: true,
+    };
+    let added = prop_oneof![
+        12 => shed().prop_map(decide),
+        1 => Just(decide(Action::EndShedding)),
+        1 => Just(configure(false)),
+        3 => Just(configure(true)),
+    ];
+    (controlled_fleet(max_len), vec(weighted(0.3, added), 100)).prop_map(move |(operations, added)| {
+        let added = [Some(configure(true))]
+            .into_iter()
+            .chain(added.into_iter().cycle());
+        let pairs = operations.into_iter().zip(added);
+        pairs
+            .flat_map(|(operation, added)| [operation].into_iter().chain(added))
+            .collect()
+    })
+}
+
+fn shed() -> impl Strategy<Value = Action> {
+    let limit = (1.0..9.0).prop_map(|running| RunningLimit {
+        running,
+        rate: 0.0,
+        share: 1.0,
+        max_call_ms: 2000,
+        total: 20.0,
+    });
+    let causes = select(&SheddingCause::ALL[..]);
+    let lease = select(vec![100, 1000, 20_000]);
+    (1_u32..900_000, causes, weighted(0.7, limit), 0..4, lease).prop_map(
+        |(share_ppm, cause, limit, draw, lease_ms)| {
+            let shedding = Shedding {
+                share_ppm,
+                cause,
+                since: ClusterTime::ZERO,
+                capacity: None,
+            };
+            let shed = Shed {
+                shedding,
+                limit,
+                rate: 30.0,
+                is_stopped: draw == 0,
+            };
+            Action::Shed { shed, lease_ms }
+        },
+    )
 }
 
 fn decision() -> impl Strategy<Value = Operation> {

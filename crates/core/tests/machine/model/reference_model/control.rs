@@ -134,7 +134,7 @@ pub(super) fn through_mode(event: Event, mode: &SetMode) -> Event {
     }
 }
 
-pub(super) fn kind_without_mode(event: &Event) -> EventKind {
+pub(crate) fn kind_without_mode(event: &Event) -> EventKind {
     let shadow = TRANSITIONS
         .iter()
         .find(|(_, subkind)| Some(*subkind) == event.subkind);

@@ -103,7 +103,7 @@ impl ReferenceModel {
     }
 
     fn opening_run(&self, at: usize) -> Option<Found> {
-        let policy = self.policy_at(at);
+        let policy = self.adapted_policy(at);
         let mut runs = self.circuits[at].full_runs(&policy).into_iter();
         runs.find(|run| run.opens(&policy))
     }
@@ -178,6 +178,12 @@ impl ReferenceModel {
                 } else {
                     self.reached.push("a run is dismissed");
                 }
+            }
+            Action::Shed { shed, lease_ms } if policy.adaptive => self.shed(at, shed, lease_ms),
+            Action::Shed { .. } | Action::EndShedding => {
+                let ended = fleet.shed.take().map(|(shed, _)| shed);
+                self.reached.extend(ended.map(|_| "a decision ends a shedding"));
+                self.record_end_of_shedding(at, ended);
             }
             Action::Open { rule: None, .. } => {
                 if self.open_after_wait(at) {

@@ -28,7 +28,7 @@ impl ReferenceModel {
         circuit.status.openings_in_a_row = 0;
         circuit.ramp = None;
         (circuit.fleet.wait, circuit.fleet.window_rule) = (None, None);
-        if previous != StateName::Closed {
+        if previous != StateName::Closed || circuit.fleet.shed.is_some() {
             circuit.fleet.stops.clear();
             circuit.status.generation += 1;
             self.enter_closed(at);
@@ -73,7 +73,7 @@ impl ReferenceModel {
     pub(crate) fn is_closed_without_ramp(&self, at: usize) -> bool {
         let circuit = &self.circuits[at];
         let in_ramp = circuit.ramp.is_some_and(|(end, _)| end > self.now);
-        circuit.status.state == StateName::Closed && !in_ramp
+        circuit.status.state == StateName::Closed && !in_ramp && circuit.fleet.shed.is_none()
     }
 
     /// A circuit was half-open for too long.
@@ -261,6 +261,7 @@ impl ReferenceModel {
             call,
             call.outcomes.contains(&Outcome::Failure) && !ignores_failures,
         );
+        let ended = self.follow_adaptive(at, call);
         let probe = call.permit.filter(|_| call.decides);
         let probe_ms = probe.and_then(|permit| self.probe_ms(at, permit));
         let circuit = &mut self.circuits[at];
@@ -322,6 +323,7 @@ impl ReferenceModel {
             self.circuits[at].status.revision = event.revision;
             self.events.push(event);
         }
+        self.record_end_of_shedding(at, ended);
         self.record_pause(at, &call.reason);
         let circuit = &self.circuits[at];
         let shown = self.status(&circuit.status.name).unwrap().state;

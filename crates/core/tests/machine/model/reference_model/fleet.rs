@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
-use brama_core::decision::ProbeOrder;
+use brama_core::decision::{ProbeOrder, Shed};
 use brama_core::event::{Cause, DecidingRule, EventDetails, EventKind, EventSubkind};
 use brama_core::ids::Name;
 use brama_core::policy::EffectivePolicy;
@@ -26,13 +26,17 @@ pub(super) const THIRTY_DAYS: u64 = 30 * 24 * 3_600_000;
 pub(crate) struct Fleet {
     /// From the first report of a deciding client, or the first suspect, on.
     pub(super) is_followed: bool,
-    /// From level 9 on. Only then are the next three fields used.
+    /// From level 9 on. Only then are the next five fields used.
     pub(super) is_controlled: bool,
     /// Each report of a deciding client with a success.
     pub(super) successes: Vec<(u128, ClusterTime)>,
     /// The rule of the window for which the circuit waits.
     pub(super) window_rule: Option<Found>,
     pub(super) order: Option<ProbeOrder>,
+    /// The last report of a deciding client, unless a report without `adaptive` has followed.
+    pub(super) adaptive_at: Option<ClusterTime>,
+    /// With the end of its lease.
+    pub(crate) shed: Option<(Shed, ClusterTime)>,
     last_deciding_report: Option<ClusterTime>,
     last_search: ClusterTime,
     /// Each report that shows that its client makes calls: the client, the time, the calls.
@@ -212,7 +216,7 @@ impl Fleet {
     /// fail alone, the first three other stopped ones, and the one with the most failures.
     pub(super) fn enter(&mut self, state: StateName) {
         if self.is_controlled {
-            (self.wait, self.window_rule, self.grace) = (None, None, None);
+            (self.wait, self.window_rule, self.grace, self.shed) = (None, None, None, None);
             self.order.take_if(|_| state != StateName::HalfOpen);
             return;
         }

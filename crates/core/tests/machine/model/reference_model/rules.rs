@@ -261,7 +261,7 @@ impl ReferenceModel {
         call: &Call,
         metadata: &SharedMetadata,
     ) {
-        let policy = self.policy_at(at);
+        let (policy, call) = (self.adapted_policy(at), &self.without_quota(at, call));
         let failures_count = failures_of(call, &policy);
         let ignored = failures_count == Failures::Ignored;
         let follows_probes = outcomes.len() < call.outcomes.len();
@@ -481,7 +481,7 @@ impl ReferenceModel {
         may_wait: bool,
         metadata: &SharedMetadata,
     ) {
-        let policy = self.policy_at(at);
+        let policy = self.adapted_policy(at);
         let mut suspicion = self.suspect_run(at, &policy);
         let skips_window = !self.circuits[at].fleet.checks_window();
         for found in self.other_rules(at, outcomes, class, call, &policy) {

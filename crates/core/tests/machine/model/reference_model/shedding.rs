@@ -1,0 +1,111 @@
+//! How the reference model treats an adaptive circuit from level 9 on. The decisions of the tests
+//! need no bounds.
+
+use brama_core::circuit::StateName;
+use brama_core::decision::Shed;
+use brama_core::event::{Cause, EventDetails, EventKind, EventSubkind, ShadowStates};
+use brama_core::policy::EffectivePolicy;
+use brama_core::shedding::{ALL_CALLS, Shedding};
+
+use super::{Call, ReferenceModel, TEN_MINUTES};
+
+impl ReferenceModel {
+    fn adapts(&self, at: usize) -> bool {
+        let reported_at = self.circuits[at].fleet.adaptive_at;
+        reported_at.is_some_and(|time| self.now < time.plus_ms(TEN_MINUTES)) && self.policy_at(at).adaptive
+    }
+
+    /// The policy, without `max_attempts` while the controller takes its place.
+    pub(super) fn adapted_policy(&self, at: usize) -> EffectivePolicy {
+        let mut policy = self.policy_at(at);
+        if self.adapts(at) {
+            policy.max_attempts = u32::MAX;
+        }
+        policy
+    }
+
+    /// The item without its `retry_after`, if other clients call and some call has just succeeded.
+    pub(super) fn without_quota<'a>(&self, at: usize, call: &Call<'a>) -> Call<'a> {
+        let circuit = &self.circuits[at];
+        let succeeds = (circuit.status.last_success_at).is_some_and(|time| self.now < time.plus_ms(2000));
+        let is_quota = self.adapts(at) && succeeds && circuit.fleet.has_others(call, self.now);
+        Call {
+            retry_after_ms: call.retry_after_ms.filter(|_| !is_quota),
+            ..call.clone()
+        }
+    }
+
+    /// Returns the shedding that a report ends.
+    pub(super) fn follow_adaptive(&mut self, at: usize, call: &Call) -> Option<Shed> {
+        let is_adaptive = self.policy_at(at).adaptive;
+        let fleet = &mut self.circuits[at].fleet;
+        if is_adaptive {
+            fleet.adaptive_at = call.decides.then_some(self.now).or(fleet.adaptive_at);
+            return None;
+        }
+        fleet.adaptive_at = None;
+        let (ended, _) = fleet.shed.take()?;
+        self.reached.push("a report ends a shedding without the option");
+        Some(ended)
+    }
+
+    /// Returns the shedding whose lease is over.
+    pub(super) fn end_lease(&mut self, at: usize) -> Option<Shed> {
+        let (ended, _) = self.circuits[at]
+            .fleet
+            .shed
+            .take_if(|(_, end)| *end <= self.now)?;
+        self.reached.push("a lease ends");
+        Some(ended)
+    }
+
+    pub(super) fn shed(&mut self, at: usize, mut shed: Shed, lease_ms: u64) {
+        let circuit = &mut self.circuits[at];
+        let before = circuit.fleet.shed.map(|(before, _)| before);
+        shed.shedding.since = before.map_or(self.now, |before| before.shedding.since);
+        circuit.fleet.shed = Some((shed, self.now.plus_ms(lease_ms)));
+        let stops = shed.is_stopped && before.is_none_or(|before| !before.is_stopped);
+        if stops {
+            circuit.status.generation += 1;
+            if !std::mem::take(&mut circuit.fleet.stops).is_empty() {
+                self.reached.push("a stop ends suspensions");
+            }
+        }
+        match before {
+            None => self.record_shedding(at, EventSubkind::SheddingStarted, shed.shedding),
+            Some(before) if stops || before.shedding.cause != shed.shedding.cause => {
+                self.reached.push("a stop or another cause has an event");
+                self.record_shedding(at, EventSubkind::SheddingChanged, shed.shedding);
+            }
+            Some(_) => self.reached.push("another share has no event"),
+        }
+    }
+
+    /// An opening takes over the incident, so the end has no event then.
+    pub(super) fn record_end_of_shedding(&mut self, at: usize, ended: Option<Shed>) {
+        if let Some(mut ended) = ended.filter(|_| self.circuits[at].status.state == StateName::Closed) {
+            ended.shedding.share_ppm = ALL_CALLS;
+            self.record_shedding(at, EventSubkind::SheddingEnded, ended.shedding);
+        }
+    }
+
+    fn record_shedding(&mut self, at: usize, subkind: EventSubkind, shedding: Shedding) {
+        let circuit = &self.circuits[at];
+        let (cause, reason) = match subkind {
+            EventSubkind::SheddingEnded => (Cause::Expiry, None),
+            _ => (Cause::Threshold, circuit.status.last_reason.clone()),
+        };
+        let details = EventDetails {
+            shedding: Some(Box::new(shedding)),
+            shadow: circuit.mode.as_ref().map(|_| ShadowStates {
+                previous_state: StateName::Closed,
+                new_state: StateName::Closed,
+            }),
+            ..EventDetails::default()
+        };
+        self.record(at, EventKind::Configured, cause, |event| {
+            (event.subkind, event.reason) = (Some(subkind), reason);
+            event.details = Some(Box::new(details));
+        });
+    }
+}
