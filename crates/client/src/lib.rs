@@ -92,7 +92,7 @@ pub use brama_core::policy::{
 pub use brama_core::profile::{Profile, ProfileStatus};
 pub use brama_core::query::{Availability, CircuitStatus, Totals, WindowFigures};
 pub use brama_core::reply::{Admission, BatchReply, ItemReply, Kept};
-pub use brama_core::report::{CallResults, Order, Outcome, ReportDetails, Sample};
+pub use brama_core::report::{CallResults, Load, Order, Outcome, ReportDetails, Sample};
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::shedding::{RunningLimit, Shedding, SheddingCause};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};

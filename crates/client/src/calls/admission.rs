@@ -103,7 +103,7 @@ impl Circuit {
     }
 
     /// As [`Circuit::decide`], for a call with this time limit.
-    #[inline]
+    #[inline(always)]
     fn decide_within(&self, limit: Option<Duration>) -> Decision<'_> {
         if let Some(permit) = self.permit_if_closed() {
             return Decision::Pass(permit);

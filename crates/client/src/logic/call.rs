@@ -165,7 +165,7 @@ impl CircuitLogic {
         if call.is_probe() {
             self.probes.begin(now);
         }
-        call.turn = self.reporting.load.then(|| self.load.begin());
+        call.turn = self.reporting.load.then(|| self.load.begin(now));
         let watched = &mut self.watched_calls;
         if let Some(limit) = watched.limit {
             call.number = Some(watched.next_number);
@@ -206,12 +206,12 @@ impl CircuitLogic {
         now: Instant,
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
-        if let Some(turn) = call.turn {
-            self.load.end(turn, &mut self.random);
+        if let Some((turn, took)) = call.turn.and_then(|turn| Some((turn, call.age(now)?))) {
+            self.load.end(turn, took, &mut self.random);
             match &ending {
-                Ending::Success => self.load.on_success(call.age(now)),
+                Ending::Success => self.load.on_success(took),
                 Ending::Failure(failure) if failure.class == Some(class::TIMEOUT) => {
-                    self.load.on_timeout(call.age(now))
+                    self.load.on_timeout(took);
                 }
                 _ => {}
             }

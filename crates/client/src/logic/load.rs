@@ -1,15 +1,22 @@
 //! Counts and times the calls of an adaptive circuit, and obeys its limit of running calls.
+//!
+//! A call that is measured takes the lock and reads the clock. Only calls that end almost at once
+//! would notice that, and those form no queue. So they can return to the fast path until the next
+//! report, while all other calls are counted exactly.
 
 use std::time::{Duration, Instant};
 
+use brama_core::limits::MAX_CALL_MS;
 use brama_core::report::Load;
 use brama_proto::v1::RunningLimit;
 use rand::Rng;
 
 /// `max_call_ms` while there is no limit.
 const MAX_CALL: Duration = Duration::from_secs(600);
-/// Without a limit, the calls beyond this number between two reports may take the fast path.
-const MEASURED_CALLS: u32 = 256;
+/// A call that ends within this time is quick. Measuring costs a longer one less than 1 %.
+const QUICK: Duration = Duration::from_micros(100);
+/// After so many quick calls in a row, calls are not measured until the next report.
+const QUICK_CALLS: u32 = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct LoadMeter {
@@ -18,8 +25,10 @@ pub(super) struct LoadMeter {
     running: [u32; 2],
     turn: u32,
     turned_at: Option<Instant>,
-    /// The calls since the last report.
-    measured: u32,
+    /// The admission of the last call.
+    began_at: Option<Instant>,
+    /// The quick calls in a row since the last report, up to [`QUICK_CALLS`].
+    quick: u32,
     success: Duration,
     time_limit: Option<Duration>,
     timed_out_after: Duration,
@@ -55,13 +64,16 @@ impl LoadMeter {
     }
 
     /// Counts an admitted call. Returns the turn for its end.
-    pub(super) fn begin(&mut self) -> u32 {
-        self.measured = self.measured.saturating_add(1);
+    pub(super) fn begin(&mut self, now: Instant) -> u32 {
+        self.began_at = Some(now);
         self.running[self.turn as usize % 2] += 1;
         self.turn
     }
 
-    pub(super) fn end(&mut self, turn: u32, random: &mut impl Rng) {
+    pub(super) fn end(&mut self, turn: u32, took: Duration, random: &mut impl Rng) {
+        if self.needs_calls() {
+            self.quick = if took < QUICK { self.quick + 1 } else { 0 };
+        }
         if self.turn.wrapping_sub(turn) < 2 {
             let running = &mut self.running[turn as usize % 2];
             *running = running.saturating_sub(1);
@@ -69,12 +81,12 @@ impl LoadMeter {
         self.draw = random.random();
     }
 
-    pub(super) fn on_success(&mut self, took: Option<Duration>) {
-        self.success = took.unwrap_or(self.success);
+    pub(super) fn on_success(&mut self, took: Duration) {
+        self.success = took;
     }
 
-    pub(super) fn on_timeout(&mut self, took: Option<Duration>) {
-        self.timed_out_after = took.unwrap_or(self.timed_out_after);
+    pub(super) fn on_timeout(&mut self, took: Duration) {
+        self.timed_out_after = took;
     }
 
     pub(super) fn on_time_limit(&mut self, limit: Option<Duration>) {
@@ -83,21 +95,18 @@ impl LoadMeter {
 
     /// Whether the next report needs more measured calls.
     pub(super) fn needs_calls(&self) -> bool {
-        self.measured < MEASURED_CALLS
+        self.quick < QUICK_CALLS
     }
 
     /// The load for a report.
     pub(super) fn report(&mut self, now: Instant) -> Load {
         self.take_turns(MAX_CALL, now);
-        self.measured = 0;
+        self.quick = 0;
+        let timeout = self.time_limit.unwrap_or(self.timed_out_after);
         Load {
             running: self.running(),
             success_us: self.success.as_nanos().div_ceil(1000) as u64,
-            timeout_ms: self
-                .time_limit
-                .unwrap_or(self.timed_out_after)
-                .min(MAX_CALL * 6)
-                .as_millis() as u64,
+            timeout_ms: timeout.as_millis().min(MAX_CALL_MS.into()) as u64,
         }
     }
 
@@ -106,9 +115,19 @@ impl LoadMeter {
     }
 
     fn take_turns(&mut self, max_call: Duration, now: Instant) {
-        if now.saturating_duration_since(*self.turned_at.get_or_insert(now)) >= max_call {
+        let is_over = |at| now.saturating_duration_since(at) >= max_call;
+        // Nobody takes turns while nobody calls.
+        let turns = if self.began_at.take_if(|at| is_over(*at)).is_some() {
+            2
+        } else {
+            u32::from(is_over(*self.turned_at.get_or_insert(now)))
+        };
+        for _ in 0..turns {
             (self.turn, self.turned_at) = (self.turn.wrapping_add(1), Some(now));
             self.running[self.turn as usize % 2] = 0;
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,8 +1,8 @@
 //! An adaptive circuit with real nodes and several clients.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use brama_client::{CallError, Circuit, CircuitStatus, Policy};
+use brama_client::{CallError, Circuit, CircuitStatus, Failure, Policy, SheddingCause};
 
 use crate::support::{Cluster, within};
 
@@ -71,5 +71,66 @@ async fn a_new_leader_continues_the_shedding_and_its_incident() {
     .await;
     let ended = call_until(&circuits, false, |status| status.incident.is_none()).await;
     assert_eq!((ended.shedding, ended.openings_in_a_row), (None, 0));
+    cluster.stop().await;
+}
+
+/// The dependency answers 20 calls a second, and the others with 429. Returns the status once the
+/// circuit has a limit, and each client has rejected a call for it.
+async fn exceed_a_quota(circuits: &[Circuit]) -> CircuitStatus {
+    let (began, mut answered, mut obeys) = (Instant::now(), 0, vec![false; circuits.len()]);
+    loop {
+        for (circuit, obeys) in circuits.iter().zip(&mut obeys) {
+            match circuit.try_acquire().await {
+                Ok(permit) if answered <= began.elapsed().as_millis() / 50 => {
+                    answered += 1;
+                    permit.success();
+                }
+                Ok(permit) => permit.failed(Failure::new("too many requests").class("429")),
+                Err(CallError::Rejected { reason, .. }) => {
+                    *obeys |= reason.as_deref() == Some(SheddingCause::Overload.reason());
+                }
+                Err(error) => panic!("{error}"),
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let status = circuits[0].status().await.unwrap();
+        if status.limit.is_some() && !obeys.contains(&false) {
+            return status;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_obey_the_limit_of_a_quota_and_abandoned_calls_free_their_places() {
+    let cluster = Cluster::start().await;
+    let mut circuits = Vec::new();
+    for _ in 0..3 {
+        let circuit = cluster.client(0).circuit("a");
+        circuit.register_with(Policy::new().adaptive(true)).await.unwrap();
+        circuits.push(circuit);
+    }
+    call_until(&circuits, false, |status| status.totals.successes > 100).await;
+    let status = within("a limit", exceed_a_quota(&circuits)).await;
+    assert_eq!(status.shedding.unwrap().cause, SheddingCause::Overload);
+    assert!(
+        cluster
+            .page(0, "/metrics/circuits")
+            .await
+            .contains("brama_circuit_running_limit{")
+    );
+
+    // A share would admit far more of so many attempts.
+    let mut running = Vec::new();
+    for _ in 0..20_000 {
+        running.extend(circuits[0].try_acquire().await.ok());
+    }
+    assert!(running.len() < 200, "{}", running.len());
+    drop(running);
+    within("a free place", async {
+        while circuits[0].try_acquire().await.is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
     cluster.stop().await;
 }

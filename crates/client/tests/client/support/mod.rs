@@ -110,15 +110,21 @@ impl Cluster {
         self.inner.config(i).node.peer_listen
     }
 
-    /// The number of `Watch` streams of `Fleet` that node `i` has ended.
-    pub async fn ended_watches(&self, i: usize) -> u64 {
+    /// The response of node `i` to a GET request.
+    pub async fn page(&self, i: usize, path: &str) -> String {
         let mut stream = TcpStream::connect(self.inner.config(i).node.client_listen)
             .await
             .unwrap();
-        let request = b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n";
-        stream.write_all(request).await.unwrap();
+        let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
         let mut page = String::new();
         stream.read_to_string(&mut page).await.unwrap();
+        page
+    }
+
+    /// The number of `Watch` streams of `Fleet` that node `i` has ended.
+    pub async fn ended_watches(&self, i: usize) -> u64 {
+        let page = self.page(i, "/metrics").await;
         assert!(page.contains("brama_grpc_requests_total"), "{page}");
         let counts = page.lines().filter(|line| {
             line.starts_with("brama_grpc_requests_total")
