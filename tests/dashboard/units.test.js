@@ -11,7 +11,7 @@ import { Model } from "../../crates/node/assets/dashboard/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../crates/node/assets/dashboard/policy.js";
 import { problemsOf } from "../../crates/node/assets/dashboard/problems.js";
 import { RecentEvents } from "../../crates/node/assets/dashboard/recent-events.js";
-import { failures, happened, stretches } from "../../crates/node/assets/dashboard/state.js";
+import { admits, failures, happened, meaning, sheddingOf, stretches } from "../../crates/node/assets/dashboard/state.js";
 import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
 import { failingSince, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
 
@@ -408,4 +408,18 @@ test("a form sets by hand only what the user has changed", () => {
   form.set("expiry", "20s");
   const shown = { max_attempts: 3, expiry: { ms: 10_000 }, own };
   assert.deepEqual(changesIn(form, own, shown), { policy: { expiry: { ms: 20_000 } }, clear: [] });
+});
+
+test("the limit is shown beside the admitted share, and the traffic has the newer one", () => {
+  const shedding = { share: 0.45, cause: "overload", reason: "the dependency is overloaded", since: "2026-01-01T00:00:00Z" };
+  const [queue, quota] = [{ total: 11.6, rate: 0 }, { total: 0.2, rate: 4.52 }];
+  assert.equal(admits(shedding), "admits 45 %, overload");
+  assert.equal(admits(shedding, queue), "admits 45 %, limit 12, overload");
+  assert.equal(admits(shedding, quota), "admits 45 %, limit 4.5/s each, overload");
+  const circuit = /** @type {import("../../crates/node/assets/dashboard/types.js").Circuit} */ ({ state: "closed", shedding, limit: queue });
+  assert.match(meaning(circuit, NOW), /overloaded\. The fleet may run about 12 calls at a time\.$/);
+  assert.match(meaning({ ...circuit, limit: quota }, NOW), /about 1 call at a time, and each replica may begin 4\.5 a second\.$/);
+  assert.equal(sheddingOf(circuit, { shedding, limit: quota }).limit, quota);
+  assert.equal(sheddingOf(circuit, { shedding }).limit, undefined);
+  assert.equal(sheddingOf(circuit, { shedding: { ...shedding, since: "2025-01-01T00:00:00Z" }, limit: quota }).limit, queue);
 });

@@ -114,7 +114,7 @@ pub fn wanted_picks(clients: usize) -> f64 {
 
 /// `ReportDetails::calls_per_pick` of a client that picks this share.
 pub fn calls_per_pick(share: f64) -> u32 {
-    (1000.0 / share) as u32
+    (1000.0 / share.clamp(MIN_SHARE, 1.0)) as u32
 }
 
 /// The view of a circuit, registered or not, without `tag` and `suspension`. A registered one has

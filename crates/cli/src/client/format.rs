@@ -134,8 +134,8 @@ fn since_first_opening(circuit: &v1::Circuit, now: SystemTime) -> String {
 /// The closed state, and how close the circuit is to opening.
 fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: SystemTime) -> String {
     let mut text = state(v1::State::Closed).to_owned();
-    if let Some(shedding) = &circuit.shedding {
-        return format!("{text}, {}", self::shedding(shedding));
+    if let Some(admitted) = admitted(circuit) {
+        return format!("{text}, {admitted}");
     }
     match (circuit.failure_count, policy.max_attempts) {
         (0, _) => {}
@@ -164,6 +164,22 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
         );
     }
     text
+}
+
+/// The [`shedding`] of a circuit with its limit: ", limited to about 12 running calls".
+pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
+    let share = shedding(circuit.shedding.as_deref()?);
+    let Some(limit) = circuit.limit else {
+        return Some(share);
+    };
+    let rate = match limit.rate {
+        10.0.. => format!("{:.0} calls/s per client and ", limit.rate),
+        0.1.. => format!("{:.1} calls/s per client and ", limit.rate),
+        rate if rate > 0.0 => "under 0.1 calls/s per client and ".to_owned(),
+        _ => String::new(),
+    };
+    let running = count((limit.total.round() as u64).max(1), "running call");
+    Some(format!("{share}, limited to {rate}about {running}"))
 }
 
 /// "admits 45% of the calls (overload, capacity about 300 calls/s)".

@@ -54,7 +54,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   /** @type {{ data?: import("./types.js").CallerList, problem?: string }} */
   const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
   const incidents = useEndedIncidents(name, events);
-  const shedding = sheddingOf(circuit, traffic);
+  const admitted = sheddingOf(circuit, traffic);
   const condition = conditionOf(circuit, traffic, now);
   const isFailing = condition === "failing";
   const start = useStart(circuit, isFailing ? traffic : undefined);
@@ -71,7 +71,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   return html`
     <main>
       <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} /></div>
-      <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, shedding }, now)}</p>
+      <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, ...admitted }, now)}</p>
       ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
       <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
       <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>

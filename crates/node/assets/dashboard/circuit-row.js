@@ -36,7 +36,7 @@ export const COLUMNS = Object.entries({
 export function Row({ circuit, traffic, isKnown, index, now }) {
   const { name } = circuit;
   const [kind, label] = actionFor(circuit);
-  const shedding = sheddingOf(circuit, traffic);
+  const { shedding, limit } = sheddingOf(circuit, traffic);
   const condition = conditionOf(circuit, traffic, now);
   const failing = condition === "failing";
   const figures = shownFigures(circuit, traffic, now);
@@ -46,7 +46,7 @@ export function Row({ circuit, traffic, isKnown, index, now }) {
   return html`
     <div role="row" aria-rowindex=${index + 2} class="row" style=${{ top: `calc(var(--row) * ${index})` }}>
       <span role="cell" class="state">
-        <${Badge} condition=${condition} /> <small>${next(circuit, now) || (shedding && admits(shedding)) || note(circuit, failing ? figures : undefined, traffic) || (hasEnded && "incident ended")}</small>
+        <${Badge} condition=${condition} /> <small>${next(circuit, now) || (shedding && admits(shedding, limit)) || note(circuit, failing ? figures : undefined, traffic) || (hasEnded && "incident ended")}</small>
       </span>
       <span role="cell" class="name"><a href=${circuitPage(name)}><${Name} name=${name} /></a></span>
       <span role="cell" class="reason" title=${reason}><bdi>${reason}</bdi></span>

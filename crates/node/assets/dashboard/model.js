@@ -276,7 +276,8 @@ function changed(circuit, event) {
     last_reason: event.reason ?? circuit.last_reason,
   };
   if (event.incident) after.incident = event.incident.ended_at ? undefined : event.incident;
-  if (event.shedding) return { ...after, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
+  // An event has no limit, and the last one belongs to another share.
+  if (event.shedding) return { ...after, limit: undefined, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
   // A transition ends the shedding.
   if (event.generation !== circuit.generation) after.shedding = undefined;
   if (event.type === "success") after.last_success_at = event.time;

@@ -1,6 +1,6 @@
 // Describes the state of a circuit, and its events, in words.
 
-import { clock, counted, number, percent, roughly, visible } from "./format.js";
+import { clock, counted, number, percent, rate, roughly, visible } from "./format.js";
 import { NEVER_OPENS } from "./policy.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -9,6 +9,7 @@ import { NEVER_OPENS } from "./policy.js";
 /** @typedef {import("./types.js").DecidingRule} DecidingRule */
 /** @typedef {import("./types.js").Mode} Mode */
 /** @typedef {import("./types.js").ModeStatus} ModeStatus */
+/** @typedef {import("./types.js").RunningLimit} RunningLimit */
 /** @typedef {import("./types.js").Shedding} Shedding */
 /** @typedef {import("./types.js").State} State */
 
@@ -40,27 +41,49 @@ export function next({ state, expires_at, mode }, now) {
 }
 
 /**
- * What a circuit admits. The traffic has the newer share, because most changes have no event.
- * @param {Circuit} circuit
- * @param {{ shedding?: Shedding }} [traffic]
+ * What a circuit admits. The traffic has the newer share and limit, because most changes have no event.
+ * @param {Pick<Circuit, "shedding" | "limit">} circuit
+ * @param {{ shedding?: Shedding, limit?: RunningLimit }} [traffic]
+ * @returns {Pick<Circuit, "shedding" | "limit">}
  */
-export function sheddingOf({ shedding }, traffic) {
-  return shedding && traffic?.shedding?.since === shedding.since ? traffic.shedding : shedding;
+export function sheddingOf(circuit, traffic) {
+  const { shedding, limit } = circuit.shedding && traffic?.shedding?.since === circuit.shedding.since ? traffic : circuit;
+  return { shedding, limit };
 }
 
 /**
- * The share and its cause: `admits 45 %, overload`.
+ * The share, the limit and their cause: `admits 45 %, limit 12, overload`.
  * @param {Shedding} shedding
+ * @param {RunningLimit} [limit]
  */
-export function admits({ share, cause }) {
-  return share < 1 ? `admits ${percent(share)}, ${cause}` : `recovers from an ${cause}`;
+export function admits({ share, cause }, limit) {
+  if (share >= 1) return `recovers from an ${cause}`;
+  const limited = limit && `limit ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : number(fleetCalls(limit))}`;
+  return [`admits ${percent(share)}`, limited, cause].filter(Boolean).join(", ");
 }
 
-/** @param {Shedding} shedding */
-function sheddingMeaning({ share, reason, capacity }) {
+/**
+ * The calls that the fleet may run at a time.
+ * @param {RunningLimit} limit
+ */
+function fleetCalls({ total }) {
+  return Math.max(1, Math.round(total));
+}
+
+/** @param {RunningLimit} limit */
+function limitMeaning(limit) {
+  const paced = limit.rate > 0 ? `, and each replica may begin ${rate(limit.rate)} a second` : "";
+  return ` The fleet may run about ${counted(fleetCalls(limit), "call")} at a time${paced}.`;
+}
+
+/**
+ * @param {Shedding} shedding
+ * @param {RunningLimit} [limit]
+ */
+function sheddingMeaning({ share, reason, capacity }, limit) {
   if (share >= 1) return "All calls pass again. The incident ends if that lasts for some seconds.";
   const answers = capacity === undefined ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
-  return `${percent(share)} of the calls pass, because ${reason}.${answers}`;
+  return `${percent(share)} of the calls pass, because ${reason}.${answers}${limit ? limitMeaning(limit) : ""}`;
 }
 
 /**
@@ -81,9 +104,9 @@ export function failures({ failure_count, policy }) {
  */
 export function meaning(circuit, now) {
   const { state, expires_at, policy, probes_in_flight, probe_successes, ramp_ends_at: ramp } = circuit;
-  const { mode, shedding } = circuit;
-  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it ${admits(shedding)}.` : "");
-  if (shedding) return sheddingMeaning(shedding);
+  const { mode, shedding, limit } = circuit;
+  if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it ${admits(shedding, limit)}.` : "");
+  if (shedding) return sheddingMeaning(shedding, limit);
   if (state === "closed") {
     const isRising = ramp && Date.parse(ramp) > now;
     return isRising ? `A rising share of the calls passes, and all of them from ${clock(ramp)} on.` : "All calls pass.";

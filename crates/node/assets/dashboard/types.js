@@ -61,6 +61,10 @@
  * @property {Incident} [incident] With a mode, it is about the state underneath.
  * @property {Incident} [last_incident] The last one that has ended. The dashboard adds it.
  * @property {Shedding} [shedding] With a mode: what the circuit would admit.
+ * @property {RunningLimit} [limit] It belongs to `shedding`.
+ *
+ * @typedef {{ total: number, rate: number }} RunningLimit `total`: the calls that the fleet may run at a
+ *   time. `rate`: those that one replica may begin in a second, or 0.
  *
  * @typedef {{ share: number, cause: string, reason: string, since: string, capacity?: number }} Shedding
  *
@@ -141,6 +145,7 @@
  * @property {number} failures
  * @property {{ calls: number[], failures: number[], rejected: number[] }} [series] The oldest first.
  * @property {Shedding} [shedding]
+ * @property {RunningLimit} [limit]
  * @property {number} [stopped_clients]
  *
  * @typedef {{ header: Header, circuits: CircuitTraffic[], total: number, incomplete: boolean,

@@ -18,6 +18,7 @@ use brama_core::machine::CircuitHealth;
 use brama_proto::v1;
 use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
 
+use super::admitted::Admitted;
 use super::clients::{ClientId, Clients, Crowd};
 use super::feed::{self, Feed, News};
 use super::memory::{MemoryFull, MemoryLimit, Reservation};
@@ -61,8 +62,8 @@ pub(super) struct Feeds {
     waiting: HashMap<CircuitName, bool>,
     /// The strained windows of calls, and when to check them again. See [`call_window`].
     strained: HashMap<CircuitName, Instant>,
-    /// The circuits that shed calls, with the share that their streams were told.
-    shedding: HashMap<CircuitName, f64>,
+    /// The circuits that shed calls, with what their streams were told.
+    shedding: HashMap<CircuitName, Admitted>,
     /// When the views of those get their next lease. See [`SHEDDING_LEASE_MS`].
     renews_at: Instant,
     /// The streams and indexes whose views have a suspension. It ends without an event.
@@ -235,12 +236,13 @@ impl Feeds {
             }
         }
         self.position = self.position.max(newest);
+        // Most decisions about what a circuit admits have no event.
         replica.read(|machine| {
             let observations = machine.observations();
             let new = observations.since(std::mem::replace(&mut self.observed, observations.end()));
             let decided = new.filter(|seen| seen.is_shedding && seen.calls.is_none());
             for name in decided.filter_map(|seen| machine.circuit_name(seen.circuit)) {
-                changed.entry(name.clone()).or_default().changes_view = true;
+                changed.entry(name.clone()).or_default();
             }
         });
         if has_new_policies || has_lost_events {
@@ -255,15 +257,14 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(&name) else {
                 continue;
             };
-            // At level 8, most changes of the admitted share have only the events of their reports.
-            let told = self.shedding.get(&name).copied().unwrap_or(1.0);
+            let told = self.shedding.get(&name).copied().unwrap_or(Admitted::ALL);
             let admitted = if feed.is_adaptive {
-                admitted_share(replica, &name)
+                Admitted::read(replica, &name)
             } else {
                 told
             };
             if admitted != told {
-                set_share(&mut self.shedding, &name, admitted);
+                set_admitted(&mut self.shedding, &name, admitted);
             }
             self.has_trouble |=
                 news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
@@ -403,11 +404,9 @@ impl Feeds {
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
                 feed.is_adaptive = view.is_adaptive;
-                if view.admitted_share() < 1.0 {
+                if view.admitted() != Admitted::ALL {
                     // If the circuit has changed meanwhile, its events still follow.
-                    self.shedding
-                        .entry((**name).clone())
-                        .or_insert(view.admitted_share());
+                    self.shedding.entry((**name).clone()).or_insert(view.admitted());
                 }
                 view
             });
@@ -438,7 +437,7 @@ impl Feeds {
     }
 
     /// Adds a report to the rates, counts its client, and sets `calls_per_pick` for adaptive
-    /// circuits. `max_share`: that of the response.
+    /// circuits, unless the client has stated it. `max_share`: that of the response.
     pub(super) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -470,7 +469,7 @@ impl Feeds {
             let admitted = match &feed {
                 Some(feed) => feed
                     .is_adaptive
-                    .then(|| self.shedding.get(name).copied().unwrap_or(1.0)),
+                    .then(|| self.shedding.get(name).map_or(1.0, |told| told.share)),
                 None => replica.read(|machine| {
                     let circuit = machine.health(name).filter(|circuit| circuit.is_adaptive());
                     circuit.map(CircuitHealth::admitted_share)
@@ -551,8 +550,8 @@ impl Feeds {
                     return false;
                 };
                 feed.mark(&mut self.streams, Deliver::WithHeartbeat);
-                *told = admitted_share(replica, name);
-                *told < 1.0
+                *told = Admitted::read(replica, name);
+                *told != Admitted::ALL
             });
         }
         self.clients.expire(keep, now);
@@ -617,12 +616,8 @@ fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)
 }
 
-fn admitted_share(replica: &impl LocalState, name: &CircuitName) -> f64 {
-    replica.read(|machine| machine.health(name).map_or(1.0, CircuitHealth::admitted_share))
-}
-
-fn set_share(shedding: &mut HashMap<CircuitName, f64>, name: &CircuitName, admitted: f64) {
-    if admitted < 1.0 {
+fn set_admitted(shedding: &mut HashMap<CircuitName, Admitted>, name: &CircuitName, admitted: Admitted) {
+    if admitted != Admitted::ALL {
         shedding.insert(name.clone(), admitted);
     } else {
         shedding.remove(name);
@@ -632,3 +627,6 @@ fn set_share(shedding: &mut HashMap<CircuitName, f64>, name: &CircuitName, admit
 fn is_registered(replica: &impl LocalState, name: &CircuitName) -> bool {
     replica.read(|machine| machine.available(name, machine.time()).is_some())
 }
+
+#[cfg(test)]
+mod tests;

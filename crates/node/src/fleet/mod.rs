@@ -7,6 +7,7 @@
 //!
 //! Nothing here is replicated: each node paces its own clients.
 
+mod admitted;
 mod call_window;
 mod clients;
 mod feed;

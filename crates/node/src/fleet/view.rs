@@ -10,6 +10,7 @@ use brama_core::event::Event;
 use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
 
+use super::admitted::Admitted;
 use super::{LocalState, call_window};
 
 /// What a view depends on besides the replicated state.
@@ -160,12 +161,8 @@ impl Known {
 }
 
 impl View {
-    /// The share of the calls that its shedding admits.
-    pub(super) fn admitted_share(&self) -> f64 {
-        self.message
-            .shedding
-            .as_ref()
-            .map_or(1.0, |shedding| shedding.share)
+    pub(super) fn admitted(&self) -> Admitted {
+        Admitted::of_view(&self.message)
     }
 
     /// The message for the client with these sessions, if it has a suspension.

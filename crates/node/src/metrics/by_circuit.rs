@@ -127,6 +127,20 @@ fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64
             Some(([scope, name, shedding.cause.name()], shedding.share()))
         }),
     )?;
+    let limits =
+        || rows().filter_map(|(scope, name, circuit)| Some(([scope, name], circuit.running_limit()?)));
+    encoder.gauges(
+        "brama_circuit_running_limit",
+        "About how many calls the fleet of an adaptive circuit may run at a time; only while it has a limit",
+        ["scope", "circuit"],
+        limits().map(|(labels, limit)| (labels, limit.total)),
+    )?;
+    encoder.gauges(
+        "brama_circuit_client_rate_limit",
+        "Calls that one client of an adaptive circuit may begin in a second; only while its limit has a rate",
+        ["scope", "circuit"],
+        limits().filter_map(|(labels, limit)| (limit.rate > 0.0).then_some((labels, limit.rate))),
+    )?;
     encoder.gauges(
         "brama_circuit_stopped_clients",
         "Clients that have stopped calling because the failures are their own; only if there are any",

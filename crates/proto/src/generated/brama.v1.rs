@@ -8587,6 +8587,9 @@ pub struct CircuitTraffic {
     /// The clients that have stopped calling, because the failures are their own.
     #[prost(uint32, tag = "11")]
     pub stopped_clients: u32,
+    /// As in Circuit. It belongs to `shedding`.
+    #[prost(message, optional, tag = "12")]
+    pub limit: ::core::option::Option<RunningLimit>,
 }
 /// Counts for each of the last 60 steps, oldest first. The last step has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -101,8 +101,8 @@ impl<'a> Row<'a> {
             Some(mode) => mode.reason(),
             None => of_incident.unwrap_or(circuit.last_reason()),
         };
-        let shedding = circuit.shedding.as_deref().filter(|_| circuit.mode.is_none());
-        let mut parts: Vec<_> = shedding.map(format::shedding).into_iter().collect();
+        let admitted = format::admitted(circuit).filter(|_| circuit.mode.is_none());
+        let mut parts: Vec<_> = admitted.into_iter().collect();
         parts.push(unicode::escape_text(reason).into_owned());
         if let Some(traffic) = self.traffic {
             if traffic.stopped_clients > 0 {
@@ -261,6 +261,37 @@ mod tests {
             summary(&[row], false),
             "no circuit is open or half-open, 1 shedding"
         );
+    }
+
+    #[test]
+    fn the_limit_follows_the_share() {
+        for (total, rate, limited) in [
+            (11.6, 0.0, "about 12 running calls"),
+            (3.0, 41.2, "41 calls/s per client and about 3 running calls"),
+            (0.2, 4.52, "4.5 calls/s per client and about 1 running call"),
+            (1.0, 0.01, "under 0.1 calls/s per client and about 1 running call"),
+        ] {
+            let circuit = v1::Circuit {
+                shedding: Some(Box::new(v1::Shedding {
+                    share: 0.45,
+                    cause: "overload".to_owned(),
+                    ..Default::default()
+                })),
+                limit: Some(v1::RunningLimit {
+                    total,
+                    rate,
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let row = Row {
+                circuit: &circuit,
+                traffic: None,
+                suspended_hosts: Vec::new(),
+            };
+            let expected = format!("admits 45% of the calls (overload), limited to {limited}");
+            assert_eq!(row.details(UNIX_EPOCH), expected);
+        }
     }
 
     #[test]

@@ -109,6 +109,7 @@ impl Monitor for Api {
                         status: message.with_status.then(|| status(name)).flatten(),
                         shedding: (machine.health(name).and_then(CircuitHealth::shedding))
                             .map(|shedding| (&shedding).into()),
+                        limit: (machine.health(name).and_then(CircuitHealth::running_limit)).map(Into::into),
                         stopped_clients: machine.suspended_clients(name, now).len() as u32,
                         ..rates
                     });

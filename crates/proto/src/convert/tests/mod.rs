@@ -100,6 +100,7 @@ fn item() -> v1::ReportItem {
         order: Default::default(),
         results: None,
         consecutive: None,
+        load: None,
     }
 }
 

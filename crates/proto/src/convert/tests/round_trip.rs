@@ -371,3 +371,27 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
     assert_eq!(all.global, options);
     assert_eq!(v1::GlobalOptions::from(options).cleanup_interval_ms, Some(10));
 }
+
+#[test]
+fn a_load_states_the_share_of_the_picks() {
+    let with_share = |share| v1::ReportItem {
+        load: Some(v1::Load {
+            running: 3,
+            success_us: 20_000,
+            timeout_ms: 1000,
+            share,
+        }),
+        ..item()
+    };
+    let item = report_item(with_share(0.25)).unwrap();
+    assert_eq!(v1::ReportItem::from(&item), with_share(0.25));
+    let shares = [0.25, 7.0, f64::INFINITY, 1e-300, 0.0, -1.0, f64::NAN];
+    let calls = shares.map(|share| {
+        report_item(with_share(share))
+            .unwrap()
+            .details
+            .unwrap()
+            .calls_per_pick
+    });
+    assert_eq!(calls, [4000, 1000, 1000, 1_000_000_000, 0, 0, 0]);
+}

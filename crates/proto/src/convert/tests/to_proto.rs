@@ -383,6 +383,7 @@ fn circuits_are_converted_with_all_fields() {
         slow_failures: 0,
         incident: None,
         shedding: None,
+        limit: None,
     };
     let expected = v1::Circuit {
         name: named(None, "i"),
@@ -448,6 +449,7 @@ fn circuits_are_converted_with_all_fields() {
         slow_failures: 0,
         incident: None,
         shedding: None,
+        limit: None,
     };
     assert_eq!(v1::Circuit::from(&status), expected);
     assert_eq!(window_figures(&figures.into()), figures);

@@ -1,0 +1,40 @@
+//! What an adaptive circuit admits. Most changes of that have no event, so the node compares it.
+
+use brama_core::CircuitName;
+use brama_core::shedding::RunningLimit;
+use brama_proto::v1;
+
+use super::LocalState;
+
+/// The share and the limit that clients obey.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Admitted {
+    pub(super) share: f64,
+    limit: Option<RunningLimit>,
+}
+
+impl Admitted {
+    pub(super) const ALL: Self = Self {
+        share: 1.0,
+        limit: None,
+    };
+
+    pub(super) fn read(replica: &impl LocalState, name: &CircuitName) -> Self {
+        replica.read(|machine| {
+            let circuit = machine
+                .health(name)
+                .filter(|circuit| circuit.admitted_share() < 1.0);
+            circuit.map_or(Self::ALL, |circuit| Self {
+                share: circuit.admitted_share(),
+                limit: circuit.running_limit(),
+            })
+        })
+    }
+
+    pub(super) fn of_view(view: &v1::CircuitView) -> Self {
+        Self {
+            share: view.shedding.as_ref().map_or(1.0, |shedding| shedding.share),
+            limit: view.limit.map(Into::into),
+        }
+    }
+}
