@@ -1,8 +1,6 @@
 package brama.client;
 
 import static brama.client.Clock.MILLI;
-import static brama.client.Clock.NEVER;
-import static brama.client.Clock.SECOND;
 import static java.util.concurrent.ThreadLocalRandom.current;
 
 import java.util.concurrent.atomic.AtomicLong;
@@ -11,7 +9,7 @@ import org.jspecify.annotations.Nullable;
 
 /** "Limit" in protocol.md. The methods that take the time need the gate's lock. */
 final class Load {
-  private static final long TURN_WITHOUT_LIMIT = 600 * SECOND;
+  private static final long TURN_WITHOUT_LIMIT = 600 * Clock.SECOND;
 
   /** So many successes of a report pay for reading the clock, and then one in so many. */
   private static final int TIMED = 256;
@@ -27,8 +25,8 @@ final class Load {
     }
   }
 
-  private volatile Cohort young = new Cohort(-NEVER);
-  private volatile Cohort old = new Cohort(-NEVER);
+  private volatile Cohort young = new Cohort(-Clock.NEVER);
+  private volatile Cohort old = new Cohort(-Clock.NEVER);
   private volatile double rounding = current().nextDouble();
   private volatile long success;
   private volatile long timeout;
@@ -66,7 +64,7 @@ final class Load {
   /** Lets the time pass, and returns the running calls. */
   private long advance(long now) {
     double rate = limit.number("rate", 0);
-    double gained = rate * (double) Math.max(now - filledAt, 0) / SECOND;
+    double gained = rate * (double) Math.max(now - filledAt, 0) / Clock.SECOND;
     tokens = rate > 0 ? Math.min(2 + rate / 2, tokens + gained) : 1;
     filledAt = Math.max(now, filledAt);
     if (now - turnedAt >= turn) {
@@ -81,7 +79,7 @@ final class Load {
     if (ticket.gate.report.load()) {
       ticket.cohort = young;
       ticket.cohort.running.increment();
-      if (limitOfCall != NEVER && limitOfCall != timeout) {
+      if (limitOfCall != Clock.NEVER && limitOfCall != timeout) {
         timeout = limitOfCall;
       }
     }
