@@ -74,28 +74,40 @@ async fn a_new_leader_continues_the_shedding_and_its_incident() {
     cluster.stop().await;
 }
 
-/// The dependency answers 20 calls a second, and the others with 429. Returns the status once the
-/// circuit has a limit, and each client has rejected a call for it.
+/// The clients call in turn. After 300 calls, the dependency answers half as many a second as it
+/// has got so far, and the others with 429. Returns the status once the circuit has a limit, and
+/// each client has rejected a call for it.
 async fn exceed_a_quota(circuits: &[Circuit]) -> CircuitStatus {
-    let (began, mut answered, mut obeys) = (Instant::now(), 0, vec![false; circuits.len()]);
+    let (mut counted_at, mut obeys) = (Instant::now(), vec![false; circuits.len()]);
+    let (mut call, mut quota, mut tokens) = (0, None, 0.0);
     loop {
-        for (circuit, obeys) in circuits.iter().zip(&mut obeys) {
-            match circuit.try_acquire().await {
-                Ok(permit) if answered <= began.elapsed().as_millis() / 50 => {
-                    answered += 1;
-                    permit.success();
-                }
-                Ok(permit) => permit.failed(Failure::new("too many requests").class("429")),
-                Err(CallError::Rejected { reason, .. }) => {
-                    *obeys |= reason.as_deref() == Some(SheddingCause::Overload.reason());
-                }
-                Err(error) => panic!("{error}"),
-            }
+        call += 1;
+        if call == 300 {
+            quota = Some(150.0 / counted_at.elapsed().as_secs_f64());
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        let status = circuits[0].status().await.unwrap();
-        if status.limit.is_some() && !obeys.contains(&false) {
-            return status;
+        if let Some(quota) = quota {
+            let since = std::mem::replace(&mut counted_at, Instant::now());
+            tokens = f64::min(tokens + quota * since.elapsed().as_secs_f64(), 5.0);
+        }
+        let client = call % circuits.len();
+        match circuits[client].try_acquire().await {
+            Ok(permit) if quota.is_none() => permit.success(),
+            Ok(permit) if tokens >= 1.0 => {
+                tokens -= 1.0;
+                permit.success();
+            }
+            Ok(permit) => permit.failed(Failure::new("too many requests").class("429")),
+            Err(CallError::Rejected { reason, .. }) => {
+                obeys[client] |= reason.as_deref() == Some(SheddingCause::Overload.reason());
+            }
+            Err(error) => panic!("{error}"),
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        if !obeys.contains(&false) {
+            let status = circuits[0].status().await.unwrap();
+            if status.limit.is_some() {
+                return status;
+            }
         }
     }
 }
@@ -109,7 +121,6 @@ async fn clients_obey_the_limit_of_a_quota_and_abandoned_calls_free_their_places
         circuit.register_with(Policy::new().adaptive(true)).await.unwrap();
         circuits.push(circuit);
     }
-    call_until(&circuits, false, |status| status.totals.successes > 100).await;
     let status = within("a limit", exceed_a_quota(&circuits)).await;
     assert_eq!(status.shedding.unwrap().cause, SheddingCause::Overload);
     assert!(

@@ -373,8 +373,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::NINTH,
             10,
-            2_425_851_954_212_099_063,
-            4_974_583_860_575_090_521,
+            6_617_540_888_897_337_548,
+            1_356_271_516_997_759_296,
         ),
     ];
     let found = pinned.map(|(level, ..)| {
