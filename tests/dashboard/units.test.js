@@ -414,11 +414,12 @@ test("the limit is shown beside the admitted share, and the traffic has the newe
   const shedding = { share: 0.45, cause: "overload", reason: "the dependency is overloaded", since: "2026-01-01T00:00:00Z" };
   const [queue, quota] = [{ total: 11.6, rate: 0 }, { total: 0.2, rate: 4.52 }];
   assert.equal(admits(shedding), "admits 45 %, overload");
-  assert.equal(admits(shedding, queue), "admits 45 %, limit 12, overload");
-  assert.equal(admits(shedding, quota), "admits 45 %, limit 4.5/s each, overload");
+  assert.equal(admits(shedding, queue), "admits 45 %, limit 12");
+  assert.equal(admits(shedding, quota), "admits 45 %, 4.5/s each");
+  assert.equal(admits({ ...shedding, cause: "outage" }, quota), "admits 45 %, outage");
   const circuit = /** @type {import("../../crates/node/assets/dashboard/types.js").Circuit} */ ({ state: "closed", shedding, limit: queue });
   assert.match(meaning(circuit, NOW), /overloaded\. The fleet may run about 12 calls at a time\.$/);
-  assert.match(meaning({ ...circuit, limit: quota }, NOW), /about 1 call at a time, and each replica may begin 4\.5 a second\.$/);
+  assert.match(meaning({ ...circuit, limit: quota }, NOW), /overloaded\. Each replica may begin 4\.5 calls a second\.$/);
   assert.equal(sheddingOf(circuit, { shedding, limit: quota }).limit, quota);
   assert.equal(sheddingOf(circuit, { shedding }).limit, undefined);
   assert.equal(sheddingOf(circuit, { shedding: { ...shedding, since: "2025-01-01T00:00:00Z" }, limit: quota }).limit, queue);

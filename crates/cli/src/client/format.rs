@@ -173,13 +173,16 @@ pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
         return Some(share);
     };
     let rate = match limit.rate {
-        10.0.. => format!("{:.0} calls/s per client and ", limit.rate),
-        0.1.. => format!("{:.1} calls/s per client and ", limit.rate),
-        rate if rate > 0.0 => "under 0.1 calls/s per client and ".to_owned(),
-        _ => String::new(),
+        10.0.. => Some(format!("{:.0}", limit.rate)),
+        0.1.. => Some(format!("{:.1}", limit.rate)),
+        rate => (rate > 0.0).then(|| "under 0.1".to_owned()),
     };
     let running = count((limit.total.round() as u64).max(1), "running call");
-    Some(format!("{share}, limited to {rate}about {running}"))
+    Some(match rate {
+        None => format!("{share}, limited to about {running}"),
+        Some(rate) if limit.total <= 1.0 => format!("{share}, limited to {rate} calls/s per client"),
+        Some(rate) => format!("{share}, limited to {rate} calls/s per client and about {running}"),
+    })
 }
 
 /// "admits 45% of the calls (overload, capacity about 300 calls/s)".

@@ -52,14 +52,15 @@ export function sheddingOf(circuit, traffic) {
 }
 
 /**
- * The share, the limit and their cause: `admits 45 %, limit 12, overload`.
+ * The share and its cause: `admits 45 %, overload`. The limit of an overload takes the place of that
+ * word, because a row has no room for both: `admits 45 %, limit 12`.
  * @param {Shedding} shedding
  * @param {RunningLimit} [limit]
  */
 export function admits({ share, cause }, limit) {
   if (share >= 1) return `recovers from an ${cause}`;
-  const limited = limit && `limit ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : number(fleetCalls(limit))}`;
-  return [`admits ${percent(share)}`, limited, cause].filter(Boolean).join(", ");
+  if (!limit || cause !== "overload") return `admits ${percent(share)}, ${cause}`;
+  return `admits ${percent(share)}, ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : `limit ${number(fleetCalls(limit))}`}`;
 }
 
 /**
@@ -72,8 +73,9 @@ function fleetCalls({ total }) {
 
 /** @param {RunningLimit} limit */
 function limitMeaning(limit) {
-  const paced = limit.rate > 0 ? `, and each replica may begin ${rate(limit.rate)} a second` : "";
-  return ` The fleet may run about ${counted(fleetCalls(limit), "call")} at a time${paced}.`;
+  const paced = limit.rate > 0 ? ` Each replica may begin ${rate(limit.rate)} calls a second.` : "";
+  if (paced && limit.total <= 1) return paced;
+  return `${paced} The fleet may run about ${counted(fleetCalls(limit), "call")} at a time.`;
 }
 
 /**

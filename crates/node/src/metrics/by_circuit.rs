@@ -133,7 +133,7 @@ fn write(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>], omitted: u64
         "brama_circuit_running_limit",
         "About how many calls the fleet of an adaptive circuit may run at a time; only while it has a limit",
         ["scope", "circuit"],
-        limits().map(|(labels, limit)| (labels, limit.total)),
+        limits().map(|(labels, limit)| (labels, limit.total.max(1.0))),
     )?;
     encoder.gauges(
         "brama_circuit_client_rate_limit",

@@ -268,8 +268,8 @@ mod tests {
         for (total, rate, limited) in [
             (11.6, 0.0, "about 12 running calls"),
             (3.0, 41.2, "41 calls/s per client and about 3 running calls"),
-            (0.2, 4.52, "4.5 calls/s per client and about 1 running call"),
-            (1.0, 0.01, "under 0.1 calls/s per client and about 1 running call"),
+            (0.2, 4.52, "4.5 calls/s per client"),
+            (1.0, 0.01, "under 0.1 calls/s per client"),
         ] {
             let circuit = v1::Circuit {
                 shedding: Some(Box::new(v1::Shedding {
