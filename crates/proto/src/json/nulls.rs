@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::schema::{Kind, MessageType, Shape};
 
 /// The requests that report calls, and the messages that no other request contains.
-const REPORTS: [&str; 8] = [
+const REPORTS: [&str; 9] = [
     "ReportRequest",
     "SuccessRequest",
     "FailureRequest",
@@ -18,6 +18,7 @@ const REPORTS: [&str; 8] = [
     "CallResults",
     "Summary",
     "Sample",
+    "Load",
     "Session",
 ];
 
