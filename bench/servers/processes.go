@@ -150,9 +150,10 @@ func (c *process) stop() {
 	select {
 	case <-c.exited:
 	case <-time.After(stopTimeout):
-		_ = syscall.Kill(-c.pid, syscall.SIGKILL)
-		<-c.exited
 	}
+	// A worker with a long queue can outlive its master, and would keep the port.
+	_ = syscall.Kill(-c.pid, syscall.SIGKILL)
+	<-c.exited
 }
 
 // checkRunning explains why the process has ended, if it has.
