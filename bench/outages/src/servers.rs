@@ -92,6 +92,7 @@ impl Overload {
             new("restart", Server::Down(Ending::Refused)),
             Self { added: 0.55, ..new("far", Server::Unlimited) },
             Self { added: 1.0, patient: replicas.div_ceil(5), ..new("two-services", Server::Unlimited) },
+            Self { slowdown: 4.5, ..new("slower", Server::Unlimited) },
             spike("burst", Server::Unlimited),
             Self { stretch: 4.0, ..new("decay", Server::Decaying) },
         ]

@@ -93,6 +93,10 @@ pub trait Load {
     fn time_limit(&self, _replica: usize) -> Option<f64> {
         None
     }
+    /// Whether its callers give a timeout its class.
+    fn has_classes(&self) -> bool {
+        true
+    }
 }
 
 /// Decides about the calls of all processes.

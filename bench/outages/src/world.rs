@@ -180,4 +180,9 @@ impl Load for World {
     fn reject(&mut self, _: &Request, _: f64) -> Option<f64> {
         None
     }
+
+    /// As the callers of the real nodes. The controller must then find the timeout by itself.
+    fn has_classes(&self) -> bool {
+        false
+    }
 }

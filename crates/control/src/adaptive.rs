@@ -1,33 +1,44 @@
-//! The option `adaptive`: finds the rate of calls that the dependency can take.
+//! The option `adaptive`: admits as many calls as the dependency can answer.
 //!
-//! The calls are judged in *rounds* of a few picked calls (`traffic.rs`). A circuit has three
-//! phases:
+//! A circuit is in one of three phases. It measures the calls in `traffic.rs`.
 //!
 //! | phase | begins when | what passes |
 //! | --- | --- | --- |
-//! | free | the rate is well above the demand | all calls |
-//! | limited | a queue grows, calls get a 429, or most calls fail | the rate (`search.rs`) |
-//! | stopped | nothing succeeds | a trickle, until its first success (`outage.rs`) |
+//! | free | the limit is well above the demand, or does not help | all calls |
+//! | limited | there is a sign of too much load, or a stop ends | a rate (`limit.rs`) |
+//! | stopped | nothing succeeds (`stop.rs`) | a trickle, until its first success (`outage.rs`) |
 //!
-//! The rate is divided so that no client gets more than any other that wants more. Each gets its
-//! part as a limit of running calls, which slows it as soon as the answers do (`allot.rs`).
+//! Each sign of too much load moves the rate by a law of its own:
 //!
-//! Times are seconds, and rates are calls a second.
+//! | sign | law |
+//! | --- | --- |
+//! | the latency keeps rising | calls take half of their timeout (`queue.rs`) |
+//! | calls get a 429, or suddenly most fail | a few calls are refused (`refusals.rs`) |
+//! | clients before 0.9.0 have slow calls | cut below the answers, then rise slowly (`ramp.rs`) |
+//!
+//! The rate is divided so that no client gets more than another that wants more. Each gets its part
+//! as a limit of running calls, which slows it as soon as the answers slow down (`demand.rs`).
+//!
+//! Times are seconds, and rates are calls a second without the ignored ones.
 
-mod allot;
+mod demand;
+mod limit;
 mod outage;
-mod search;
+mod queue;
+mod ramp;
+mod refusals;
+mod stop;
 mod traffic;
 
 use brama_core::ClusterTime;
 use brama_core::decision::{Action, Shed};
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::shedding::SheddingCause;
+use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 
-pub(crate) use self::allot::ClientLoad;
-use self::allot::Demands;
+pub(crate) use self::demand::ClientLoad;
+use self::demand::Demand;
+use self::limit::{Limit, Step};
 use self::outage::Outage;
-use self::search::{Search, Signal, Targets};
 use self::traffic::Traffic;
 use crate::judge::Judge;
 
@@ -40,12 +51,14 @@ const CALM_AFTER_OUTAGE_MS: u64 = 5000;
 const CALM_AFTER_OVERLOAD_MS: u64 = 15_000;
 /// It also ends when nobody has called for this long.
 const IDLE_MS: u64 = 30_000;
+/// Each change goes to all clients, so one below this factor waits. A trickle need not be exact.
+const TOLERANCE: f64 = 1.05;
+const TRICKLE_TOLERANCE: f64 = 1.4;
 
 #[derive(Debug, Default)]
 pub(crate) struct Adaptive {
     traffic: Traffic,
     phase: Phase,
-    targets: Targets,
     /// The successes a second at the last overload of this incident.
     capacity: Option<f64>,
     /// When the circuit was last not free.
@@ -60,8 +73,15 @@ pub(crate) struct Adaptive {
 enum Phase {
     #[default]
     Free,
-    Limited(Search),
+    Limited(Limit),
     Stopped(Outage),
+}
+
+/// What the laws decide by.
+struct Fleet<'a> {
+    traffic: &'a Traffic,
+    demand: &'a Demand,
+    now: ClusterTime,
 }
 
 fn seconds(from: ClusterTime, to: ClusterTime) -> f64 {
@@ -69,7 +89,7 @@ fn seconds(from: ClusterTime, to: ClusterTime) -> f64 {
 }
 
 fn after(at: ClusterTime, seconds: f64) -> ClusterTime {
-    at.plus_ms((1000.0 * seconds) as u64)
+    at.plus_ms((1000.0 * seconds).ceil() as u64)
 }
 
 impl Adaptive {
@@ -81,19 +101,25 @@ impl Adaptive {
         clients: usize,
         at: ClusterTime,
     ) -> bool {
-        self.traffic.count(calls, more, clients, at);
+        let is_free = matches!(self.phase, Phase::Free);
+        let has_trouble = self.traffic.count(calls, more, clients, is_free, at);
         match &mut self.phase {
+            Phase::Free => has_trouble,
+            Phase::Limited(_) => false,
             Phase::Stopped(outage) => outage.count(calls, at),
-            _ => self.traffic.round_ends_at() <= at,
         }
     }
 
-    /// Whether the failures of a client can be its own, and are not those of the load.
-    pub(crate) fn may_suspend(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
+        matches!(self.phase, Phase::Stopped(_))
+    }
+
+    /// The share of failures that the load explains. A client with no more than that is not sick.
+    pub(crate) fn failures_of_load(&self, now: ClusterTime) -> f64 {
         match &self.phase {
-            Phase::Free => true,
-            Phase::Limited(search) => search.is_recovering(),
-            Phase::Stopped(_) => false,
+            Phase::Free => 0.0,
+            Phase::Limited(limit) => limit.failures_of_load(&self.traffic, now),
+            Phase::Stopped(_) => 1.0,
         }
     }
 
@@ -102,13 +128,11 @@ impl Adaptive {
         self.follow(judge.circuit.shed.map(|(shed, _)| shed), judge.now);
         self.pending
             .take_if(|(_, at)| at.plus_ms(PENDING_MS) <= judge.now);
-        if self.pending.is_none() {
-            let wanted = self.step(judge);
-            let is_same = match (&wanted, &self.applied) {
-                (Some(wanted), Some(applied)) => allot::are_alike(wanted, applied),
-                (wanted, applied) => wanted == applied,
-            };
-            self.pending = (!is_same).then_some((wanted, judge.now));
+        if self.pending.is_none() && !judge.opens_for_single_client() {
+            let demand = Demand::of(judge, &self.traffic);
+            self.step(judge, &demand);
+            let wanted = self.admit(judge, &demand);
+            self.pending = (!are_alike(wanted, self.applied)).then_some((wanted, judge.now));
         }
         let renewed = judge.circuit.shed.filter(|(_, ends_at)| {
             judge.has_come(ClusterTime::from_micros(
@@ -135,100 +159,111 @@ impl Adaptive {
             (self.phase, self.capacity) = (Phase::Free, None);
             return;
         };
-        if own.is_some_and(|own| allot::are_alike(&own, &shed)) {
+        if are_alike(own, applied) {
             return;
         }
         (self.capacity, self.limited_at) = (shed.shedding.capacity.map(|calls| calls as f64), now);
         match &mut self.phase {
             Phase::Stopped(_) if shed.is_stopped => {}
-            _ if shed.is_stopped => self.phase = Phase::Stopped(Outage::new(shed.shedding.since)),
+            _ if shed.is_stopped => self.phase = Phase::Stopped(Outage::new(true, now)),
             _ if !shed.shedding.rejects_calls() => self.phase = Phase::Free,
-            Phase::Limited(search) => search.rate = shed.rate,
-            _ => {
-                self.phase = Phase::Limited(Search::new(self.capacity.map(|_| Signal::Queue), shed.rate, now))
+            Phase::Limited(limit) => limit.rate = shed.rate,
+            _ => self.phase = Phase::Limited(Limit::resume(shed.rate, self.capacity, &self.traffic, now)),
+        }
+    }
+
+    /// Moves to the next phase or rate.
+    fn step(&mut self, judge: &mut Judge, demand: &Demand) {
+        let (traffic, now) = (&self.traffic, judge.now);
+        let fleet = &Fleet { traffic, demand, now };
+        let limit = match &mut self.phase {
+            Phase::Stopped(outage) => {
+                if outage.has_success && self.applied.is_some_and(|shed| shed.is_stopped) {
+                    self.phase = Phase::Limited(Limit::after_stop(self.capacity, fleet));
+                }
+                return;
+            }
+            Phase::Limited(limit) => Some(limit),
+            Phase::Free => None,
+        };
+        if let Some(mut next) = Limit::begin(limit.as_deref(), fleet, judge) {
+            next.step(fleet);
+            self.capacity = Some(next.rate);
+            self.phase = Phase::Limited(next);
+        } else if judge.nothing_succeeds(limit.as_deref(), fleet) {
+            let (capacity, hangs) = stop::cause(limit.as_deref(), fleet);
+            (self.capacity, self.phase) = (capacity, Phase::Stopped(Outage::new(hangs, now)));
+        } else if let Some(limit) = limit {
+            match limit.step(fleet) {
+                Step::Moves => {}
+                Step::IsFull { capacity } => self.capacity = Some(capacity),
+                Step::IsUnused => self.phase = Phase::Free,
+                Step::IsFutile => {
+                    self.traffic.tolerate(now);
+                    self.phase = Phase::Free;
+                }
             }
         }
     }
 
-    /// Moves to the next phase or rate, and returns what the circuit must admit.
-    fn step(&mut self, judge: &mut Judge) -> Option<Shed> {
-        let now = judge.now;
-        let last_seen = || {
-            judge
-                .clients()
-                .map(|(_, client)| client.present_until(judge.tuning))
-                .max()
-        };
-        if self.applied.is_some()
-            && self.traffic.reported_at.plus_ms(IDLE_MS) <= now
-            && last_seen() < Some(now)
-        {
+    /// What the circuit must admit in this phase. `None`: it has no incident.
+    fn admit(&mut self, judge: &mut Judge, demand: &Demand) -> Option<Shed> {
+        let (traffic, now) = (&self.traffic, judge.now);
+        let fleet = &Fleet { traffic, demand, now };
+        if demand.clients == 0.0 && traffic.reported_at.plus_ms(IDLE_MS) <= now {
             return None;
         }
-        let demands = Demands::of(judge, &self.traffic);
-        if let Phase::Stopped(outage) = &self.phase {
-            if outage.has_success && self.applied.is_some_and(|shed| shed.is_stopped) {
-                self.traffic.restart(now);
-                self.phase = Phase::Limited(Search::after_stop(self.capacity, demands.total, now));
-            }
-        } else if judge.opens_for_single_client() {
-            return self.applied;
-        } else if !self.traffic.is_throttled && judge.nothing_succeeds(&self.traffic, !self.may_suspend()) {
-            self.capacity = self
-                .traffic
-                .capacity(demands.total)
-                .or(self.capacity.filter(|_| self.traffic.times_out));
-            self.phase = Phase::Stopped(Outage::new(now));
-        } else if self.traffic.round_ends_at() <= now {
-            self.end_round(&demands, now);
-        }
-        self.traffic.is_recovering = matches!(&self.phase, Phase::Limited(search) if search.is_recovering());
-        let cause = self
-            .capacity
-            .map_or(SheddingCause::Outage, |_| SheddingCause::Overload);
-        let mut shed = allot::all_calls(cause, self.capacity, now);
-        match &self.phase {
+        let (cause, calm_ms) = match self.capacity {
+            Some(_) => (SheddingCause::Overload, CALM_AFTER_OVERLOAD_MS),
+            None => (SheddingCause::Outage, CALM_AFTER_OUTAGE_MS),
+        };
+        let mut shed = Shed {
+            shedding: Shedding {
+                share_ppm: ALL_CALLS,
+                cause,
+                since: now,
+                capacity: self.capacity.map(|calls| calls.ceil() as u64),
+            },
+            limit: None,
+            rate: 0.0,
+            is_stopped: self.is_stopped(),
+        };
+        let (rate, limit) = match &self.phase {
             Phase::Free => {
-                let calm_ms = self
-                    .capacity
-                    .map_or(CALM_AFTER_OUTAGE_MS, |_| CALM_AFTER_OVERLOAD_MS);
-                return (self.applied.is_some() && !judge.has_come(self.limited_at.plus_ms(calm_ms)))
-                    .then_some(shed);
+                let lasts = self.applied.is_some() && !judge.has_come(self.limited_at.plus_ms(calm_ms));
+                return lasts.then_some(shed);
             }
-            Phase::Limited(search) => {
-                judge.has_come(self.traffic.round_ends_at());
-                demands.limit(
-                    &mut shed,
-                    search.rate,
-                    search.call_time(&self.traffic, &self.targets),
-                    &self.traffic,
-                );
+            Phase::Limited(limit) => {
+                judge.has_come(limit.next_step_at(fleet));
+                shed.rate = limit.rate;
+                limit.admit(fleet)
             }
-            Phase::Stopped(outage) => demands.trickle(
-                &mut shed,
-                outage.trickle(judge, &demands, &self.traffic),
-                &self.traffic,
-            ),
-        }
-        self.limited_at = now;
-        Some(shed)
+            Phase::Stopped(outage) => outage.admit(self.capacity, fleet, judge),
+        };
+        shed.shedding.share_ppm =
+            ((f64::from(ALL_CALLS) * rate / demand.total) as u32).clamp(1, ALL_CALLS - 1);
+        (shed.limit, self.limited_at) = (Some(limit), now);
+        Some(shed.bounded())
     }
+}
 
-    fn end_round(&mut self, demands: &Demands, now: ClusterTime) {
-        let round = self.traffic.end_round(matches!(self.phase, Phase::Free), now);
-        self.targets.update(&self.traffic, now);
-
-        if let Phase::Limited(search) = &mut self.phase {
-            let is_needed = search.step(&round, &self.traffic, demands, &mut self.targets, now);
-            if search.is_at_capacity(now) {
-                self.capacity = Some(self.traffic.answers);
-            }
-            if !is_needed {
-                self.phase = Phase::Free;
-            }
-        } else if let Some(search) = Search::begin(&round, &self.traffic, demands, &self.targets, now) {
-            self.capacity = Some(search.rate);
-            self.phase = Phase::Limited(search);
-        }
-    }
+/// Whether clients would hardly notice the difference.
+fn are_alike(a: Option<Shed>, b: Option<Shed>) -> bool {
+    let (Some(a), Some(b)) = (a, b) else {
+        return a.is_none() && b.is_none();
+    };
+    let tolerance = if a.is_stopped {
+        TRICKLE_TOLERANCE
+    } else {
+        TOLERANCE
+    };
+    let numbers = |shed: Shed| {
+        let RunningLimit {
+            running, rate, share, ..
+        } = shed.limit.unwrap_or_default();
+        [shed.shedding.share(), running, rate, share]
+    };
+    let mut pairs = numbers(a).into_iter().zip(numbers(b));
+    (a.is_stopped, a.shedding.cause) == (b.is_stopped, b.shedding.cause)
+        && pairs.all(|(a, b)| a.max(b) <= tolerance * a.min(b))
 }

@@ -16,6 +16,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) tuning: &'a Tuning,
     pub(crate) now: ClusterTime,
     pub(crate) actions: Vec<Action>,
+    /// With `adaptive`: the share of failures that an overload explains.
+    pub(crate) failures_of_load: f64,
     wake_at: Option<ClusterTime>,
 }
 
@@ -32,6 +34,7 @@ impl<'a> Judge<'a> {
             tuning,
             now,
             actions: Vec::new(),
+            failures_of_load: 0.0,
             wake_at: None,
         }
     }
@@ -54,9 +57,8 @@ impl<'a> Judge<'a> {
                 _ => {}
             }
             if self.actions.is_empty() {
-                self.suspend_sick_clients(
-                    has_grace || adaptive.is_some_and(|adaptive| !adaptive.may_suspend()),
-                );
+                self.failures_of_load = adaptive.map_or(0.0, |adaptive| adaptive.failures_of_load(self.now));
+                self.suspend_sick_clients(has_grace);
             }
         }
         let wake_at = if self.actions.is_empty() {

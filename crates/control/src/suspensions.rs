@@ -11,12 +11,15 @@ use crate::judge::Judge;
 
 /// With `adaptive`, the suspended clients together probe about this often, in milliseconds.
 const ADAPTIVE_PROBE_MS: u64 = 150;
+/// The pauses of each still grow to this many milliseconds.
+const MIN_ADAPTIVE_PAUSE_MS: u64 = 1000;
 /// With `adaptive`, each pause has a decision for this long, in milliseconds.
 const ANNOUNCED_MS: u64 = 60_000;
 
 impl Judge<'_> {
-    /// `only_renews`: no new suspension begins, because the failures can be those of the fleet.
-    pub(crate) fn suspend_sick_clients(&mut self, only_renews: bool) {
+    /// In the grace period, no new suspension begins: the successes are still on their way.
+    pub(crate) fn suspend_sick_clients(&mut self, has_grace: bool) {
+        let usual = self.table.stray_failure_rate.max(self.failures_of_load);
         let others_call = self.make_calls(self.healthy());
         for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
             let current = self
@@ -34,10 +37,10 @@ impl Judge<'_> {
             };
             if let Some((since, rule)) = current.or_else(obeyed) {
                 self.suspend(id, client, rule, since);
-            } else if !only_renews
+            } else if !has_grace
                 && (others_call || self.others_succeeded(client))
                 && (!self.circuit.policy.adaptive
-                    || self.table.stray_failure_rate.powf(client.failures() as f64) <= self.tuning.chance)
+                    || usual.powf(client.failures() as f64) <= self.tuning.chance)
                 && let Some(rule) = client.met_rule().cloned().or_else(|| self.own_rate(id, client))
             {
                 self.suspend(id, client, rule, self.now);
@@ -59,31 +62,39 @@ impl Judge<'_> {
             .max(1);
         // A breaker of its own would probe at each multiple of the expiry.
         let own_ms = (longest_ms - age_ms % longest_ms).max(first_ms).min(longest_ms);
-        let mut pause_ms = own_ms.min(age_ms + first_ms);
-        if self.circuit.policy.adaptive {
-            // The clients of a zone are suspended together, and must not all probe together.
-            let of_all_ms =
-                (self.circuit.suspended.len() as u64 * ADAPTIVE_PROBE_MS).clamp(2 * first_ms, MAX_PAUSE_MS);
-            pause_ms = (age_ms + first_ms)
-                .min(longest_ms)
-                .min(of_all_ms - (id % u128::from(of_all_ms / 4)) as u64);
-            // Later pauses would fill the event log. The client then probes as without a cluster.
-            if age_ms > ANNOUNCED_MS
-                && self
-                    .circuit
-                    .suspended
-                    .get(&id)
-                    .is_some_and(|own| own.lasts(self.now.plus_ms(3 * MAX_PAUSE_MS)))
-            {
-                return;
-            }
-        }
+        let pause_ms = match self.circuit.policy.adaptive {
+            true => self
+                .adaptive_pause_ms(id, client, since)
+                .map(|ms| ms.min(longest_ms)),
+            false => Some(own_ms),
+        };
+        let Some(pause_ms) = pause_ms.map(|ms| ms.min(age_ms + first_ms)) else {
+            return;
+        };
         self.actions.push(Action::Suspend {
             client: id,
             pause_ms,
             rule,
             reason: client.run.as_ref().and_then(|run| run.reason.clone()),
         });
+    }
+
+    /// The longest pause with `adaptive`. `None`: the client needs no decision.
+    fn adaptive_pause_ms(&self, id: u128, client: &Client, since: ClusterTime) -> Option<u64> {
+        let (suspended, now) = (self.circuit.suspended, self.now);
+        // Later pauses would fill the event log. The client then probes as without a cluster.
+        let is_known = since.ms_until(now) > ANNOUNCED_MS
+            && (suspended.get(&id)).is_some_and(|own| own.lasts(now.plus_ms(3 * MAX_PAUSE_MS)));
+        if is_known || client.failed_at.plus_ms(MAX_PAUSE_MS) < now {
+            return None;
+        }
+        let longest_ms = match self.others_succeeded(client) {
+            true => (suspended.len() as u64 * ADAPTIVE_PROBE_MS).clamp(MIN_ADAPTIVE_PAUSE_MS, MAX_PAUSE_MS),
+            // It can be an outage that the quiet clients have not shown yet.
+            false => MAX_PAUSE_MS,
+        };
+        // The clients of a zone are suspended together, and must not all probe together.
+        Some(longest_ms - (id % u128::from(longest_ms / 4)) as u64)
     }
 
     /// Ends the suspensions of the clients that were only the first to notice the outage.

@@ -128,7 +128,12 @@ impl Table {
         }
         let has_failed = summary.trailing_failures > 0 || summary.slow > 0;
         if has_failed {
-            (client.failed_at, client.needs_pause) = (at, true);
+            // The failures of a trickle are those of the outage.
+            let is_trickle = self
+                .adaptive
+                .as_ref()
+                .is_some_and(|adaptive| adaptive.is_stopped());
+            (client.failed_at, client.needs_pause) = (at, !is_trickle);
         }
         if summary.trailing_failures > 0 {
             let counted = if calls.is_suspended { 0 } else { counted };

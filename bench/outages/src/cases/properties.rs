@@ -21,6 +21,10 @@ const GAP_REQUESTS: f64 = 10.0;
 const ADAPTIVE_ROUNDS: f64 = 4.0;
 /// The time for reports, views, requests for permits and an election.
 const CLUSTER_TIME: f64 = 5.0;
+/// With this many calls a second, an adaptive fleet recovers from a short fault in this time.
+const BUSY_LOAD: f64 = 10.0;
+const SHORT_FAULT: f64 = 60.0;
+const QUICK_RECOVERY: f64 = 10.0;
 /// How long a fleet may fail without an incident.
 const UNTOLD_TIME: f64 = 30.0;
 /// The shortest run of failures that stops an adaptive fleet. See docs/concepts/adaptive.md.
@@ -65,10 +69,19 @@ impl Case {
     /// The last failure ends at most one timeout after the fault, and begins one more pause: the
     /// expiry, or the 3 s of an adaptive circuit. Then each round needs a request and its answer.
     /// A breaker has one round, and an adaptive circuit four. The last 5 s are for the cluster.
+    ///
+    /// An adaptive fleet with ten calls a second of under a second has 10 s after faults of up to
+    /// a minute.
     pub fn recovery_bound(&self) -> f64 {
         let rounds = if self.is_adaptive() { ADAPTIVE_ROUNDS } else { 1.0 };
         let round = LONGEST_CALL * self.latency + GAP_REQUESTS / (self.load * (1.0 - self.ignored));
-        self.timeout + self.pause() + rounds * round + CLUSTER_TIME
+        let bound = self.timeout + self.pause() + rounds * round + CLUSTER_TIME;
+        let is_busy = self.load * (1.0 - self.ignored) >= BUSY_LOAD && LONGEST_CALL * self.latency < 1.0;
+        let is_short = self.healthy_at() - self.faults[0].time.start <= SHORT_FAULT;
+        match self.is_adaptive() && self.clients > 1 && is_busy && is_short {
+            true => bound.min(QUICK_RECOVERY),
+            false => bound,
+        }
     }
 
     /// The longest time between a failure and the next call that the policy allows, in seconds.

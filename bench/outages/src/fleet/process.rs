@@ -141,7 +141,7 @@ impl Process {
             Ending::Success => logic::Ending::Success,
             Ending::Ignored => logic::Ending::Ignored,
             Ending::Chance | Ending::Refused => failure("refused", None),
-            Ending::TimedOut => failure("timed out", Some("timeout")),
+            Ending::TimedOut => failure("timed out", clock.load.has_classes().then_some("timeout")),
             Ending::Throttled => failure("too many requests", Some("429")),
         };
         self.running -= 1;

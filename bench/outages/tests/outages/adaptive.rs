@@ -95,17 +95,32 @@ fn a_dead_dependency_gets_few_calls_and_the_fleet_returns_at_once() {
 fn an_overload_is_one_incident_with_few_events() {
     let with_limit = adaptive().slow_call_duration(Duration::from_millis(500));
     for (name, policy, good) in [
-        ("overload", adaptive(), 63.0),
-        ("overload-retry", adaptive(), 63.0),
-        ("cold", adaptive(), 55.0),
-        ("overload", with_limit.clone(), 78.0),
-        ("cold", with_limit, 70.0),
+        ("overload", adaptive(), 87.0),
+        ("overload-retry", adaptive(), 87.0),
+        ("cold", adaptive(), 87.0),
+        ("overload", with_limit.clone(), 87.0),
+        ("cold", with_limit, 87.0),
     ] {
         // Single runs of an overload differ by several points.
         let (score, decisions) = run_seeds(3, &named(name), &policy);
         assert!(score.good >= good, "{name}: {score:?}");
         let is_quiet = |decided: &Decisions| decided.sheddings == 1 && decided.shedding_events <= 6;
         assert!(decisions.iter().all(is_quiet), "{name}: {decisions:?}");
+    }
+}
+
+#[test]
+fn clients_that_obey_only_a_share_fare_as_at_level_8() {
+    let with_limit = adaptive().slow_call_duration(Duration::from_millis(500));
+    for (name, policy, good) in [
+        ("down", adaptive(), 93.0),
+        ("overload", adaptive(), 72.0),
+        ("cold", adaptive(), 60.0),
+        ("overload", with_limit, 78.0),
+    ] {
+        let scenario = named(name).with(|s| s.parameters.released_clients = true);
+        let (score, _) = run_seeds(3, &scenario, &policy);
+        assert!(score.good >= good, "{name}: {score:?}");
     }
 }
 

@@ -45,7 +45,7 @@ fn the_built_in_policy_breaks_no_more_cases_than_it_did() {
 
 #[test]
 fn the_adaptive_policy_breaks_no_more_cases_than_it_did() {
-    assert_breaks_at_most(true, [5, 9, 7, 2]);
+    assert_breaks_at_most(true, [1, 9, 0, 0]);
 }
 
 /// Each run has hash tables with other keys.

@@ -1,37 +1,53 @@
-//! Stops a fleet in which nothing succeeds, and lets a trickle of calls look for the recovery.
+//! Lets a trickle of calls look for the recovery of a dependency that is down.
 
 use brama_core::ClusterTime;
 use brama_core::observation::ReportedCalls;
-use brama_core::shedding::MAX_PAUSE_MS;
+use brama_core::shedding::RunningLimit;
 
-use super::allot::Demands;
-use super::traffic::Traffic;
-use super::{after, seconds};
+use super::{Fleet, after, seconds};
 use crate::judge::Judge;
 
-/// The shortest run of picked failures that stops a fleet.
-const MIN_RUN: u64 = 10;
-/// A single client with a lower rate has a plain breaker: it has no load to shed.
-const FEW_CALLS: f64 = 10.0;
-/// The highest rate of the trickle.
-pub(super) const TRICKLE: f64 = 4.0;
-/// The pause after a failed call is this part of the age of the outage, and at most 3 s.
-const PAUSE_PER_AGE: f64 = 0.3;
-/// Calls that hang can be in a queue. It drains if the trickle is at most this part of the demand.
-const DRAINING: f64 = 0.15;
+/// The trickle is at most this rate, divided by the root of the age of the outage.
+const FIRST_TRICKLE: f64 = 22.0;
+/// It also stays below what breakers in the processes send. For each client, it has this many calls
+/// whenever the age of the outage has almost tripled, and this many in each expiry.
+const CALLS_BY_AGE: f64 = 0.3;
+const CALLS_BY_EXPIRY: f64 = 0.8;
+/// It has a call at least this often. So all calls pass within ten seconds after the outage.
+const LONGEST_PAUSE: f64 = 4.5;
+/// A low share would leave long gaps by chance. So a trickle below this rate pauses after each
+/// failure, and then has this multiple of its rate, and at least this rate.
+const SEARCH: f64 = 4.0;
+const AFTER_PAUSE: f64 = 3.0;
+/// Each pause sends two views to each client. If a second would have more, one call in it passes.
+const VIEWS_PER_SECOND: f64 = 500.0;
+/// Calls that hang fail too late for pauses. They have at least one call a second for this time.
+const STEADY_TIME: f64 = 70.0;
+/// Such calls are at most this part of the demand or the capacity, so that a queue drains.
+const DRAINING: f64 = 0.25;
+/// No client makes more than this multiple of its part of the trickle. It can be the only sick one.
+const UNEVEN: f64 = 2.0;
+/// If this many calls of the trickle are not refused, it doubles. Their successes can take long.
+const UNREFUSED: f64 = 3.0;
+/// The time in which a refused call is reported.
+const REPORT_TIME: f64 = 0.15;
 
 #[derive(Debug)]
 pub(super) struct Outage {
     since: ClusterTime,
-    failed_at: ClusterTime,
+    /// Whether calls fail late.
+    hangs: bool,
+    /// The last outcome of the trickle, and whether it was a success.
+    ended_at: ClusterTime,
     pub(super) has_success: bool,
 }
 
 impl Outage {
-    pub(super) fn new(since: ClusterTime) -> Self {
+    pub(super) fn new(hangs: bool, since: ClusterTime) -> Self {
         Self {
             since,
-            failed_at: since,
+            hangs,
+            ended_at: since,
             has_success: false,
         }
     }
@@ -41,84 +57,59 @@ impl Outage {
         if calls.is_late || calls.summary.successes + calls.summary.failures == 0 {
             return false;
         }
-        self.has_success = calls.summary.trailing_failures == 0;
-        self.failed_at = at;
+        self.hangs |= calls.adaptive.is_some_and(|more| more.timeouts > 0);
+        (self.ended_at, self.has_success) = (at, calls.summary.trailing_failures == 0);
         true
     }
 
-    /// The rate of the trickle now. It pauses after each failure, because a constant low share
-    /// would leave long gaps by chance.
-    pub(super) fn trickle(&self, judge: &mut Judge, demands: &Demands, traffic: &Traffic) -> f64 {
-        let (age, longest) = (seconds(self.since, self.failed_at), MAX_PAUSE_MS as f64 / 1000.0);
-        // It slows down later where breakers in the processes would send many probes.
-        let own_pause = judge
+    /// The trickle: its rate for the clients that obey only a share, and the limit of all others.
+    pub(super) fn admit(
+        &self,
+        capacity: Option<f64>,
+        fleet: &Fleet,
+        judge: &mut Judge,
+    ) -> (f64, RunningLimit) {
+        let Fleet { traffic, demand, now } = *fleet;
+        let age = 1.0 + seconds(self.since, if self.hangs { now } else { self.ended_at });
+        let expiry = judge
             .circuit
             .policy
             .opening_ms(1)
             .map_or(f64::MAX, |ms| ms as f64 / 1000.0);
-        let pause =
-            (PAUSE_PER_AGE * age * (own_pause / demands.clients() / longest).min(1.0).powi(2)).min(longest);
-        let steady = 1.0 / (pause + 1.0 / TRICKLE);
-        if traffic.times_out {
-            // The failure comes too late for a pause.
-            steady
-                .max((60.0 / age).min(1.0))
-                .min(DRAINING * demands.total.max(1.0))
-        } else if pause < 1.0 / TRICKLE {
-            steady
-        } else if judge.has_come(after(self.failed_at, pause)) {
-            TRICKLE
+        let of_breakers = demand.clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry);
+        let mean = (of_breakers.min(FIRST_TRICKLE / age.sqrt())).max(1.0 / LONGEST_PAUSE);
+        let (rate, mean) = if self.hangs {
+            judge.has_come(after(now, age / 2.0));
+            let most = DRAINING * capacity.unwrap_or(demand.total);
+            let rate = mean.max((STEADY_TIME / age).min(1.0)).min(most);
+            (rate, rate)
         } else {
-            0.0
-        }
-    }
-}
-
-impl Judge<'_> {
-    /// Opens the circuit of a single client with few calls at `max_attempts`.
-    pub(super) fn opens_for_single_client(&mut self) -> bool {
-        let mut present = self.clients().filter(|(_, client)| self.is_present(client));
-        let (Some((_, client)), None) = (present.next(), present.next()) else {
-            return false;
+            self.search(mean, fleet, judge)
         };
-        drop(present);
-        let has_few_calls = 1000.0 * client.rate() < FEW_CALLS || (client.successes as f64) < FEW_CALLS;
-        let is_alone = self.table.clients.len() == 1 && self.circuit.policy.min_reporters <= 1;
-        let rule = client
-            .met_rule()
-            .filter(|_| has_few_calls && is_alone && self.circuit.shed.is_none());
-        rule.inspect(|rule| self.open(Some((*rule).clone()))).is_some()
+        (rate, demand.trickle(rate, UNEVEN * mean, traffic.latency))
     }
 
-    /// Whether the failures since the last success are neither chance nor those of a few clients.
-    pub(super) fn nothing_succeeds(&mut self, traffic: &Traffic, has_queue: bool) -> bool {
-        let run = &self.table.run;
-        let Some(began_at) = run.began_at else {
-            return false;
-        };
-        // A limit drains a queue by itself, and a client with a longer timeout can still succeed.
-        let timeout_ms = traffic.failed_timeout_ms;
-        let is_early = traffic.times_out
-            && (has_queue
-                || self
-                    .healthy()
-                    .any(|(_, client)| client.load.timeout_ms > 2 * timeout_ms));
-        if is_early
-            && !self.has_come(began_at.plus_ms(timeout_ms.saturating_mul(2).min(self.tuning.max_silence_ms)))
-        {
-            return false;
+    /// The rate of now and the mean rate, for a dependency that refuses calls at once.
+    fn search(&self, mut mean: f64, fleet: &Fleet, judge: &mut Judge) -> (f64, f64) {
+        let (mut rate, mut at) = (mean.max(1.0), self.ended_at);
+        if mean < SEARCH && 2.0 * mean * fleet.demand.clients < VIEWS_PER_SECOND {
+            rate = SEARCH.max(AFTER_PAUSE * mean);
+            at = after(at, 1.0 / mean - 1.0 / rate);
+        } else {
+            mean = rate;
         }
-        let failing = || self.clients().filter(|(_, client)| client.failures() > 0).count();
-        if run.failures >= MIN_RUN && failing().max(1) >= self.circuit.policy.min_reporters as usize {
-            let is_certain = run.proven >= MIN_RUN && self.is_no_chance(run.counted);
-            let is_alone = self.is_no_chance(run.failures) && !self.make_calls(self.healthy());
-            if is_alone
-                || (is_certain && self.has_witnesses())
-                || self.has_come(began_at.plus_ms(self.tuning.max_silence_ms))
-            {
-                return true;
+        if !judge.has_come(at) {
+            return (0.0, mean);
+        }
+        let (latency, demand) = (fleet.traffic.latency, fleet.demand.total);
+        let is_quick = latency > 0.0 && latency < 2.0 * REPORT_TIME;
+        while !is_quick && mean < demand {
+            at = after(at, (UNREFUSED / rate.min(demand)).max(REPORT_TIME));
+            if !judge.has_come(at) {
+                break;
             }
+            (rate, mean) = (2.0 * rate, 2.0 * rate);
         }
-        !self.circuit.suspended.is_empty() && self.rule_if_none_works().is_some()
+        (rate, mean)
     }
 }

@@ -1,83 +1,92 @@
-//! Measures the calls of a fleet in rounds, from the picked calls.
+//! Measures the calls of a fleet: those of the last seconds, and what is usual.
+
+use std::collections::VecDeque;
 
 use brama_core::ClusterTime;
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
 
-use super::{after, seconds};
+use super::seconds;
 
-/// A round has at least this time and these picks. With fewer picks, it ends after a second or
-/// after half the time of a call.
-const MIN_ROUND: f64 = 0.15;
-const MIN_PICKS: f64 = 6.0;
+/// The history has this many slices. Each has at least this time, and an eighth of the latency.
+const SLICES: usize = 64;
+const SLICE_TIME: f64 = 0.05;
 /// Up to this many clients report so often that all their calls count as picked.
 const FEW_CLIENTS: usize = 24;
-/// The usual latency and rate are those of about this time, or of ten calls in a row.
+/// The current latency is that of about this many successes.
+const LATENCY_SAMPLES: f64 = 5.0;
+/// The start of a rise is that of these successes.
+const FIRST_SAMPLES: f64 = 3.0;
+/// The usual figures are those of at least this time, these calls in a row, and these picks.
 const USUAL_TIME: f64 = 20.0;
+const USUAL_CALLS: f64 = 10.0;
+const USUAL_SAMPLES: f64 = 30.0;
 /// A latency of this multiple of the usual one is no noise.
-const RISEN: f64 = 1.5;
-/// The current rate of answers is that of about this many picks.
-const ANSWER_PICKS: f64 = 16.0;
+pub(super) const RISEN: f64 = 1.5;
+/// A success that takes this multiple of the current latency can begin another rise.
+const JUMP: f64 = 1.8;
+/// A time in which this many calls usually end has none only once in 150.
+const SILENT_CALLS: f64 = 5.0;
+/// What a limit has not helped against is tolerated for about this time.
+const TOLERATED_TIME: f64 = 120.0;
 
 /// The calls that have ended in some time. A picked call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Round {
+pub(super) struct Calls {
     pub(super) time: f64,
     pub(super) picks: f64,
     pub(super) successes: f64,
     pub(super) failures: f64,
+    /// Those failures that have timed out, and those with a 429.
     pub(super) timeouts: f64,
     pub(super) throttled: f64,
-    /// The time of a success, and the parts of its budget and of its own timeout that it has used.
-    latency: Mean,
-    longest: f64,
-
-    pub(super) of_budget: Mean,
-    pub(super) of_timeout: Mean,
     /// The share of slow calls, from the clients that state no times.
     pub(super) slow: Mean,
+    /// The time of a success.
+    pub(super) latency: Mean,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Mean {
-    sum: f64,
-    count: f64,
+    pub(super) sum: f64,
+    pub(super) count: f64,
+}
+
+#[derive(Debug)]
+struct Slice {
+    first_at: ClusterTime,
+    last_at: ClusterTime,
+    calls: Calls,
+}
+
+/// A latency that has stayed above the usual one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rise {
+    pub(super) since: ClusterTime,
+    /// Its first values.
+    pub(super) first: Mean,
+    /// Its highest value. If no client knows its timeout, that is just above this.
+    pub(super) longest: f64,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
-    round: Round,
-    began_at: Option<ClusterTime>,
+    slices: VecDeque<Slice>,
     pub(super) reported_at: ClusterTime,
     /// The current time of a success. 0: no client states it.
     pub(super) latency: f64,
-    pub(super) usual_latency: f64,
-    /// Whether most calls of the last round have timed out in a queue.
-    pub(super) is_draining: bool,
-    recent: Mean,
-    free_picks: f64,
-    /// The time that a call may take: its timeout, or twice `slow_call_duration` if that is less.
-    pub(super) budget: Option<f64>,
-    /// The last timeout that a client has stated.
-    pub(super) timeout: Option<f64>,
-    /// The current successes a second, and the usual calls a second of a free circuit.
-    pub(super) answers: f64,
-    pub(super) usual_rate: f64,
-    free_time: f64,
-    /// The part of their own timeout that the last successes have used.
+    /// The part of its own timeout that it uses. An unknown timeout counts as used.
     pub(super) of_timeout: f64,
-    /// The last picked success, until a failure follows, and the time between those two. A queue
-    /// answers until it is too long, and a dependency that hangs is silent for a timeout.
-    succeeded_at: Option<ClusterTime>,
-    silence: f64,
-    /// Rounds need fewer picks while the rate doubles.
-    pub(super) is_recovering: bool,
-    /// The timeout of the client with the last failure.
-    pub(super) failed_timeout_ms: u64,
-    /// Since the latency has risen: its first value, and the rounds after that.
-    pub(super) risen: Option<(f64, Round)>,
-    /// What the last failure was.
-    pub(super) is_throttled: bool,
-    pub(super) times_out: bool,
+    pub(super) rise: Option<Rise>,
+    /// The last picked success, and the time from it to the next failure. A queue answers until it
+    /// is too long, and a dependency that hangs is silent for a timeout.
+    pub(super) succeeded_at: ClusterTime,
+    pub(super) silence: Option<f64>,
+    /// The calls while all pass. Older ones fade.
+    pub(super) usual: Calls,
+    /// Their rate, without the times in which most fail.
+    usual_rate: Mean,
+    /// The calls that a limit has not helped, and when that was.
+    tolerated: Option<Box<(Calls, ClusterTime)>>,
     /// The share of the calls that say nothing about the dependency.
     ignored: Mean,
 }
@@ -87,9 +96,8 @@ impl Mean {
         (self.sum, self.count) = (self.sum + sum, self.count + count);
     }
 
-    /// Divides the weight of the values so far by e to this power.
-    fn fade(&mut self, age: f64) {
-        (self.sum, self.count) = (self.sum / age.exp(), self.count / age.exp());
+    fn fade(&mut self, kept: f64) {
+        (self.sum, self.count) = (kept * self.sum, kept * self.count);
     }
 
     pub(super) fn get(self) -> Option<f64> {
@@ -97,195 +105,234 @@ impl Mean {
     }
 }
 
-impl Round {
-    /// The part of the calls that these are.
+impl Calls {
+    pub(super) fn ended(&self) -> f64 {
+        self.successes + self.failures
+    }
+
+    /// The part of all calls that these are.
     pub(super) fn share(&self, calls: f64) -> f64 {
-        calls / (self.successes + self.failures).max(1.0)
+        calls / self.ended().max(f64::MIN_POSITIVE)
+    }
+
+    /// The picks from which these calls are known.
+    pub(super) fn picks_of(&self, calls: f64) -> f64 {
+        self.share(calls) * self.picks
     }
 
     pub(super) fn rate(&self, calls: f64) -> f64 {
-        calls / self.time.max(MIN_ROUND)
+        calls / self.time.max(SLICE_TIME)
     }
 
-    /// Whether a queue is so long that most calls time out.
-    pub(super) fn is_draining(&self) -> bool {
-        2.0 * self.timeouts > self.successes.max(2.0) && self.of_timeout.get().is_none_or(|used| used > 0.5)
+    /// Multiplies these calls by `kept`, and adds others.
+    fn add(&mut self, kept: f64, other: &Self) {
+        for (sum, added) in [
+            (&mut self.time, other.time),
+            (&mut self.picks, other.picks),
+            (&mut self.successes, other.successes),
+            (&mut self.failures, other.failures),
+            (&mut self.timeouts, other.timeouts),
+            (&mut self.throttled, other.throttled),
+        ] {
+            *sum = kept * *sum + added;
+        }
+        for (mean, added) in [(&mut self.slow, other.slow), (&mut self.latency, other.latency)] {
+            mean.fade(kept);
+            mean.add(added.sum, added.count);
+        }
     }
 
-    pub(super) fn add(&mut self, other: &Self) {
-        self.time += other.time;
-        self.picks += other.picks;
-        self.successes += other.successes;
-        self.failures += other.failures;
-        self.timeouts += other.timeouts;
-        self.throttled += other.throttled;
-        self.of_budget.add(other.of_budget.sum, other.of_budget.count);
-        self.of_timeout.add(other.of_timeout.sum, other.of_timeout.count);
-        self.slow.add(other.slow.sum, other.slow.count);
+    /// The calls of a report, without their time.
+    fn of(calls: &ReportedCalls, more: &AdaptiveCalls, clients: usize) -> Self {
+        let all = &calls.summary;
+        let (weight, successes, failures) = match calls.picked.filter(|_| clients > FEW_CLIENTS) {
+            Some(picked) => (
+                more.calls_per_pick,
+                picked.calls - picked.failures - picked.slow,
+                picked.failures,
+            ),
+            None => (1.0, all.successes, all.failures),
+        };
+        let of_failures =
+            |count: u64| weight * failures as f64 * (count as f64 / all.failures.max(1) as f64).min(1.0);
+        let mut new = Self {
+            picks: (successes + failures) as f64,
+            successes: weight * successes as f64,
+            failures: weight * failures as f64,
+            timeouts: of_failures(more.timeouts),
+            throttled: of_failures(more.throttled),
+            ..Self::default()
+        };
+        match more.load {
+            Some(load) if successes > 0 && load.success_us > 0 => {
+                // A success can seem longer than its timeout if its process has stalled.
+                let longest_us = if load.timeout_ms > 0 {
+                    1000 * load.timeout_ms
+                } else {
+                    u64::MAX
+                };
+                new.latency.add(load.success_us.min(longest_us) as f64 / 1e6, 1.0);
+            }
+            // The calls of a client that hang are slow too, but no sign of a queue.
+            None if more.slow_ms > 0 && all.successes > 0 => {
+                new.slow
+                    .add(all.slow as f64, (all.successes + all.failures) as f64);
+            }
+            _ => {}
+        }
+        new
     }
 }
 
 impl Traffic {
+    /// Returns whether the calls can be a sign of too much load, at most once for each slice.
     pub(super) fn count(
         &mut self,
         calls: &ReportedCalls,
         more: &AdaptiveCalls,
         clients: usize,
+        is_free: bool,
         at: ClusterTime,
-    ) {
+    ) -> bool {
         self.reported_at = at;
-        self.began_at.get_or_insert(at);
-        let (all, round) = (&calls.summary, &mut self.round);
         if calls.is_late || calls.is_suspended {
+            return false;
+        }
+        let all = &calls.summary;
+        (self.ignored).add(
+            all.ignored as f64,
+            (all.ignored + all.successes + all.failures) as f64,
+        );
+        let mut new = Calls::of(calls, more, clients);
+        if new.picks == 0.0 && new.slow.count == 0.0 {
+            return false;
+        }
+        if let Some(took) = new.latency.get() {
+            self.count_latency(took, is_free, at);
+            let timeout_ms = more.load.map_or(0, |load| load.timeout_ms);
+            let used = (1000.0 * took / timeout_ms as f64).min(1.0);
+            self.of_timeout += (used - self.of_timeout) / FIRST_SAMPLES;
+        }
+        if calls
+            .picked
+            .map_or(all.successes > 0, |picked| picked.calls > picked.failures)
+        {
+            (self.succeeded_at, self.silence) = (at, None);
+        } else if new.failures > 0.0 {
+            self.silence.get_or_insert(seconds(self.succeeded_at, at));
+        }
+        let last = self.slices.back();
+        new.time = last.map_or(0.0, |last| seconds(last.last_at, at));
+        let length = SLICE_TIME.max(self.latency / 8.0);
+        let is_new_slice = last.is_none_or(|last| seconds(last.first_at, at) >= length);
+        if is_new_slice {
+            self.begin_slice(is_free, at);
+        }
+        if let Some(slice) = self.slices.back_mut() {
+            slice.last_at = at;
+            slice.calls.add(1.0, &new);
+        }
+        is_new_slice
+            && (self.rise.is_some()
+                || new.slow.sum > 0.0
+                || self.last(0.0, LATENCY_SAMPLES, at).failures > 0.0)
+    }
+
+    fn count_latency(&mut self, took: f64, is_free: bool, at: ClusterTime) {
+        // A queue raises the latency step by step. A delay raises it at once, after a silence.
+        let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
+        self.rise.take_if(|_| took > JUMP * self.latency && was_silent);
+        self.latency += (took - self.latency) / if self.latency > 0.0 { LATENCY_SAMPLES } else { 1.0 };
+        let is_known = self.usual.latency.count > LATENCY_SAMPLES && self.usual.time > self.latency;
+        if !is_known || self.latency <= RISEN * self.usual_latency() {
+            self.rise = None;
             return;
         }
-        let ended = (all.successes + all.failures) as f64;
-        self.ignored.add(all.ignored as f64, all.ignored as f64 + ended);
-        let picked = calls.picked.filter(|_| clients > FEW_CLIENTS);
-        let weight = picked.map_or(1.0, |_| more.calls_per_pick);
-        let (successes, failures) = picked.map_or((all.successes, all.failures), |picked| {
-            (picked.calls - picked.failures - picked.slow, picked.failures)
-        });
-        round.picks += (successes + failures) as f64;
-        round.successes += successes as f64 * weight;
-        if calls.picked.map_or(all.failures == 0 && successes > 0, |picked| {
-            picked.calls > picked.failures
-        }) {
-            self.succeeded_at = Some(at);
-        } else if let Some(succeeded_at) = self.succeeded_at.take_if(|_| failures > 0) {
-            self.silence = seconds(succeeded_at, at);
-        }
-        if all.failures > 0 {
-            let failures = failures as f64 * weight;
-            let of_kind = |count: u64| failures * (count as f64 / all.failures as f64).min(1.0);
-            round.failures += failures;
-            self.failed_timeout_ms = more.load.map_or(0, |load| load.timeout_ms);
-            // Not every program gives a timeout its class.
-            let timeouts = self
-                .risen
-                .map_or(more.timeouts, |_| all.failures.saturating_sub(more.throttled));
-            round.timeouts += of_kind(timeouts);
-            round.throttled += of_kind(more.throttled);
-            (self.is_throttled, self.times_out) = (more.throttled > 0, timeouts > 0);
-        }
-        let known = |ms: u64| (ms > 0).then(|| ms as f64 / 1000.0);
-        let Some(load) = more.load else {
-            // The calls of a client that hang are slow too, but no sign of a queue.
-            if more.slow_ms > 0 && all.successes > 0 {
-                round.slow.add(all.slow as f64, ended);
-            }
+        // When an outage begins, the last successes are those of the longest calls.
+        let last = self.last(0.0, 2.0 * LATENCY_SAMPLES, at);
+        if self.rise.is_none() && last.failures > last.successes {
             return;
-        };
-        self.timeout = known(load.timeout_ms).or(self.timeout);
-        let budget = self
-            .timeout
-            .into_iter()
-            .chain(known(2 * more.slow_ms))
-            .reduce(f64::min);
-        // The geometric mean keeps one odd client from deciding.
-        self.budget = budget.map(|new| {
-            self.budget
-                .map_or(new, |old| old * (new / old).powf(1.0 / ANSWER_PICKS))
+        }
+        let usual_time = self.usual_time();
+        let rise = self.rise.get_or_insert(Rise {
+            since: at,
+            first: Mean::default(),
+            longest: 0.0,
         });
-        if successes > 0 && load.success_us > 0 {
-            let took = load.success_us as f64 / 1e6;
-            round
-                .latency
-                .add(self.timeout.map_or(took, |timeout| took.min(2.0 * timeout)), 1.0);
-
-            round.longest = round.longest.max(took);
-            if let Some(budget) = budget {
-                round.of_budget.add(took / budget, 1.0);
-                round
-                    .of_timeout
-                    .add((took / self.timeout.unwrap_or(budget)).min(1.0), 1.0);
-            }
+        if rise.first.count < FIRST_SAMPLES {
+            rise.first.add(took, 1.0);
+        }
+        rise.longest = rise.longest.max(took);
+        if is_free && seconds(rise.since, at) > usual_time && Some(self.latency) <= rise.first.get() {
+            self.accept_latency(at);
         }
     }
 
-    pub(super) fn round_ends_at(&self) -> ClusterTime {
-        let time = match self.round.picks >= if self.is_recovering { 2.0 } else { MIN_PICKS } {
-            true => MIN_ROUND.max(self.latency / 4.0),
-            false => (self.latency / 2.0).max(1.0),
-        };
-        after(self.began_at.unwrap_or_default(), time)
+    fn usual_time(&self) -> f64 {
+        USUAL_TIME.max(USUAL_CALLS * self.latency)
     }
 
-    /// Begins the next round, and forgets the current one.
-    pub(super) fn restart(&mut self, now: ClusterTime) {
-        (self.round, self.began_at, self.is_draining) = (Round::default(), Some(now), false);
+    /// Takes the latency of the last calls as the usual one.
+    fn accept_latency(&mut self, now: ClusterTime) {
+        let latency = self.last(self.latency, USUAL_SAMPLES, now).latency.get();
+        self.usual.latency.sum = self.usual.latency.count * latency.unwrap_or(self.latency);
+        self.rise = None;
     }
 
-    pub(super) fn end_round(&mut self, is_free: bool, now: ClusterTime) -> Round {
-        let round = Round {
-            time: seconds(self.began_at.unwrap_or(now), now),
-            ..self.round
-        };
-        self.restart(now);
-        let blend = |old: &mut f64, new: f64, weight: f64| {
-            *old += (new - *old) * if *old > 0.0 { weight.min(1.0) } else { 1.0 }
-        };
-        // A queue also serves the calls that have timed out, so their successes understate it.
-        self.is_draining = round.is_draining();
-        if !self.is_draining && (round.successes > 0.0 || round.failures == 0.0) {
-            let budgets = round.time / self.budget.unwrap_or(1.0);
-            self.recent
-                .fade((round.picks / ANSWER_PICKS).clamp(budgets, 2.0 * budgets));
-            self.recent.add(round.successes, round.time);
-            self.answers = self.recent.get().unwrap_or(0.0);
-        }
-        self.of_timeout = round.of_timeout.get().unwrap_or(self.of_timeout);
-        if let Some(latency) = round.latency.get() {
-            // A queue raises the latency step by step.
-            let has_jumped = latency > 2.0 * self.latency;
-            blend(
-                &mut self.latency,
-                latency,
-                round.latency.count / (round.latency.count + 1.0),
-            );
-            match &mut self.risen {
-                _ if self.latency <= RISEN * self.usual_latency || self.usual_latency == 0.0 => {
-                    self.risen = None
-                }
-                Some((_, since)) if !has_jumped => since.add(&round),
-                _ => {
-                    self.risen = Some((
-                        if has_jumped && round.picks >= MIN_PICKS {
-                            round.longest
-                        } else {
-                            latency
-                        },
-                        Round::default(),
-                    ))
+    fn begin_slice(&mut self, is_free: bool, at: ClusterTime) {
+        if let Some(calls) = self.slices.back().map(|slice| slice.calls) {
+            let kept = (-(calls.time / self.usual_time()).min(calls.picks / USUAL_SAMPLES)).exp();
+            self.ignored.fade(kept);
+            // A queue must not become usual while it grows.
+            if is_free && self.rise.is_none() {
+                self.usual.add(kept, &calls);
+                if calls.successes >= calls.failures {
+                    self.usual_rate.fade(kept);
+                    self.usual_rate.add(calls.ended(), calls.time);
                 }
             }
         }
-        if is_free && round.successes > round.timeouts {
-            let usual_time = USUAL_TIME.max(10.0 * self.latency);
-            (self.free_time, self.free_picks) = (self.free_time + round.time, self.free_picks + round.picks);
-            blend(
-                &mut self.usual_rate,
-                round.rate(round.successes + round.failures),
-                round.time / self.free_time.min(usual_time),
-            );
-            if self.free_picks <= ANSWER_PICKS || self.free_time < 2.0 * self.latency {
-                blend(
-                    &mut self.usual_latency,
-                    self.latency,
-                    round.picks / self.free_picks,
-                );
-            } else {
-                // A queue must not become the usual latency while it grows.
-                let latency = self.latency.min(RISEN * self.usual_latency);
-                blend(
-                    &mut self.usual_latency,
-                    if latency > 0.0 { latency } else { self.latency },
-                    round.time / usual_time,
-                );
-            }
+        if self.slices.len() == SLICES {
+            self.slices.pop_front();
         }
-        self.ignored.fade(round.time / USUAL_TIME);
-        round
+        self.slices.push_back(Slice {
+            first_at: at,
+            last_at: at,
+            calls: Calls::default(),
+        });
+    }
+
+    /// The last calls before `until`: at least those of this time, and at least these picks.
+    pub(super) fn last(&self, time: f64, picks: f64, until: ClusterTime) -> Calls {
+        self.last_since(ClusterTime::ZERO, time, picks, until)
+    }
+
+    /// As [`Traffic::last`], but no calls from before `since`.
+    pub(super) fn last_since(&self, since: ClusterTime, time: f64, picks: f64, until: ClusterTime) -> Calls {
+        let slices = self
+            .slices
+            .iter()
+            .rev()
+            .skip_while(|slice| slice.first_at > until);
+        let mut slices = slices.take_while(|slice| slice.first_at >= since).peekable();
+        let mut sum = Calls {
+            time: seconds(slices.peek().map_or(since, |slice| slice.last_at), until),
+            ..Calls::default()
+        };
+        while let Some(slice) = slices.next_if(|_| sum.time < time || sum.picks < picks.max(1.0)) {
+            sum.add(1.0, &slice.calls);
+        }
+        sum.time = sum.time.min(seconds(since, until));
+        sum
+    }
+
+    /// 0: no client states it.
+    pub(super) fn usual_latency(&self) -> f64 {
+        self.usual.latency.get().unwrap_or(0.0)
+    }
+
+    pub(super) fn usual_rate(&self) -> f64 {
+        self.usual_rate.sum / self.usual_rate.count.max(1.0)
     }
 
     /// The share of the calls that succeed or fail.
@@ -293,13 +340,19 @@ impl Traffic {
         (self.ignored.count - self.ignored.sum + 1.0) / (self.ignored.count + 1.0)
     }
 
-    /// After all calls have begun to fail: the capacity, if a queue is the cause.
-    pub(super) fn capacity(&self, demand: f64) -> Option<f64> {
-        let has_queued = if self.latency > 0.0 {
-            self.risen.is_some()
-        } else {
-            self.answers < 0.75 * demand && self.silence < MIN_ROUND.max(1.0 / self.usual_rate) * 3.0
-        };
-        (self.times_out && has_queued && self.answers > 0.0).then_some(self.answers)
+    /// Takes the last calls as usual, because a limit has not changed them.
+    pub(super) fn tolerate(&mut self, now: ClusterTime) {
+        self.accept_latency(now);
+        let (calls, usual) = (self.last(self.latency, USUAL_SAMPLES, now), &mut self.usual);
+        let (ended, failed) = (usual.ended(), calls.share(calls.failures));
+        (usual.successes, usual.failures) = ((1.0 - failed) * ended, failed * ended);
+        self.tolerated = Some(Box::new((calls, now)));
+    }
+
+    /// How much of a sign of load is tolerated. That fades, so a limit is tried again.
+    pub(super) fn tolerated(&self, sign: impl Fn(&Calls) -> f64, now: ClusterTime) -> f64 {
+        (self.tolerated.as_deref()).map_or(0.0, |(calls, at)| {
+            sign(calls) * (-seconds(*at, now) / TOLERATED_TIME).exp()
+        })
     }
 }

@@ -1,0 +1,75 @@
+//! The option `adaptive` in front of the models of `bench/servers`, in simulated time.
+
+use brama_harness::size::size;
+use brama_outages::servers::{Overload, Served};
+
+fn runs(name: &str, has_slow_limit: bool, seeds: u64) -> Vec<Served> {
+    let all = Overload::all(10, 40.0, 0.1);
+    let scenario = all.iter().find(|scenario| scenario.name == name).unwrap();
+    (101..101 + seeds)
+        .map(|seed| scenario.run(has_slow_limit, seed))
+        .collect()
+}
+
+/// The mean good requests and wasted calls.
+fn means(name: &str, has_slow_limit: bool, seeds: u64) -> (f64, f64) {
+    let runs = runs(name, has_slow_limit, seeds);
+    let mean = |figure: fn(&Served) -> f64| runs.iter().map(figure).sum::<f64>() / seeds as f64;
+    (mean(|run| run.good), mean(|run| run.wasted))
+}
+
+#[test]
+fn a_queue_stays_so_short_that_most_possible_requests_succeed() {
+    for name in ["backlog", "three", "crowd", "spike", "long-spike"] {
+        for has_slow_limit in [true, false] {
+            let (good, _) = means(name, has_slow_limit, size(2, 10));
+            assert!(good >= 85.0, "{name}, {has_slow_limit}: {good}");
+        }
+    }
+    // It has few calls, so single runs differ widely.
+    let (good, _) = means("quiet", true, size(12, 60));
+    assert!(good >= 73.0, "quiet: {good}");
+}
+
+#[test]
+fn a_job_that_retries_rejections_starves_nobody() {
+    let (good, _) = means("batch", true, size(1, 10));
+    assert!(good >= 85.0, "{good}");
+}
+
+#[test]
+fn a_quota_is_used_with_few_refused_calls() {
+    for (name, least, most) in [
+        ("quota", 95.0, 300.0),
+        ("long-quota", 95.0, 300.0),
+        ("counted", 62.0, 500.0),
+    ] {
+        let (good, wasted) = means(name, true, size(2, 10));
+        assert!(good >= least && wasted <= most, "{name}: {good}, {wasted}");
+    }
+}
+
+#[test]
+fn all_calls_pass_soon_after_an_outage() {
+    for name in ["lock", "restart"] {
+        let (good, wasted) = means(name, true, size(2, 10));
+        assert!(good >= 88.0 && wasted <= 200.0, "{name}: {good}, {wasted}");
+    }
+}
+
+#[test]
+fn a_dependency_that_answers_all_calls_is_not_limited() {
+    for name in ["far", "slower", "burst"] {
+        for run in runs(name, true, size(2, 5)) {
+            assert_eq!(run.journal.decisions.sheddings, 0, "{name}");
+        }
+    }
+}
+
+#[test]
+fn calls_that_would_work_are_not_rejected() {
+    for (name, least) in [("two-services", 88.0), ("decay", 97.0)] {
+        let (good, _) = means(name, true, size(2, 10));
+        assert!(good >= least, "{name}: {good}");
+    }
+}

@@ -1,0 +1,265 @@
+//! Keeps the queue of a dependency so short that calls take half of their budget.
+//!
+//! The *budget* of a call is its timeout, or twice `slow_call_duration` if that is less. A
+//! dependency with a queue answers at its capacity, so the rate follows the answers. By Little's
+//! law, the fleet may then run that rate times the target latency.
+
+use brama_core::shedding::RunningLimit;
+
+use super::limit::{Change, Law, Limit};
+use super::traffic::{Calls, RISEN, Rise, Traffic};
+use super::{Fleet, seconds};
+use crate::judge::Judge;
+
+/// With this part of its budget, a call seldom times out, and the queue is seldom empty.
+const TARGET: f64 = 0.5;
+/// Calls that usually need more get this multiple of their usual time, up to a part of the timeout.
+const ABOVE_USUAL: f64 = 1.4;
+const HIGHEST_TARGET: f64 = 0.75;
+/// The budget if nothing is known of it: this multiple of the usual latency, and at least a second.
+const GUESSED_BUDGET: f64 = 8.0;
+/// A latency is the mean of at least these picks, and of half the time of a call.
+const PICKS: f64 = 6.0;
+/// The first capacity is that of at least these picks.
+const CAPACITY_PICKS: f64 = 30.0;
+/// Some of them are of calls from before the overload, so the rate begins at this part of it.
+const BELOW_ANSWERS: f64 = 0.85;
+/// Two latencies that differ by less than this factor are the same.
+const NOISE: f64 = 1.2;
+/// The share of timeouts that is no chance, and the share that only a queue explains.
+const MANY_TIMEOUTS: f64 = 0.15;
+const MOST: f64 = 0.5;
+/// With this multiple of the calls that fit into the target, the next ones time out.
+const OVERFULL: f64 = 1.6;
+/// Most dependencies drop the calls beyond some length of their queue. So a drain assumes at most
+/// this multiple of the calls that fit.
+const MOST_HIDDEN: f64 = 3.0;
+/// The time for which a change shows later than the next call does: reports, the mean, and views.
+const LAG: f64 = 0.6;
+/// The rate follows the answers in this many such times. Less would follow their noise.
+const MEMORY: f64 = 3.0;
+/// It differs from them by this power of the error of the latency, which corrects wrong estimates.
+const GAIN: f64 = 0.2;
+/// With the usual latency, there is no queue. The rate then grows to this multiple of the answers.
+const MOST_GROWTH: f64 = 3.0;
+/// If a higher latency has stayed below the target for this many times the target, the rate grows
+/// by this power of the room between them.
+const CALM: f64 = 8.0;
+const GROWTH: f64 = 0.7;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Queue {
+    /// The budget while no client states one.
+    budget: f64,
+    /// The calls that the dependency will serve, and that no client reports as running.
+    hidden: f64,
+    /// The lowest latency so far. Once the limit has had its time, that is the one without a queue.
+    lowest: f64,
+    is_settled: bool,
+}
+
+impl Fleet<'_> {
+    fn stated_budget(&self) -> Option<f64> {
+        let of_slow = self.demand.slow.map(|slow| slow / TARGET);
+        self.demand.timeout.into_iter().chain(of_slow).reduce(f64::min)
+    }
+
+    /// The latency that the limit keeps, for calls that need `usual` without a queue.
+    fn target(&self, budget: f64, usual: f64) -> f64 {
+        let most = self
+            .demand
+            .timeout
+            .map_or(f64::MAX, |timeout| HIGHEST_TARGET * timeout);
+        let of_usual = (ABOVE_USUAL * usual).min(most);
+        of_usual.max(TARGET * self.stated_budget().unwrap_or(budget))
+    }
+
+    /// The calls that have timed out in a queue.
+    fn timeouts(&self, calls: &Calls, target: f64) -> f64 {
+        let traffic = self.traffic;
+        // If the successes are quick, or far from their own timeout, the others have another cause.
+        if traffic.latency < target || traffic.of_timeout < TARGET {
+            return 0.0;
+        }
+        // Not every program gives a timeout its class.
+        let usual = traffic.usual.share(traffic.usual.failures) * calls.ended();
+        calls.timeouts.max(calls.failures - calls.throttled - usual)
+    }
+}
+
+/// Whether these running calls are more than `expected`, and not by chance.
+fn exceeds(running: f64, expected: f64) -> bool {
+    running > expected + expected.sqrt()
+}
+
+/// The limit for a queue that has grown until calls time out, or soon will.
+pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<(Law, f64)> {
+    let Fleet { traffic, demand, now } = *fleet;
+    let (rise, latency) = (traffic.rise?, traffic.latency);
+    let (first, budget) = (rise.first.get()?, fleet.stated_budget().unwrap_or(rise.longest));
+    let (target, last) = (
+        fleet.target(budget, traffic.usual_latency()),
+        traffic.last(latency / 2.0, PICKS, now),
+    );
+    let answered = traffic.last_since(rise.since, 2.0 * latency, CAPACITY_PICKS, traffic.succeeded_at);
+    let picks = answered.picks_of(answered.successes);
+    if picks < PICKS / 2.0 {
+        return None;
+    }
+    // Their time begins with the first of them.
+    let answers = answered.rate(answered.successes) * (picks - 1.0) / picks;
+    // If calls are only slower, just the longest of them time out.
+    let ended = traffic.last(0.0, 2.0 * PICKS, now);
+    let times_out = ended.share(fleet.timeouts(&ended, target)) > MOST;
+    // A quiet client reports its calls late. But in a queue, all that began after the last answered
+    // one still run.
+    let running = demand
+        .running
+        .max(demand.total * last.latency.get().unwrap_or(0.0));
+    // A dependency that is only slower has one latency, and answers as many calls as begin.
+    let is_rising = latency > NOISE * first;
+    let is_new = (1.0..MEMORY).contains(&(seconds(rise.since, now) / latency.max(first)));
+    let falls_behind =
+        is_new && last.share(last.failures) < MANY_TIMEOUTS && exceeds(running, 2.0 * answers * latency);
+    let will_time_out = fleet.stated_budget().is_some()
+        && NOISE * latency > target
+        && exceeds(running, answers * (OVERFULL * target).max(NOISE * latency))
+        && (is_rising || falls_behind);
+    let has_queue = will_time_out || (times_out && (is_rising || demand.timeout.is_some()));
+    let hidden = running - demand.running;
+    (has_queue && most_clients_wait(rise, fleet, judge)).then(|| {
+        (
+            Law::Queue(Queue::new(budget, hidden)),
+            BELOW_ANSWERS * answers.min(demand.total),
+        )
+    })
+}
+
+/// Whether the latency has risen for most clients. A queue delays all, and a slow host only some.
+fn most_clients_wait(rise: Rise, fleet: &Fleet, judge: &Judge) -> bool {
+    let (mut answered, mut late) = (0, 0);
+    for (_, client) in judge.clients() {
+        if client.succeeded.is_some_and(|(_, last)| last >= rise.since) && client.load.latency > 0.0 {
+            answered += 1;
+            late += usize::from(client.load.latency > RISEN * fleet.traffic.usual_latency());
+        }
+    }
+    2 * late > answered && fleet.are_several(late, judge)
+}
+
+impl Queue {
+    fn new(budget: f64, hidden: f64) -> Self {
+        Self {
+            budget,
+            hidden,
+            lowest: f64::MAX,
+            is_settled: false,
+        }
+    }
+
+    /// For a dependency that returns from an outage.
+    pub(super) fn empty(traffic: &Traffic) -> Self {
+        Self::new((GUESSED_BUDGET * traffic.usual_latency()).max(1.0), 0.0)
+    }
+
+    fn target(self, fleet: &Fleet) -> f64 {
+        let usual = fleet.traffic.usual_latency();
+        fleet.target(
+            self.budget,
+            if self.is_settled {
+                usual.max(self.lowest)
+            } else {
+                usual
+            },
+        )
+    }
+
+    /// The last latency with the calls that have timed out, and the share of those. Calls from
+    /// before the end of a drain say nothing about the queue of now.
+    fn latency(self, limit: &Limit, fleet: &Fleet) -> (f64, f64) {
+        let budget = fleet.stated_budget().unwrap_or(self.budget);
+        let (traffic, target) = (fleet.traffic, self.target(fleet));
+        let calls = traffic.last_since(limit.drained_at, traffic.latency / 2.0, PICKS, fleet.now);
+        let is_fresh = seconds(limit.drained_at, fleet.now) > budget;
+        let timed_out = calls.share(fleet.timeouts(&calls, target)) * f64::from(is_fresh);
+        let latency = calls.latency.get().unwrap_or(traffic.latency.min(target));
+        (latency + timed_out * (budget - latency).max(0.0), timed_out)
+    }
+
+    /// `time`: that since the last step.
+    pub(super) fn step(&mut self, limit: &Limit, fleet: &Fleet, time: f64) -> Change {
+        let Fleet { traffic, now, .. } = *fleet;
+        self.measure_lowest(limit, fleet);
+        let (target, (latency, timed_out)) = (self.target(fleet), self.latency(limit, fleet));
+        let drains = self.drains(limit, fleet, time, timed_out > MOST);
+        let since = limit.drained_at.max(limit.since);
+        let calls = traffic.last_since(since, time, PICKS, now);
+        // The dependency also serves the calls that have timed out.
+        let answers =
+            calls.rate(calls.ended() - fleet.timeouts(&calls, target)) / (1.0 - timed_out.min(MOST));
+        let room = target / latency;
+        let is_pressed = room * NOISE.sqrt() < 1.0;
+        // The answers are the capacity only while a queue waits, and its callers do too.
+        let is_full = room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.picks >= PICKS;
+        let least = if room > 1.0 && traffic.rise.is_none() {
+            (MOST_GROWTH * answers / limit.rate).max(1.0)
+        } else if room > 1.0 && limit.calm(now) > CALM * target {
+            room.powf(GROWTH).min(MOST_GROWTH * answers / limit.rate).max(1.0)
+        } else if !is_pressed || (!is_full && (drains || seconds(since, now) < latency + LAG)) {
+            1.0
+        } else {
+            0.0
+        };
+        let wanted = (answers * room.powf(GAIN)).max(least * limit.rate);
+        let memory = (latency.max(traffic.usual_latency()) + LAG) * if is_full { 1.0 } else { MEMORY };
+        // A rate that has filled the queue until calls time out is too high.
+        let cut = if timed_out > MOST && !limit.drains() {
+            BELOW_ANSWERS
+        } else {
+            1.0
+        };
+        Change {
+            rate: cut * limit.rate + (wanted - limit.rate) * (time / memory).min(1.0),
+            is_pressed,
+            drains,
+        }
+    }
+
+    fn measure_lowest(&mut self, limit: &Limit, fleet: &Fleet) {
+        let Fleet { traffic, now, .. } = *fleet;
+        let calls = traffic.last_since(limit.since, 0.0, 2.0 * PICKS, now);
+        if let Some(latency) = calls.latency.get().filter(|_| calls.latency.count >= PICKS) {
+            self.lowest = self.lowest.min(latency);
+            let age = seconds(limit.drained_at.max(limit.since), now);
+            self.is_settled |= age > MEMORY * (latency + LAG);
+        }
+    }
+
+    /// Whether the queue is so long that new calls would time out. A call that has timed out no
+    /// longer runs in its client, but it stays in the queue.
+    fn drains(&mut self, limit: &Limit, fleet: &Fleet, time: f64, most_time_out: bool) -> bool {
+        let target = self.target(fleet);
+        let (fit, new) = (limit.rate * target, fleet.traffic.last(time, 0.0, fleet.now));
+        let added = new.rate(fleet.timeouts(&new, target)) - BELOW_ANSWERS * limit.rate;
+        let least = if most_time_out { fit } else { 0.0 };
+        self.hidden = (self.hidden + added * time).clamp(least, MOST_HIDDEN * fit);
+        // One client can state any number of calls, but one quick success shows a short queue.
+        if new.latency.get().is_some_and(|latency| NOISE * latency < target) && !most_time_out {
+            self.hidden = 0.0;
+            return false;
+        }
+        let queued = fleet.demand.running + 2.0 * self.hidden;
+        match limit.drains() {
+            true => queued > fit,
+            false => exceeds(queued, OVERFULL * fit),
+        }
+    }
+
+    /// See [`Limit::admit`].
+    pub(super) fn admit(self, limit: &Limit, rate: f64, fleet: &Fleet) -> (f64, RunningLimit) {
+        let (target, (latency, _)) = (self.target(fleet), self.latency(limit, fleet));
+        // A limit of running calls does this by itself, and without the lag.
+        let paced = rate * (target + LAG) / (latency + LAG);
+        (paced, fleet.demand.running(rate * target, target, paced))
+    }
+}

@@ -1,0 +1,80 @@
+//! Moves the rate of a fleet whose clients state no times, as those before 0.9.0.
+//!
+//! A queue then shows only in slow calls, or when all calls time out and the fleet stops. So the
+//! rate begins below the capacity, and rises slowly until that happens again.
+
+use brama_core::ClusterTime;
+
+use super::limit::{Change, Law, Limit};
+use super::traffic::Calls;
+use super::{Fleet, seconds};
+use crate::judge::Judge;
+
+/// The answers are those of at least this time and these picks.
+const TIME: f64 = 0.7;
+const PICKS: f64 = 24.0;
+/// While this share of the calls is slow, the rate is this part of the answers.
+const MANY_SLOW: f64 = 0.4;
+const DRAINING: f64 = 0.75;
+/// After an overload, the rate rises by at most this part in a second, up to the answers. After
+/// [`HASTE`] it may be twice as high as they are, so the limit ends by time.
+const GROWTH: f64 = 0.4;
+const HASTE: f64 = 15.0;
+/// With `slow_call_duration`, it may be this multiple of them, because slow calls warn of a queue.
+const ABOVE_ANSWERS: f64 = 1.1;
+/// After an outage, it doubles in this time, up to this multiple of the answers.
+const DOUBLING: f64 = 0.15;
+const FAR_ABOVE_ANSWERS: f64 = 3.0;
+
+/// The rate of the answers since this time, if many of the last calls are slow.
+fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
+    let Fleet { traffic, now, .. } = *fleet;
+    let share = |calls: &Calls| calls.slow.get().unwrap_or(0.0).min(1.0);
+    let last = traffic.last_since(since, TIME / 2.0, PICKS / 2.0, now);
+    let is_slow = last.slow.sum > 1.0 && share(&last) > MANY_SLOW + traffic.tolerated(share, now);
+    let calls = traffic.last_since(since, TIME, PICKS, now);
+    is_slow.then(|| calls.rate(calls.successes))
+}
+
+/// The limit for the slow calls of several clients.
+pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Option<(Law, f64)> {
+    let since = current.map_or(ClusterTime::ZERO, |limit| limit.since);
+    let answers = slow_answers(since, fleet).filter(|_| fleet.traffic.latency == 0.0)?;
+    let time = fleet.traffic.last(TIME, PICKS, fleet.now).time;
+    let is_recent = |at| seconds(at, fleet.now) <= time;
+    let slow = judge.clients().filter(|(_, client)| is_recent(client.failed_at));
+    (fleet.are_several(slow.count(), judge)).then_some((Law::Ramp, DRAINING * answers))
+}
+
+/// `time`: that since the last step.
+pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Change {
+    if let Some(answers) = slow_answers(limit.since, fleet) {
+        // The first answers after a stop are those of too few calls.
+        let is_early = seconds(limit.since, fleet.now) < TIME;
+        return Change {
+            rate: if is_early { limit.rate } else { DRAINING * answers },
+            is_pressed: true,
+            drains: false,
+        };
+    }
+    let near = fleet.demand.slow.map_or(1.0, |_| ABOVE_ANSWERS);
+    // Long calls are answered late, so a recovery also goes on without answers.
+    let (growth, above, picks, least) = match limit.is_recovering() {
+        true => (2_f64.ln() / DOUBLING, FAR_ABOVE_ANSWERS, PICKS / 3.0, time.exp()),
+        false => (
+            GROWTH,
+            near + (limit.calm(fleet.now) / HASTE).powi(2),
+            2.0 * PICKS,
+            1.0,
+        ),
+    };
+    let calls = fleet.traffic.last_since(limit.since, 0.0, picks, fleet.now);
+    let most = above * calls.rate(calls.ended());
+    Change {
+        rate: (limit.rate * (growth * time).exp())
+            .min(most)
+            .max(least * limit.rate),
+        is_pressed: false,
+        drains: false,
+    }
+}

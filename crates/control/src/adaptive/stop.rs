@@ -1,0 +1,120 @@
+//! Decides that nothing succeeds, and whether load is the cause.
+
+use brama_core::ClusterTime;
+use brama_core::shedding::MAX_PAUSE_MS;
+
+use super::limit::{Law, Limit};
+use super::refusals::Refusal;
+use super::{Fleet, after};
+use crate::judge::Judge;
+
+/// The shortest run of picked failures that stops a fleet.
+const MIN_RUN: u64 = 10;
+/// A single client with a lower rate has a plain breaker: it has no load to shed.
+const FEW_CALLS: f64 = 10.0;
+/// A limit drains a queue within this many timeouts.
+const DRAIN_TIMEOUTS: f64 = 3.0;
+/// Failures below this part of the admitted calls are stray errors.
+const STRAY: f64 = 0.25;
+/// The latency of clients that state none.
+const UNKNOWN_LATENCY: f64 = 1.0;
+/// A dependency was silent if it has missed this many answers, for longer than a report takes.
+const MISSED_ANSWERS: f64 = 3.0;
+const REPORT_TIME: f64 = 0.3;
+/// A queue grows if fewer calls end than this part of those that begin.
+const QUEUED: f64 = 0.75;
+
+impl Judge<'_> {
+    /// Opens the circuit of a single client with few calls at `max_attempts`.
+    pub(super) fn opens_for_single_client(&mut self) -> bool {
+        let mut present = self.clients().filter(|(_, client)| self.is_present(client));
+        let (Some((_, client)), None) = (present.next(), present.next()) else {
+            return false;
+        };
+        drop(present);
+        let is_alone = self.clients().all(|(_, other)| {
+            std::ptr::eq(client, other) || other.reported_at.plus_ms(self.tuning.max_silence_ms) < self.now
+        });
+        let has_few_calls = 1000.0 * client.rate() < FEW_CALLS || (client.successes as f64) < FEW_CALLS;
+        let may_open = self.circuit.policy.min_reporters <= 1 && self.circuit.shed.is_none();
+        let rule = client
+            .met_rule()
+            .filter(|_| is_alone && has_few_calls && may_open);
+        rule.inspect(|rule| self.open(Some((*rule).clone()))).is_some()
+    }
+
+    /// Whether the failures since the last success are neither chance nor those of a few clients.
+    pub(super) fn nothing_succeeds(&mut self, limit: Option<&Limit>, fleet: &Fleet) -> bool {
+        let run = &self.table.run;
+        let Some(began_at) = run.began_at else {
+            return false;
+        };
+        let latest = began_at.plus_ms(self.tuning.max_silence_ms);
+        let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at));
+        // With a limit, the circuit has its incident already.
+        if !self.has_come(if limit.is_some() {
+            due_at
+        } else {
+            due_at.min(latest)
+        }) {
+            return false;
+        }
+        let failing = || self.clients().filter(|(_, client)| client.failures() > 0).count();
+        if run.failures >= MIN_RUN && failing().max(1) >= self.circuit.policy.min_reporters as usize {
+            let is_certain = run.proven >= MIN_RUN && self.is_no_chance(run.counted);
+            let is_alone = self.is_no_chance(run.failures) && !self.make_calls(self.healthy());
+            if is_alone || (is_certain && self.has_witnesses()) || self.has_come(latest) {
+                return true;
+            }
+        }
+        !self.circuit.suspended.is_empty() && self.rule_if_none_works().is_some()
+    }
+
+    /// How long a run of failures can last although a success is on its way.
+    fn time_for_a_success(&self, limit: Option<&Limit>, fleet: &Fleet, began_at: ClusterTime) -> f64 {
+        let Fleet { traffic, demand, now } = *fleet;
+        let failed = traffic.last_since(began_at, 0.0, MIN_RUN as f64, now);
+        let (times_out, timeout) = (failed.timeouts > 0.0, demand.timeout.unwrap_or(traffic.latency));
+        let is_patient = |timeout_ms: u64| timeout_ms as f64 / 1000.0 > 2.0 * timeout;
+        let is_stray = |limit: &Limit| failed.rate(failed.failures) < STRAY * limit.rate.min(demand.total);
+        match limit.and_then(Limit::pressed_law) {
+            Some(Law::Queue(_)) if traffic.rise.is_some() => DRAIN_TIMEOUTS * timeout,
+            // A quota has room again soon.
+            Some(Law::Refusals(Refusal::Throttled)) => MAX_PAUSE_MS as f64 / 1000.0,
+            // A client with a longer timeout can still succeed.
+            _ if times_out
+                && self
+                    .healthy()
+                    .any(|(_, client)| is_patient(client.load.timeout_ms)) =>
+            {
+                2.0 * timeout
+            }
+            // The calls that hang have taken all places of the limit.
+            _ if times_out && limit.is_some() => timeout,
+            // Quick errors of a few calls arrive before the slow successes of all others.
+            _ if limit.is_some_and(is_stray) && traffic.latency == 0.0 => 2.0 * UNKNOWN_LATENCY,
+            _ if limit.is_some_and(is_stray) => 2.0 * traffic.latency,
+            _ => 0.0,
+        }
+    }
+}
+
+/// When all calls have begun to fail: the capacity if a queue is the cause, and whether calls hang.
+pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool) {
+    let Fleet { traffic, demand, now } = *fleet;
+    let admitted = limit.map_or(demand.total, |limit| limit.rate);
+    let last = traffic.last(1.0, 3.0 * MIN_RUN as f64, traffic.succeeded_at);
+    let times_out = traffic.last(0.0, MIN_RUN as f64, now).timeouts > 0.0;
+    let has_queued = match limit.and_then(Limit::pressed_law) {
+        Some(Law::Queue(_)) => return (Some(admitted), true),
+        Some(Law::Refusals(_)) => false,
+        Some(Law::Ramp) => true,
+        None if traffic.latency > 0.0 && traffic.rise.is_none() => false,
+        None => times_out || last.rate(last.ended()) < QUEUED * admitted,
+    };
+    let gap = REPORT_TIME.max(MISSED_ANSWERS * last.time / last.picks.max(1.0));
+    let was_silent = traffic.silence.is_some_and(|silence| silence > gap);
+    let is_overload = has_queued && !was_silent && last.picks_of(last.successes) >= MISSED_ANSWERS;
+    let capacity = is_overload.then(|| last.rate(last.successes).min(admitted / QUEUED));
+    (capacity, times_out || was_silent || is_overload)
+}
