@@ -91,7 +91,9 @@ func (p *processes) start(
 	command.Env = append(os.Environ(), "TMPDIR="+command.Dir)
 	// Pdeathsig is for the case that this program is killed.
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM, Credential: owner}
-	if err := command.Start(); err != nil {
+	if err := command.Start(); errors.Is(err, os.ErrPermission) && owner != nil {
+		return nil, fmt.Errorf("start %s (set TMPDIR to a folder that the user %s can enter): %w", name, serverUser, err)
+	} else if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
 	child := &process{
