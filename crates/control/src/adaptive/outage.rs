@@ -11,7 +11,7 @@ use crate::judge::Judge;
 const FIRST_TRICKLE: f64 = 22.0;
 /// It also stays below what breakers in the processes send. For each client, it has this many calls
 /// whenever the age of the outage has almost tripled, and this many in each expiry.
-const CALLS_BY_AGE: f64 = 0.1;
+const CALLS_BY_AGE: f64 = 0.15;
 const CALLS_BY_EXPIRY: f64 = 0.8;
 /// It has a call at least this often. So all calls pass within ten seconds after the outage.
 const LONGEST_PAUSE: f64 = 4.5;
