@@ -1,5 +1,6 @@
 """Checks the Helm chart with the commands of docs/operate/kubernetes.md. See `run`."""
 
+import base64
 import contextlib
 import itertools
 import json
@@ -14,6 +15,7 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 from containers import Image, Network
 from control_plane import CORE, ControlPlane
@@ -34,6 +36,8 @@ KUBECTL = """kubectl() {
 }
 """
 UPGRADE = f"helm upgrade brama {CHART} --reset-then-reuse-values"
+PROXY = "http://brama:hunter2$(A)'@proxy.example:3128"
+DIGEST = "sha256:" + "0" * 64
 ALL_VALUES = {
     "voters": 5,
     "learners": 2,
@@ -41,7 +45,25 @@ ALL_VALUES = {
     "antiAffinity": "required",
     "imagePullSecrets": [{"name": "registry"}],
     "tls": {"secretName": "other"},
-    "config": {"security": {"trusted_proxies": ["10.0.0.0/8", "192.168.0.1"]}},
+    "config": {
+        "security": {"trusted_proxies": ["10.0.0.0/8", "192.168.0.1"]},
+        "webhooks": {"https_proxy": PROXY},
+    },
+    "image": {"digest": DIGEST},
+    "commonLabels": {"team": "sre", "a": "c", "app.kubernetes.io/name": "other"},
+    "serviceAccount": {"create": True, "annotations": {"a": "b"}},
+    "affinity": {
+        "nodeAffinity": {
+            "requiredDuringSchedulingIgnoredDuringExecution": {
+                "nodeSelectorTerms": [{"matchExpressions": [{"key": "a", "operator": "Exists"}]}]
+            }
+        }
+    },
+    "topologySpreadConstraints": [
+        {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule"}
+    ],
+    "securityContext": {"readOnlyRootFilesystem": False},
+    "extraEnvFrom": [{"configMapRef": {"name": "a"}}],
     "storage": {"className": "fast"},
     "service": {"type": "LoadBalancer", "annotations": {"a": "b"}},
     "nodeSelector": {"a": "b"},
@@ -64,8 +86,8 @@ def main() -> None:
         check_templates()
     with step("kube-apiserver accepts the chart"):
         api = ControlPlane()
-        (WORK / "all.json").write_text(json.dumps(ALL_VALUES))
-        shell(f"helm template all {CHART} -f all.json | kubectl create --dry-run=server -f -")
+        check_usual_values()
+        check_proxy()
     cluster = Cluster(Kubelet(api, network, Image.of_binary(binary)))
     for name, check in [
         ("install", cluster.install),
@@ -107,6 +129,10 @@ def check_templates() -> None:
         ("nodeIds.brama-1=3", "both have the node id 3"),
         ("nodeIds.brama-7=8", "nodeIds names brama-7"),
         ("voters=1,nodeIds.brama-0=2", "the only voter"),
+        ("image.digest=latest", "digest"),
+        ("fullnameOverride=Brama", "fullnameOverride"),
+        ("serviceAccountName=a,serviceAccount.name=b", "set only one"),
+        ("httpsProxySecret.name=a,config.webhooks.https_proxy=http://b:1", "set only one"),
         ("config.node.id=1", "config.node.id cannot be set"),
         ("extraEnv[0].name=BRAMA_NODE__ID", "extraEnv cannot set BRAMA_NODE__ID"),
     ]:
@@ -115,6 +141,69 @@ def check_templates() -> None:
     on_openshift = ["helm", "template", "brama", str(CHART), "--api-versions=security.openshift.io/v1"]
     expect("65532" not in run(*on_openshift), "OpenShift would refuse the ids")
     expect("fsGroup: 7" in run(*on_openshift, "--set=podSecurityContext.fsGroup=7"), "an own id is dropped")
+
+
+def render(values: dict[str, Any]) -> dict[str, Any]:
+    """The objects of the release `all` as kube-apiserver accepts them, by `KIND/NAME`."""
+    (WORK / "all.json").write_text(json.dumps(values))
+    create = "kubectl create --dry-run=server -o jsonpath='{@}{\"\\n\"}' -f -"
+    objects = map(json.loads, shell(f"helm template all {CHART} -f all.json | {create}").splitlines())
+    return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects}
+
+
+def check_usual_values() -> None:
+    objects = render(ALL_VALUES)
+    expect("ServiceAccount/all-brama" in objects, str(objects.keys()))
+    for name, each in objects.items():
+        labels = each["metadata"]["labels"]
+        expect((labels["team"], labels["app.kubernetes.io/name"]) == ("sre", "brama"), name)
+    for name in ["all-brama", "all-brama-learner"]:
+        spec = objects[f"StatefulSet/{name}"]["spec"]
+        labels, pod = spec["template"]["metadata"]["labels"], spec["template"]["spec"]
+        [container] = pod["containers"]
+        expect((labels["team"], labels["a"]) == ("sre", "b"), str(labels))
+        expect(pod["serviceAccountName"] == "all-brama", str(pod))
+        expect(pod["affinity"].keys() == {"nodeAffinity", "podAntiAffinity"}, str(pod))
+        expect(pod["topologySpreadConstraints"][0]["labelSelector"] == spec["selector"], str(pod))
+        expect(container["image"].endswith(f"@{DIGEST}") and container["envFrom"], str(container))
+        context = container["securityContext"]
+        expect(context["capabilities"] and not context["readOnlyRootFilesystem"], str(context))
+    own = {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "rack"}]}
+    objects = render(
+        {"fullnameOverride": "fuse", "serviceAccountName": "own", "affinity": {"podAntiAffinity": own}}
+    )
+    pod = objects["StatefulSet/fuse"]["spec"]["template"]["spec"]
+    expect((pod["serviceAccountName"], pod["affinity"]) == ("own", {"podAntiAffinity": own}), str(pod))
+    expect("fuse-1.fuse-nodes." in objects["ConfigMap/fuse"]["data"]["fuse-0.toml"], str(objects))
+    expect(not any(name.startswith(("Secret", "ServiceAccount")) for name in objects), str(objects))
+    # `--reuse-values` gives the templates none of the values that are new in this version.
+    absent = dict.fromkeys(["serviceAccount", "httpsProxySecret", "affinity", "commonLabels"])
+    expect("StatefulSet/all-fuse" in render({"nameOverride": "fuse", **absent}), "nameOverride")
+
+
+def check_proxy() -> None:
+    def proxy_of(objects: dict[str, Any]) -> tuple[Any, Any]:
+        template = objects["StatefulSet/all-brama"]["spec"]["template"]
+        env = template["spec"]["containers"][0]["env"]
+        [variable] = [each for each in env if each["name"] == "BRAMA_WEBHOOKS__HTTPS_PROXY"]
+        source = variable.get("value") or variable["valueFrom"]["secretKeyRef"]
+        return source, template["metadata"].get("annotations")
+
+    def with_proxy(url: str) -> dict[str, Any]:
+        return render({"config": {"webhooks": {"https_proxy": url}}})
+
+    objects = with_proxy(PROXY)
+    source, annotations = proxy_of(objects)
+    stored = objects.pop(f"Secret/{source['name']}")["data"][source["key"]]
+    expect(base64.b64decode(stored).decode() == PROXY, stored)
+    expect("hunter2" not in json.dumps(objects), "the password is outside of the Secret")
+    expect(proxy_of(with_proxy(PROXY))[1] == annotations, "each upgrade would restart the pods")
+    changed = proxy_of(with_proxy(PROXY.replace("hunter2", "hunter3")))[1]
+    expect(changed != annotations, "a new password would restart no pod")
+    plain = "http://proxy.example:3128"
+    expect(proxy_of(with_proxy(plain)) == (plain, None), "a proxy without a password has moved")
+    own = {"name": "own", "key": "url"}
+    expect(proxy_of(render({"httpsProxySecret": own})) == (own, None), "an own Secret is not used")
 
 
 def expect_refused(command: str, problem: str) -> None:
@@ -157,6 +246,8 @@ class Cluster:
             ("nodeIds.brama-0=4,nodeIds.brama-1=5", "replaces the nodes 1, 2 at once"),
             ("dataDir=other", "also set maintenance=true"),
             ("clusterName=other", "clusterName cannot change"),
+            ("fullnameOverride=other", "fullnameOverride cannot change"),
+            ("fullnameOverride=brama,nameOverride=other", "fullnameOverride cannot change"),
             ("clusterDomain=local", "clusterDomain cannot change"),
             ("tls.enabled=false", "config.security.mode=migrate"),
         ]:

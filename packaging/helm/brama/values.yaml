@@ -5,8 +5,27 @@ image:
   repository: brama
   # Empty: the version of the chart.
   tag: ""
+  # Such as sha256:0123.. It decides, whatever the tag.
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
+
+# The objects are named RELEASE-brama, or RELEASE if that contains `brama`. nameOverride replaces
+# this word, and fullnameOverride the whole name. Neither can change later.
+nameOverride: ""
+fullnameOverride: ""
+# For all objects and pods.
+commonLabels: {}
+
+# The nodes do not use the API of Kubernetes, so they need no rights.
+serviceAccount:
+  create: false
+  # Empty: the name of the other objects with `create`, else the default account.
+  name: ""
+  annotations: {}
+  automount: false
+# Short for serviceAccount.name.
+serviceAccountName: ""
 
 # Nodes with a vote: 1, 3, 5 or 7. To change it later, see "Add voters" and
 # "Remove voters" in the manual.
@@ -48,6 +67,13 @@ config:
   log:
     format: json
 
+# If config.webhooks.https_proxy has a password, the chart puts it into the Secret NAME-proxy. To
+# keep it out of the values too, name a Secret of yours with the whole URL. Restart the pods after
+# you have changed that Secret.
+httpsProxySecret:
+  name: ""
+  key: https_proxy
+
 # Kubernetes does not change the volumes of an installed StatefulSet.
 storage:
   size: 8Gi
@@ -66,6 +92,10 @@ service:
 # `required`: no two voters run on one machine. `preferred` also works with fewer machines.
 antiAffinity: preferred
 topologyKey: kubernetes.io/hostname
+# As in a pod. A podAntiAffinity here replaces the one above.
+affinity: {}
+# As in a pod. One without a labelSelector spreads the voters, and separately the learners.
+topologySpreadConstraints: []
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
@@ -81,10 +111,14 @@ podSecurityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile:
     type: RuntimeDefault
+# Of the container. By default it has no capabilities, cannot gain privileges, and cannot write to
+# its image.
+securityContext: {}
 
 # Variables of the nodes, as in a container:
 #   extraEnv: [{name: SSL_CERT_FILE, value: /etc/webhook-ca/ca.crt}]
 extraEnv: []
+extraEnvFrom: []
 # For example a ConfigMap with a CA, or a Secret with a public certificate.
 extraVolumes: []
 extraVolumeMounts: []

@@ -7,6 +7,7 @@ are in maintenance there is no majority to lose.
 {{- $name := include "brama.name" . -}}
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 {{- $files := (lookup "v1" "ConfigMap" .Release.Namespace $name).data -}}
+{{- include "brama.guard.names" (dict "root" . "set" $set) -}}
 {{- if and $set $files -}}
   {{- $container := dict -}}
   {{- range $set.spec.template.spec.containers }}{{ if eq .name "brama" }}{{ $container = . }}{{ end }}{{ end -}}
@@ -19,6 +20,26 @@ are in maintenance there is no majority to lose.
     {{- include "brama.guard.identity" (dict "root" . "files" $files "env" $env) -}}
   {{- else if not .Values.maintenance -}}
     {{- fail (printf "dataDir changes from %s to %s, so the nodes would restart without their data. To restore a backup there, also set maintenance=true" $dataDir .Values.dataDir) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Pods with another name get empty volumes. With another label, no Service finds the pods. */}}
+{{- define "brama.guard.names" -}}
+{{- $root := .root -}}
+{{- $sets := list -}}
+{{- if .set -}}
+  {{- $sets = list .set -}}
+{{- else if $root.Release.IsUpgrade -}}
+  {{- $sets = (lookup "apps/v1" "StatefulSet" $root.Release.Namespace "").items -}}
+{{- end -}}
+{{- range $sets -}}
+  {{- $labels := .spec.selector.matchLabels | default dict -}}
+  {{- $isOfChart := regexMatch (printf "^%s-[0-9]+[.]" $root.Chart.Name) (dig "labels" "helm.sh/chart" "" .metadata) -}}
+  {{- if and $isOfChart (eq (get $labels "app.kubernetes.io/instance") $root.Release.Name) (eq (get $labels "app.kubernetes.io/component") "voter") -}}
+    {{- if or (ne .metadata.name (include "brama.name" $root)) (ne (get $labels "app.kubernetes.io/name") (include "brama.app" $root)) -}}
+      {{- fail (printf "nameOverride and fullnameOverride cannot change: the release would lose the nodes of %s. Install another release, and restore a backup there" .metadata.name) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

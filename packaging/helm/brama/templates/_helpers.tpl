@@ -1,10 +1,16 @@
 {{/* The name of the voters' StatefulSet. It leaves room for suffixes and for a revision hash. */}}
 {{- define "brama.name" -}}
-{{- ternary .Release.Name (printf "%s-brama" .Release.Name) (contains "brama" .Release.Name) | trunc 44 | trimSuffix "-" -}}
+{{- $app := include "brama.app" . -}}
+{{- $name := ternary .Release.Name (printf "%s-%s" .Release.Name $app) (contains $app .Release.Name) -}}
+{{- .Values.fullnameOverride | default $name | trunc 44 | trimSuffix "-" -}}
+{{- end -}}
+
+{{- define "brama.app" -}}
+{{ .Values.nameOverride | default "brama" }}
 {{- end -}}
 
 {{- define "brama.selector" -}}
-app.kubernetes.io/name: brama
+app.kubernetes.io/name: {{ include "brama.app" . }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
@@ -13,6 +19,42 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- with include "brama.commonLabels" . | fromJson }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{/* JSON: the value `commonLabels`, without the labels that the chart sets. */}}
+{{- define "brama.commonLabels" -}}
+{{- $labels := omit (.Values.commonLabels | default dict) "helm.sh/chart" -}}
+{{- range list "name" "instance" "component" "version" "managed-by" -}}
+  {{- $_ := unset $labels (printf "app.kubernetes.io/%s" .) -}}
+{{- end -}}
+{{- toJson $labels -}}
+{{- end -}}
+
+{{- define "brama.image" -}}
+{{- with .Values.image -}}
+{{ .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ with .digest }}@{{ . }}{{ end }}
+{{- end -}}
+{{- end -}}
+
+{{/* Empty: the default account of the namespace. */}}
+{{- define "brama.serviceAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- if and $account.name .Values.serviceAccountName (ne $account.name .Values.serviceAccountName) -}}
+  {{- fail "serviceAccountName and serviceAccount.name differ: set only one" -}}
+{{- end -}}
+{{- $account.name | default .Values.serviceAccountName | default (ternary (include "brama.name" .) "" (not (empty $account.create))) -}}
+{{- end -}}
+
+{{/* The value `config.webhooks.https_proxy`, if it has credentials. It then goes into a Secret. */}}
+{{- define "brama.secretProxy" -}}
+{{- $proxy := dig "webhooks" "https_proxy" "" (.Values.config | default dict) | default "" | toString -}}
+{{- if and $proxy (.Values.httpsProxySecret | default dict).name -}}
+  {{- fail "config.webhooks.https_proxy and httpsProxySecret.name both name a proxy: set only one" -}}
+{{- end -}}
+{{- if contains "@" $proxy }}{{ $proxy }}{{ end -}}
 {{- end -}}
 
 {{/* The domain of the pods: POD.DOMAIN is the address of one. */}}
@@ -84,13 +126,21 @@ A release whose pods have these ids keeps them, because they own its files.
 {{- if or (has $section (list "node" "cluster")) (and (eq $section "security") (has $key (list "ca_file" "cert_file" "key_file"))) -}}
   {{- fail (printf "config.%s.%s cannot be set: the chart chooses it for each pod" $section $key) -}}
 {{- end -}}
-{{- if not (kindIs "invalid" $value) }}
+{{- $isSecret := and (eq $section "webhooks") (eq $key "https_proxy") (include "brama.secretProxy" $) -}}
+{{- if not (or (kindIs "invalid" $value) $isSecret) }}
 - name: {{ printf "BRAMA_%s__%s" $section $key | upper }}
   {{- /* Only toJson writes large numbers without an exponent. Kubernetes reads $$ as $. */}}
   {{- if kindIs "slice" $value }}{{ $value = join "," $value }}{{ else if not (kindIs "string" $value) }}{{ $value = toJson $value }}{{ end }}
   value: {{ $value | replace "$" "$$" | quote }}
 {{- end -}}
 {{- end -}}
+{{- end -}}
+{{- $secret := .Values.httpsProxySecret | default dict -}}
+{{- if include "brama.secretProxy" . }}{{ $secret = dict "name" (printf "%s-proxy" (include "brama.name" .)) }}{{ end -}}
+{{- if $secret.name }}
+- name: BRAMA_WEBHOOKS__HTTPS_PROXY
+  valueFrom:
+    secretKeyRef: {name: {{ quote $secret.name }}, key: {{ $secret.key | default "https_proxy" | quote }}}
 {{- end -}}
 {{- end -}}
 

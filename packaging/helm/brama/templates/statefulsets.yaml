@@ -1,6 +1,13 @@
 {{- include "brama.guard" . }}
 {{- $name := include "brama.name" . }}
 {{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.enabled }}
+{{- $podLabels := merge (deepCopy (.Values.podLabels | default dict)) (include "brama.commonLabels" . | fromJson) }}
+{{- $podAnnotations := deepCopy (.Values.podAnnotations | default dict) }}
+{{- with include "brama.secretProxy" . }}
+{{- /* A new proxy restarts the pods. derivePassword is scrypt, so guessing from this is slow. */}}
+{{- $_ := set $podAnnotations "checksum/proxy" (derivePassword 1 "maximum" . $.Release.Namespace $name | sha256sum) }}
+{{- end }}
+{{- $affinity := .Values.affinity | default dict }}
 {{- range $role, $replicas := dict "voter" (int .Values.voters) "learner" (int .Values.learners) }}
 {{- if $replicas }}
 {{- with $ }}
@@ -25,12 +32,15 @@ spec:
     metadata:
       labels: {{- include "brama.selector" . | nindent 8 }}
         app.kubernetes.io/component: {{ $role }}
-        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      {{- with .Values.podAnnotations }}
+        {{- with $podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      {{- with $podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      automountServiceAccountToken: false
+      {{- with include "brama.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      automountServiceAccountToken: {{ (.Values.serviceAccount | default dict).automount | default false }}
       enableServiceLinks: false
       # A node hands over leadership and stops within 5 seconds.
       terminationGracePeriodSeconds: 30
@@ -49,9 +59,18 @@ spec:
       {{- end }}
       {{- $labels := set (include "brama.selector" . | fromYaml) "app.kubernetes.io/component" $role }}
       {{- $term := dict "topologyKey" .Values.topologyKey "labelSelector" (dict "matchLabels" $labels) }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{- toYaml (set (deepCopy .) "labelSelector" (.labelSelector | default $term.labelSelector)) | nindent 10 }}
+        {{- end }}
+      {{- end }}
       affinity:
+        {{- with omit $affinity "podAntiAffinity" }}{{ toYaml . | nindent 8 }}{{ end }}
         podAntiAffinity:
-          {{- if and (eq $role "voter") (eq .Values.antiAffinity "required") }}
+          {{- if $affinity.podAntiAffinity }}
+          {{- toYaml $affinity.podAntiAffinity | nindent 10 }}
+          {{- else if and (eq $role "voter") (eq .Values.antiAffinity "required") }}
           requiredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list $term) | nindent 12 }}
           {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -60,7 +79,7 @@ spec:
           {{- end }}
       containers:
         - name: brama
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          image: {{ include "brama.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- if .Values.maintenance }}
           # The image has no `sleep`. This command only listens on loopback, and has temporary data.
@@ -92,6 +111,9 @@ spec:
             {{- end }}
             {{- with include "brama.settings" . | trim }}{{ nindent 12 . }}{{ end }}
             {{- with include "brama.extraEnv" . }}{{ nindent 12 . }}{{ end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: client, containerPort: 7401}
             - {name: peer, containerPort: 7411}
@@ -115,11 +137,8 @@ spec:
             failureThreshold: 3
           {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          {{- $context := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+          securityContext: {{- mergeOverwrite $context (.Values.securityContext | default dict) | toYaml | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
           volumeMounts:
             - {name: data, mountPath: /var/lib/brama}
