@@ -1,6 +1,7 @@
 package brama
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -23,7 +24,7 @@ var (
 )
 
 // A RejectedError says that a circuit did not admit a call, so the call was not made. Several
-// calls can get the same value: do not change it.
+// calls can get the same value: do not change it. Its text names the cause, such as a suspension.
 type RejectedError struct {
 	Circuit string
 	Scope   string
@@ -32,6 +33,28 @@ type RejectedError struct {
 	Reason string
 
 	retry retryHint
+	cause rejectionCause
+}
+
+// A rejectionCause says what has stopped a call: see docs/operate/rejected.md.
+type rejectionCause string
+
+const (
+	causeState     rejectionCause = "" // The circuit is open or half-open.
+	causeForced    rejectionCause = "forced"
+	causeSuspended rejectionCause = "suspended"
+	causeShedding  rejectionCause = "shedding"
+	causeRamp      rejectionCause = "ramp"
+	causeHold      rejectionCause = "hold"
+	causeOffline   rejectionCause = "offline"
+)
+
+var explanations = map[rejectionCause]string{
+	causeForced:    "an operator has forced the circuit open",
+	causeSuspended: "the cluster has suspended this client, because its calls fail",
+	causeRamp:      "the circuit has just closed, and allows only a part of the calls",
+	causeHold:      "the calls of this client have failed, and the cluster has not answered yet",
+	causeOffline:   "this client decides without the cluster",
 }
 
 // A retryHint is a point in time, or a pause from each rejection on.
@@ -41,7 +64,14 @@ type retryHint struct {
 }
 
 func (e *RejectedError) Error() string {
-	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call", name{e.Scope, e.Circuit}, e.State)
+	cause, why := cmp.Or(string(e.cause), string(e.State)), explanations[e.cause]
+	if e.cause == causeShedding {
+		why = e.Reason // Brama writes this one.
+	}
+	if why != "" {
+		why = ": " + why
+	}
+	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", name{e.Scope, e.Circuit}, cause, why)
 }
 
 // Is matches [ErrRejected], and either [ErrOpenState] or [ErrTooManyRequests].

@@ -147,18 +147,22 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 	case g.holdUntil != never && now < call.hold:
 		return nil, min(call.hold, g.holdUntil)
 	case g.holdUntil != never:
-		return g.reject(g.holdReason, retryHint{pause: retrySoon})
+		return g.reject(causeHold, g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
-		if g.reject(v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
+		cause := causeState
+		if v.modeUntil != 0 {
+			cause = causeForced
+		}
+		if g.reject(cause, v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
 			g.fastRejection.Store(g.rejection)
 		}
 		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, call)
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
-		return g.reject(v.shedding.Reason, retryHint{pause: retrySoon})
+		return g.reject(causeShedding, v.shedding.Reason, retryHint{pause: retrySoon})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
-		return g.reject("the circuit has just closed", retryHint{pause: retrySoon})
+		return g.reject(causeRamp, "the circuit has just closed", retryHint{pause: retrySoon})
 	}
 	return g.current, 0
 }
@@ -184,18 +188,18 @@ func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
 	if g.probes.detains(call.askedAt, now < call.patientUntil && !g.client.nodes.unreachable.Load()) {
 		return nil, call.patientUntil
 	}
-	return g.reject(g.view.reason, retryHint{g.askAt, retrySoon})
+	return g.reject(causeState, g.view.reason, retryHint{g.askAt, retrySoon})
 }
 
 func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == UnreachableReject:
 		// A call that cannot wait for the first view is rejected before the state is known.
-		return g.rejectIn(StateOpen, "the cluster does not decide about this circuit now", retryHint{pause: time.Second})
+		return g.rejectIn(StateOpen, causeOffline, "the cluster does not decide about this circuit now", retryHint{pause: time.Second})
 	case choice == UnreachableAllow || b.state == StateClosed:
 		return g.current, 0
 	case b.state == StateOpen:
-		return g.reject(b.reason, retryHint{at: b.retryAt})
+		return g.reject(g.localCause(), b.reason, retryHint{at: b.retryAt})
 	case b.probes.coversCall(now):
 		return nestedGrant, 0
 	case b.probe == nil:
@@ -204,7 +208,7 @@ func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
 	case b.probes.detains(call.askedAt, now < call.patientUntil):
 		return nil, call.patientUntil
 	default:
-		return g.reject(b.reason, retryHint{pause: retrySoon})
+		return g.reject(g.localCause(), b.reason, retryHint{pause: retrySoon})
 	}
 }
 
@@ -215,14 +219,24 @@ func (g *gate) localChoice() Unreachable {
 	return g.client.config.OnUnreachable
 }
 
-func (g *gate) reject(reason string, retry retryHint) (*grant, instant) {
-	return g.rejectIn(g.state, reason, retry)
+func (g *gate) localCause() rejectionCause {
+	switch {
+	case g.suspended:
+		return causeSuspended
+	case g.client.config.Standalone:
+		return causeState
+	}
+	return causeOffline
+}
+
+func (g *gate) reject(cause rejectionCause, reason string, retry retryHint) (*grant, instant) {
+	return g.rejectIn(g.state, cause, reason, retry)
 }
 
 // rejectIn allocates only if the error differs from the last one.
-func (g *gate) rejectIn(state State, reason string, retry retryHint) (*grant, instant) {
-	if last := g.rejection; last == nil || last.State != state || last.Reason != reason || last.retry != retry {
-		g.rejection = &RejectedError{g.name.Identifier, g.name.Scope, state, reason, retry}
+func (g *gate) rejectIn(state State, cause rejectionCause, reason string, retry retryHint) (*grant, instant) {
+	if last := g.rejection; last == nil || last.State != state || last.Reason != reason || last.retry != retry || last.cause != cause {
+		g.rejection = &RejectedError{g.name.Identifier, g.name.Scope, state, reason, retry, cause}
 	}
 	return nil, 0
 }

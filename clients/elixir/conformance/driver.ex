@@ -81,7 +81,7 @@ defmodule Brama.ConformanceDriver do
   defp handle(op, command, state), do: {run(op, command), state}
 
   defp run("features", _),
-    do: %{features: [:http, :standalone, :never_fails, :ages_outcomes]}
+    do: %{features: [:http, :standalone, :never_fails, :ages_outcomes, :causes]}
 
   defp run("health", _), do: Brama.health()
 
@@ -128,7 +128,8 @@ defmodule Brama.ConformanceDriver do
   defp run("calls", command) do
     counts = :counters.new(2, [])
     for <<letter <- command["outcomes"]>>, do: call(command, letter, command["nested"], counts)
-    %{admitted: :counters.get(counts, 1), rejected: :counters.get(counts, 2)}
+    message = Process.delete(:message) || ""
+    %{admitted: :counters.get(counts, 1), rejected: :counters.get(counts, 2), message: message}
   end
 
   defp call(command, letter, nested?, counts) do
@@ -142,7 +143,12 @@ defmodule Brama.ConformanceDriver do
       end
     end
 
-    opts = [fallback: fn _ -> :rejected end, timeout: command["timeout_ms"]] ++ scope(command)
+    fallback = fn status ->
+      Process.put(:message, Brama.Status.message(status))
+      :rejected
+    end
+
+    opts = [fallback: fallback, timeout: command["timeout_ms"]] ++ scope(command)
     result = Brama.call(identifier(command), work, opts)
     :counters.add(counts, if(result == :rejected, do: 2, else: 1), 1)
     result

@@ -23,13 +23,14 @@ class Calls:
     """The guarded calls of one command."""
 
     def __init__(self, circuit: brama.Circuit, error: str = "", takes: float = 0) -> None:
-        self.counts = {"admitted": 0, "rejected": 0}
+        self.counts: Json = {"admitted": 0, "rejected": 0}
         self._circuit, self._error, self._takes = circuit, error, takes
         self.make = circuit.with_fallback(self._rejected)(self._work)
         self.make_async = circuit.with_fallback(self._rejected)(self._work_async)
 
-    def _rejected(self, *_: object) -> None:
+    def _rejected(self, rejected: brama.Rejected, *_: object) -> None:
         self.counts["rejected"] += 1
+        self.counts["message"] = str(rejected)
         raise OSError("rejected")
 
     def _work(self, letter: str, nested: bool) -> None:
@@ -59,7 +60,7 @@ class Driver:
         return self._client.circuit(name["identifier"], policy, scope=name.get("scope"), **options)
 
     def features(self) -> Json:
-        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork"]}
+        return {"features": ["http", "standalone", "never_fails", "ages_outcomes", "fork", "causes"]}
 
     def create(self, **settings: Any) -> None:
         self._patience: float = settings.get("acquire_timeout_ms", 1000) / 1000

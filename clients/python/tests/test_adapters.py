@@ -58,6 +58,16 @@ def test_responses_decide(client: Client, url: str, get: Callable[[Circuit, str]
     assert isinstance(caught.value, errors)
 
 
+@pytest.mark.parametrize("get", [with_httpx2, with_requests, with_httpx, with_async_httpx])
+def test_a_rejection_keeps_its_cause(client: Client, url: str, get: Callable[[Circuit, str], int]) -> None:
+    circuit = client.circuit(f"sick {get.__name__}", Policy(max_attempts=1, min_reporters=2))
+    circuit.register()
+    assert get(circuit, f"{url}/503") == 503
+    with pytest.raises(Rejected, match=r"\(suspended\) rejected the call") as caught:
+        get(circuit, f"{url}/200")
+    assert caught.value.state == "open"
+
+
 def session_of(library: str, circuit: Circuit) -> Any:
     if library == "httpx":
         return brama.httpx.guard(httpx.Client(), circuit)

@@ -22,6 +22,17 @@ export class ConfigError extends BramaError {
   readonly code = "ECONFIG";
 }
 
+/** What has stopped a call, unless that is the state: see docs/operate/rejected.md. */
+export type RejectionCause = "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline";
+
+const EXPLANATIONS = {
+  forced: "an operator has forced the circuit open",
+  suspended: "the cluster has suspended this client, because its calls fail",
+  ramp: "the circuit has just closed, and allows only a part of the calls",
+  hold: "the calls of this client have failed, and the cluster has not answered yet",
+  offline: "this client decides without the cluster",
+};
+
 /** The circuit did not admit a call, so it was not made. It has no stack trace. */
 export class RejectedError extends BramaError {
   override readonly name = "RejectedError";
@@ -34,8 +45,12 @@ export class RejectedError extends BramaError {
     readonly reason?: string,
     /** Milliseconds. Undefined if only an operator ends the rejections. */
     readonly retryAfter?: number,
+    /** The message names it in the place of the state. */
+    cause?: RejectionCause,
   ) {
-    super(`the circuit ${circuit} (${state}) rejected the call`);
+    // Brama writes the reason of shedding.
+    const why = cause === "shedding" ? reason : cause && EXPLANATIONS[cause];
+    super(`the circuit ${circuit} (${cause ?? state}) rejected the call${why ? `: ${why}` : ""}`);
   }
 }
 

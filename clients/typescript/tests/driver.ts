@@ -84,7 +84,7 @@ async function register(command: Command): Promise<void> {
 }
 
 async function makeCalls({ name, outcomes, error, nested, timeout_ms, takes_ms }: Command): Promise<object> {
-  const counts = { admitted: 0, rejected: 0 };
+  const counts = { admitted: 0, rejected: 0, message: "" };
   const work = async (signal: AbortSignal | undefined, letter: string, isOuter: boolean): Promise<void> => {
     counts.admitted++;
     if (takes_ms) await sleep(takes_ms, undefined, { signal });
@@ -95,7 +95,10 @@ async function makeCalls({ name, outcomes, error, nested, timeout_ms, takes_ms }
   const breaker: CircuitBreaker<[string, boolean], void> = takes_ms
     ? CircuitBreaker.withSignal(work, options)
     : new CircuitBreaker(work.bind(undefined, undefined), options);
-  breaker.on("reject", () => counts.rejected++);
+  breaker.on("reject", (rejection) => {
+    counts.rejected++;
+    counts.message = rejection.message;
+  });
   for (const letter of outcomes) await breaker.fire(letter, !!nested).catch(() => undefined);
   return counts;
 }
@@ -123,7 +126,7 @@ function end({ call: key, outcome, reason = "", class: errorClass, retry_after_m
 async function run(command: Command): Promise<object> {
   switch (command.op) {
     case "features":
-      return { features: ["http", "standalone", "never_fails", "ages_outcomes"] };
+      return { features: ["http", "standalone", "never_fails", "ages_outcomes", "causes"] };
     case "create":
       create(command);
       return {};

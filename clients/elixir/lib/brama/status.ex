@@ -1,9 +1,12 @@
 defmodule Brama.Status do
   @moduledoc "The map that describes a circuit in results and events."
 
-  alias Brama.Policy
+  alias Brama.{Name, Policy}
 
   @type state :: :closed | :open | :half_open
+
+  @typedoc "What has stopped a call."
+  @type cause :: :open | :half_open | :forced | :suspended | :shedding | :ramp | :hold | :offline
 
   @typedoc """
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
@@ -11,6 +14,7 @@ defmodule Brama.Status do
   which to try again, if they are known, and a `reason` that is a text has no secrets. While the
   fleet sheds load, `shedding` has the admitted `share`, `cause`, `reason` and `since`. While it
   limits the running calls, `limit` has `running` for a client, `total`, `rate` and `share`.
+  Only the status of a rejected call has a `cause`, which `message/1` puts into words.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -26,6 +30,26 @@ defmodule Brama.Status do
         }
 
   @unset Map.from_keys([:opened_at, :last_success_time, :last_failure_time, :reason], nil)
+
+  @explanations %{
+    forced: "an operator has forced the circuit open",
+    suspended: "the cluster has suspended this client, because its calls fail",
+    ramp: "the circuit has just closed, and allows only a part of the calls",
+    hold: "the calls of this client have failed, and the cluster has not answered yet",
+    offline: "this client decides without the cluster"
+  }
+
+  @doc """
+  The text of a rejection, for logs and users. It has only the reason of shedding, because the other
+  reasons can come from other programs.
+  """
+  @spec message(t()) :: String.t()
+  def message(%{cause: cause} = status) do
+    {scope, identifier} = Name.new(status.identifier, scope: status.scope)
+    name = if scope, do: "#{scope} / #{identifier}", else: identifier
+    why = if cause == :shedding, do: status.reason, else: @explanations[cause]
+    "the circuit #{name} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
+  end
 
   @doc false
   @spec new(Brama.id(), String.t() | nil, Policy.t(), map()) :: t()

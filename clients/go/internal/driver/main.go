@@ -101,7 +101,7 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 	}
 	switch c.Op {
 	case "features":
-		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes"}
+		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes", "causes"}
 	case "create":
 		d.client, err = brama.NewClient(brama.Config{
 			Standalone: c.Standalone, OnUnreachable: c.OnUnreachable, Timeout: 30 * time.Second,
@@ -186,7 +186,7 @@ func (d *driver) register(ctx context.Context, c *command) error {
 }
 
 func makeCalls(ctx context.Context, circuit *brama.Circuit, c *command) answer {
-	admitted, rejected := 0, 0
+	admitted, rejected, message := 0, 0, ""
 	var call func(ctx context.Context, letter rune, nested bool) error
 	call = func(ctx context.Context, letter rune, nested bool) error {
 		if c.Timeout > 0 {
@@ -199,8 +199,9 @@ func makeCalls(ctx context.Context, circuit *brama.Circuit, c *command) answer {
 				return 0, call(ctx, letter, false)
 			}
 			return 0, work(ctx, letter, c)
-		}, func(context.Context, *brama.RejectedError) (int, error) {
+		}, func(_ context.Context, rejection *brama.RejectedError) (int, error) {
 			rejected++
+			message = rejection.Error()
 			return 0, errors.New("the call was rejected")
 		})
 		return err
@@ -208,7 +209,7 @@ func makeCalls(ctx context.Context, circuit *brama.Circuit, c *command) answer {
 	for _, letter := range c.Outcomes {
 		_ = call(ctx, letter, c.Nested) // The counts say all.
 	}
-	return answer{"admitted": admitted, "rejected": rejected}
+	return answer{"admitted": admitted, "rejected": rejected, "message": message}
 }
 
 func work(ctx context.Context, letter rune, c *command) error {

@@ -1,10 +1,19 @@
 """The exceptions and the logger of the package."""
 
 import logging
+from typing import TypeVar
 
 log = logging.getLogger("brama")
 
 _NOT_APPLIED = {"NOT_CONNECTED", "NO_LEADER", "NO_ROOM", "OVERLOADED", "STOPPING", "TOO_MANY_SESSIONS"}
+# What the message of a rejection says about its cause.
+_EXPLANATIONS = {
+    "forced": "an operator has forced the circuit open",
+    "suspended": "the cluster has suspended this client, because its calls fail",
+    "ramp": "the circuit has just closed, and allows only a part of the calls",
+    "hold": "the calls of this client have failed, and the cluster has not answered yet",
+    "offline": "this client decides without the cluster",
+}
 
 
 class BramaError(Exception):
@@ -18,9 +27,13 @@ class ConfigError(BramaError, ValueError):
 class Rejected(BramaError):
     """The circuit did not admit a call, so it was not made.
 
-    `reason` is mostly the last failure. It can come from another program, so the message leaves it
-    out. `retry_after` is in seconds, or None if only an operator ends the rejections.
+    The message names the cause: see docs/operate/rejected.md. `reason` is mostly the last failure.
+    That can come from another program, so the message leaves it out. `retry_after` is in seconds,
+    or None if only an operator ends the rejections.
     """
+
+    # Empty if the state is the cause.
+    _cause = ""
 
     def __init__(
         self, circuit: str, state: str = "open", reason: str | None = None, retry_after: float | None = None
@@ -29,7 +42,19 @@ class Rejected(BramaError):
         self.circuit, self.state, self.reason, self.retry_after = circuit, state, reason, retry_after
 
     def __str__(self) -> str:
-        return f"the circuit {self.circuit} ({self.state}) rejected the call"
+        text = f"the circuit {self.circuit} ({self._cause or self.state}) rejected the call"
+        why = self.reason if self._cause == "shedding" else _EXPLANATIONS.get(self._cause)
+        return f"{text}: {why}" if why else text
+
+
+_R = TypeVar("_R", bound=Rejected)
+
+
+def convert_rejection(rejected: Rejected, kind: type[_R]) -> _R:
+    """The same rejection as the exception of an adapter."""
+    converted = kind(*rejected.args)
+    converted._cause = rejected._cause
+    return converted
 
 
 class CallTimeout(BramaError, TimeoutError):

@@ -65,18 +65,20 @@ class Gate:
             if hold:
                 if now < patience.until:
                     return min(patience.until, hold.until)
-                raise self._reject(view.state, hold.reason, _RETRY_SOON, now)
+                raise self._reject(view.state, hold.reason, _RETRY_SOON, now, "hold")
             if view.admit == "none":
-                raise self._reject(view.state, view.reason, view.retry_at - now, now)
+                cause = "forced" if view.mode_until else ""
+                raise self._reject(view.state, view.reason, view.retry_at - now, now, cause)
             if view.admit == "ask":
                 return self._decide_probe(patience, now)
             if view.limit is not None:
                 if not self.load.admits(now):
-                    raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now)
+                    raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now, "shedding")
                 call.cohort = self.load.begin()  # Under the lock, so no other thread takes it.
             elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
-                reason = "the circuit has just closed" if view.shed_share is None else view.shed_reason
-                raise self._reject(view.state, reason, _RETRY_SOON, now)
+                if view.shed_share is not None:
+                    raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now, "shedding")
+                raise self._reject(view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
             return standing.ticket
 
     def awaits_view(self, patience: Patience, now: float) -> float:
@@ -137,9 +139,14 @@ class Gate:
         half_open.on_rejection(patience, now)
         raise self._reject(self.standing.state(now), reason, max(wait, _RETRY_SOON), now)
 
-    def _reject(self, state: str, reason: str | None, wait: float, now: float) -> Rejected:
+    def _reject(self, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
+        """`cause` is that of a rejection by the view, unless it is the state."""
         self.recorder.count_rejection(now)
-        return Rejected(str(self), state, reason, max(wait, 0) if wait < inf else None)
+        if self.standing.breaker and not self.shared.standalone:
+            cause = "suspended" if self.standing.suspended else "offline"
+        rejected = Rejected(str(self), state, reason, max(wait, 0) if wait < inf else None)
+        rejected._cause = cause
+        return rejected
 
     # The end of a call
 

@@ -10,7 +10,7 @@ from typing import Any
 from ._attempt import Attempt
 from ._circuit import Circuit
 from ._decorator import run_part
-from ._errors import Rejected
+from ._errors import Rejected, convert_rejection
 from ._http import Upload, judge_headers
 from ._later import Owner, run_async
 
@@ -130,4 +130,5 @@ def _rejections_as_transport_errors(request: Any) -> Iterator[None]:
     try:
         yield
     except Rejected as rejected:
-        raise import_module(f"brama.{_library(request).__name__}").RequestRejected(*rejected.args) from None
+        adapter = import_module(f"brama.{_library(request).__name__}")
+        raise convert_rejection(rejected, adapter.RequestRejected) from None

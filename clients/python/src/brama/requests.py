@@ -9,7 +9,7 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 
 from ._circuit import Circuit
 from ._decorator import run_part
-from ._errors import Rejected
+from ._errors import Rejected, convert_rejection
 from ._failure import is_failure_status
 from ._http import Upload, judge_headers
 from ._later import Owner
@@ -54,7 +54,7 @@ class Adapter(BaseAdapter):
                 attempt, lambda: self._adapter.send(request, stream, *args, **kwargs)
             )
         except Rejected as rejected:
-            error = RequestRejected(*rejected.args)
+            error = convert_rejection(rejected, RequestRejected)
             error.request = request
             raise error from None
         finally:

@@ -1,7 +1,7 @@
 /** Admits or rejects the calls of one circuit: "Decide" in docs/reference/protocol.md. */
 
 import type { Context } from "../context.js";
-import { RejectedError, type State } from "../errors.js";
+import { RejectedError, type RejectionCause, type State } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { awaited } from "../time.js";
 import type { LocalBreaker } from "./local-breaker.js";
@@ -115,16 +115,18 @@ export class Admission {
     if (breaker) return this.decideLocally(breaker, now, caller);
     if (state.hold) {
       if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
-      return this.reject(view.state, state.hold.reason, RETRY_SOON);
+      return this.reject(view.state, state.hold.reason, RETRY_SOON, "hold");
     }
-    if (view.admit === "none") return this.reject(view.state, view.reason, view.retryAt - now);
+    if (view.admit === "none") {
+      return this.reject(view.state, view.reason, view.retryAt - now, view.modeUntil ? "forced" : undefined);
+    }
     if (view.admit === "ask") return this.decideProbe(now, caller);
     if (view.shedding) {
       const { load } = this.recorder;
       if (load.limit ? !load.admits(now) : Math.random() >= view.shedding.share)
-        return this.reject(view.state, view.shedding.reason, RETRY_SOON);
+        return this.reject(view.state, view.shedding.reason, RETRY_SOON, "shedding");
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
-      return this.reject(view.state, "the circuit has just closed", RETRY_SOON);
+      return this.reject(view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
     return this.start(view.generation, state.cluster, now);
   }
@@ -160,15 +162,16 @@ export class Admission {
     const { view, cluster, suspended } = this.state;
     const choice = suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
     if (choice === "reject") {
-      return this.reject("open", "the cluster does not decide about this circuit now", 1000);
+      return this.reject("open", "the cluster does not decide about this circuit now", 1000, "offline");
     }
     const state = this.state.at(now);
+    const cause = suspended ? "suspended" : this.context.standalone ? undefined : "offline";
     if (choice === "allow" || state === "closed") return this.start(view.generation, cluster, now);
-    if (state === "open") return this.reject(state, breaker.reason, breaker.retryAt - now);
+    if (state === "open") return this.reject(state, breaker.reason, breaker.retryAt - now, cause);
     if (breaker.probes.coversCall(now)) return this.start(0, "", now);
     if (breaker.probe) {
       if (breaker.probes.detains(askedAt, now < patientUntil)) return patientUntil;
-      return this.reject(state, breaker.reason, RETRY_SOON);
+      return this.reject(state, breaker.reason, RETRY_SOON, cause);
     }
     breaker.retryAt = now + PROBE_PATIENCE;
     return (breaker.probe = this.start(0, "", now, "", breaker.probes));
@@ -188,13 +191,18 @@ export class Admission {
     return ticket;
   }
 
-  private reject(state: State, reason: string | undefined, wait: number): RejectedError {
+  private reject(
+    state: State,
+    reason: string | undefined,
+    wait: number,
+    cause?: RejectionCause,
+  ): RejectedError {
     this.recorder.countRejection();
     const retryAfter = wait < Infinity ? Math.max(Math.ceil(wait), 0) : undefined;
     // In an outage each call is rejected, and a stack trace would be most of the cost.
     const { stackTraceLimit } = Error;
     Reflect.set(Error, "stackTraceLimit", 0);
-    const error = new RejectedError(this.label, state, reason, retryAfter);
+    const error = new RejectedError(this.label, state, reason, retryAfter, cause);
     Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
     return error;
   }

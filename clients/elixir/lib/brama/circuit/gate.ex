@@ -14,7 +14,7 @@ defmodule Brama.Circuit.Gate do
   alias Brama.Circuit.Agenda
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :place, probing: false, follows: false, options: %{}]
+              [:pause, :place, :cause, probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -115,7 +115,7 @@ defmodule Brama.Circuit.Gate do
   @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
   def reject(gate, retry_after) do
     count(gate, :rejected)
-    {:error, Map.put(gate.status, :retry_after, retry_after)}
+    {:error, Map.merge(gate.status, %{retry_after: retry_after, cause: gate.cause})}
   end
 
   @spec has_successes?(t()) :: boolean()

@@ -73,6 +73,7 @@ defmodule Brama.Circuit.Reports do
         old
         | admit: admit,
           status: State.public_status(circuit, admit),
+          cause: State.cause(circuit, admit),
           pause: circuit.pause,
           place: Load.place(circuit.reports.load),
           probing: Running.probing?(circuit),

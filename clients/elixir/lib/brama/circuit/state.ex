@@ -177,6 +177,23 @@ defmodule Brama.Circuit.State do
     end
   end
 
+  @doc "The cause of the rejections under this decision."
+  @spec cause(t(), atom()) :: Status.cause() | nil
+  def cause(_circuit, :all), do: nil
+  def cause(_circuit, :hold), do: :hold
+  def cause(_circuit, decision) when decision in [:stale, :missing], do: :offline
+  def cause(circuit, :share), do: if(circuit.view.shedding, do: :shedding, else: :ramp)
+
+  def cause(circuit, decision) do
+    cond do
+      circuit.view.mode && (circuit.breaker == nil or mode?(circuit)) -> :forced
+      circuit.local == :suspended -> :suspended
+      circuit.local not in [nil, :standalone] -> :offline
+      decision == :none -> :open
+      true -> :half_open
+    end
+  end
+
   @doc "What the offline breaker would say now, for a call that cannot wait for a view."
   @spec admits_alone?(t()) :: boolean()
   def admits_alone?(%{view: %{admit: :missing}} = circuit) do

@@ -37,6 +37,9 @@ final class Decider {
 
     boolean waitsForProbe;
 
+    /** Of its rejection. Null if the state is the cause. */
+    @Nullable RejectionCause cause;
+
     Ask(Judge judge, long askedAt, long deadline, long timeout) {
       this.timeout = timeout;
       this.waitsSince = askedAt;
@@ -85,16 +88,16 @@ final class Decider {
     } else if (gate.hold != null) {
       return now < waitUntil
           ? await(ask, Math.min(waitUntil, gate.hold.until))
-          : reject(view.state, gate.hold.reason, now + RETRY_SOON, now);
+          : reject(ask, view.state, gate.hold.reason, now + RETRY_SOON, now);
     } else if (view.admit == Admit.NONE) {
-      return reject(view.state, view.reason, view.retryAt, now);
+      return reject(ask, view.state, view.reason, view.retryAt, now);
     } else if (view.admit == Admit.ASK) {
       return decideProbe(ask, now);
     } else if (view.limited
         ? !gate.load.admits(now)
         : ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
       String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
-      return reject(view.state, reason, now + RETRY_SOON, now);
+      return reject(ask, view.state, reason, now + RETRY_SOON, now);
     }
     return start(ask, gate.origin(), now);
   }
@@ -160,7 +163,7 @@ final class Decider {
       return await(ask, until);
     }
     gate.probes.onRejected(ask.askedAt, now);
-    return reject(State.HALF_OPEN, reason, retryAt, now);
+    return reject(ask, State.HALF_OPEN, reason, retryAt, now);
   }
 
   private @Nullable Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
@@ -169,11 +172,11 @@ final class Decider {
         gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;
     if (choice == Unreachable.REJECT) {
       return reject(
-          State.OPEN, "the cluster does not decide about this circuit now", now + SECOND, now);
+          ask, State.OPEN, "the cluster does not decide about this circuit now", now + SECOND, now);
     } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
       return start(ask, gate.origin(), now);
     } else if (breaker.state == State.OPEN) {
-      return reject(State.OPEN, breaker.reason, breaker.retryAt, now);
+      return reject(ask, State.OPEN, breaker.reason, breaker.retryAt, now);
     } else if (breaker.probe != null) {
       return rejectHalfOpen(ask, breaker.reason, now + RETRY_SOON, now);
     }
@@ -194,7 +197,22 @@ final class Decider {
     return ticket;
   }
 
-  private Rejection reject(State state, @Nullable String reason, long retryAt, long now) {
+  private @Nullable RejectionCause cause(State state) {
+    if (gate.breaker != null) {
+      if (gate.context.standalone) {
+        return null;
+      }
+      return gate.suspended ? RejectionCause.SUSPENDED : RejectionCause.OFFLINE;
+    } else if (gate.hold != null) {
+      return RejectionCause.HOLD;
+    } else if (state != State.CLOSED) {
+      return gate.view.mode == Mode.FORCED_OPEN ? RejectionCause.FORCED : null;
+    }
+    return gate.view.json.has("shedding") ? RejectionCause.SHEDDING : RejectionCause.RAMP;
+  }
+
+  private Rejection reject(Ask ask, State state, @Nullable String reason, long retryAt, long now) {
+    ask.cause = cause(state);
     gate.recorder.countRejection();
     return new Rejection(gate.name, state, reason, timeUntil(retryAt, now));
   }

@@ -85,7 +85,8 @@ final class Guard implements Circuit {
       Work<? extends CompletionStage<T>, ?> work) {
     requireNonNull(work);
     var result = new CompletableFuture<T>();
-    CompletableFuture<Admission> admitted = admitAsync();
+    var ask = new Ask(judge, context.clock.now(), timeout, timeout);
+    CompletableFuture<Admission> admitted = admitAsync(ask);
     if (!admitted.isDone()) {
       whenDone(result, (value, error) -> admitted.cancel(false));
     }
@@ -93,7 +94,7 @@ final class Guard implements Circuit {
         admitted,
         (admission, error) -> {
           if (admission instanceof Rejection rejection) {
-            result.completeExceptionally(new RejectedException(rejection));
+            result.completeExceptionally(new RejectedException(rejection, ask.cause));
           } else if (admission instanceof Ticket ticket) {
             start(ticket, work, result);
           }
@@ -179,14 +180,20 @@ final class Guard implements Circuit {
 
   @Override
   public Call acquire() {
-    Admission admission = admit();
+    long now = context.clock.now();
+    Ticket ticket = takeLane(now);
+    if (ticket != null) {
+      return ticket;
+    }
+    var ask = new Ask(judge, now, timeout, timeout);
+    Admission admission = await(ask);
     if (admission instanceof Rejection rejection) {
       if (rejection.state() == State.HALF_OPEN) {
         gate.change(gate.probes::onThrown);
       }
-      throw new RejectedException(rejection);
+      throw new RejectedException(rejection, ask.cause);
     }
-    var ticket = (Ticket) admission;
+    ticket = (Ticket) admission;
     if (ticket.probe) {
       ticket.acquirer = Thread.currentThread();
     }
@@ -236,13 +243,16 @@ final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Admission> admitAsync() {
-    long now = context.clock.now();
-    Ticket ticket = takeLane(now);
+    return admitAsync(new Ask(judge, context.clock.now(), timeout, timeout));
+  }
+
+  private CompletableFuture<Admission> admitAsync(Ask ask) {
+    Ticket ticket = takeLane(ask.askedAt);
     if (ticket != null) {
       return CompletableFuture.completedFuture(ticket);
     }
     var result = new CompletableFuture<Admission>();
-    decideAsync(new Ask(judge, now, timeout, timeout), now, result);
+    decideAsync(ask, ask.askedAt, result);
     return result;
   }
 

@@ -11,10 +11,17 @@ public final class RejectedException extends RuntimeException {
   private final State state;
   private final @Nullable String reason;
   private final @Nullable Duration retryAfter;
+  private final @Nullable RejectionCause rejectionCause;
 
   /** The message leaves the reason out, since that can come from another program. */
   public RejectedException(Rejection rejection) {
+    this(rejection, null);
+  }
+
+  /** The cause is no component of the record, because that would break programs' patterns. */
+  RejectedException(Rejection rejection, @Nullable RejectionCause rejectionCause) {
     super(null, null, true, false);
+    this.rejectionCause = rejectionCause;
     circuit = rejection.circuit();
     state = rejection.state();
     reason = rejection.reason();
@@ -28,6 +35,9 @@ public final class RejectedException extends RuntimeException {
 
   @Override
   public String getMessage() {
-    return "the circuit " + circuit + " (" + Json.nameOf(state) + ") rejected the call";
+    String name = Json.nameOf(rejectionCause == null ? state : rejectionCause);
+    String text = "the circuit " + circuit + " (" + name + ") rejected the call";
+    String why = rejectionCause == null ? "" : rejectionCause.explain(reason);
+    return why.isEmpty() ? text : text + ": " + why;
   }
 }

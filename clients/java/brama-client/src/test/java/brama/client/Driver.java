@@ -28,6 +28,7 @@ public final class Driver {
   private BramaClient client;
   private long admitted;
   private long rejected;
+  private String message = "";
 
   Driver(Map<String, String> variables) {
     this.variables = variables;
@@ -54,7 +55,8 @@ public final class Driver {
     Json answer = Json.of();
     switch (command.text("op", "")) {
       case "features" ->
-          answer.put("features", List.of("http", "standalone", "never_fails", "ages_outcomes"));
+          answer.put(
+              "features", List.of("http", "standalone", "never_fails", "ages_outcomes", "causes"));
       case "create" -> create(command);
       case "register" -> register(command);
       case "calls" -> answer = makeCalls(command);
@@ -138,11 +140,12 @@ public final class Driver {
         command.has("timeout_ms") ? plain.withTimeout(time(command, "timeout_ms")) : plain;
     admitted = 0;
     rejected = 0;
+    message = "";
     command
         .text("outcomes", "")
         .chars()
         .forEach(letter -> call(circuit, command, letter == 'f', command.is("nested")));
-    return Json.of("admitted", admitted, "rejected", rejected);
+    return Json.of("admitted", admitted, "rejected", rejected, "message", message);
   }
 
   private boolean call(Circuit circuit, Json command, boolean fails, boolean nests) {
@@ -158,6 +161,7 @@ public final class Driver {
       return true;
     } catch (RejectedException rejection) {
       rejected++;
+      message = rejection.getMessage();
       return false;
     } catch (Exception failure) {
       return false;
