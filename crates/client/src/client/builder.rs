@@ -312,6 +312,7 @@ impl ClientBuilder {
             },
             drop_limit: self.drop_limit,
             is_patient: self.is_patient,
+            is_standalone: self.is_standalone(),
         };
         state.caller = caller::this_program();
         state.caller.actor = self.actor.clone().or(state.caller.actor);

@@ -33,7 +33,7 @@ use rand::Rng;
 use super::call::{Call, HeldPermit};
 use super::circuit::{CircuitLogic, OnUnreachable, Phase};
 use super::probes::NoAnswer;
-use crate::types::call_error::Rejection;
+use crate::types::call_error::{Rejection, RejectionCause};
 use crate::types::requests::Register;
 
 const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
@@ -170,7 +170,7 @@ impl CircuitLogic {
                 Err(Need::Answer(overdue_at)) if now < wait.end(10, deadline) => {
                     return Next::Wait(wait.end(10, deadline).min(overdue_at));
                 }
-                Err(Need::Answer(_)) => Ok(Err(self.reject(StateName::Open, now))),
+                Err(Need::Answer(_)) => Ok(Err(self.reject_by_hold(now))),
                 Err(Need::Permit) if is_down => Ok(Err(self.reject(StateName::HalfOpen, now))),
                 Err(Need::Permit) if self.probes.begin_request(self.view.max_probes(), now) => {
                     return Next::Acquire {
@@ -197,7 +197,7 @@ impl CircuitLogic {
             Err(Need::Registration) if !is_declared => return None,
             // The report of the outcome registers the circuit.
             Err(Need::View | Need::Registration) => self.decide_offline(&Wait::new(None, now), now),
-            Err(Need::Answer(_)) => Err(self.reject(StateName::Open, now)),
+            Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
             Err(Need::Permit | Need::Probe) => Err(self.give_up(now)),
         })
     }
@@ -284,7 +284,7 @@ impl CircuitLogic {
                 Some(_) => self.offline_decision(began, now),
                 None if self.offline.is_suspended => self.by_local_breaker(began, now),
                 None => match self.reject_by_load(now) {
-                    Some(rejection) => self.refuse(rejection.into(), began),
+                    Some(rejection) => self.refuse(rejection, began),
                     None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
                 },
             },
@@ -303,7 +303,7 @@ impl CircuitLogic {
     }
 
     /// Obeys a ramp, the share of a shedding, or its limit.
-    fn reject_by_load(&mut self, now: Instant) -> Option<Admission> {
+    fn reject_by_load(&mut self, now: Instant) -> Option<Rejection> {
         let draw = match &self.view.limit {
             Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
             // Above any share of a shedding.
@@ -320,6 +320,7 @@ impl CircuitLogic {
             OnUnreachable::Reject => Ok(Err(Rejection {
                 reason: Some(Arc::from("the cluster is unreachable")),
                 retry_after: Some(Duration::from_secs(1)),
+                cause: RejectionCause::Offline,
                 ..self.reject(self.view.state.unwrap_or(StateName::Open), now)
             })),
             OnUnreachable::LocalBreaker => self.by_local_breaker(began, now),
@@ -338,11 +339,16 @@ impl CircuitLogic {
         };
         self.obeyed_state = Some(admission.state);
         if !admission.admitted {
+            let mut rejection = Rejection::from(admission);
             // The machine's time means nothing to others.
-            let rejection = Rejection {
-                opened_at: None,
-                ..admission.into()
-            };
+            rejection.opened_at = None;
+            if self.offline.breaker(now).is_some_and(|breaker| breaker.has_mode) {
+                rejection.cause = RejectionCause::Forced;
+            } else if self.offline.is_suspended {
+                rejection.cause = RejectionCause::Suspended;
+            } else if !self.settings.is_standalone && rejection.cause != RejectionCause::Ramp {
+                rejection.cause = RejectionCause::Offline;
+            }
             return self.refuse(rejection, began);
         }
         if admission.state == StateName::Closed
@@ -351,7 +357,7 @@ impl CircuitLogic {
             && self.view.shedding.is_none()
             && let Some(rejection) = self.view.reject_by_ramp(self.random.random(), now)
         {
-            return self.refuse(rejection.into(), began);
+            return self.refuse(rejection, began);
         }
         let permit = HeldPermit::LocalBreaker {
             number: self.offline.number,
@@ -374,6 +380,13 @@ impl CircuitLogic {
     fn reject(&mut self, state: StateName, now: Instant) -> Rejection {
         self.counted.rejected += 1;
         self.view.rejection(state, now)
+    }
+
+    fn reject_by_hold(&mut self, now: Instant) -> Rejection {
+        Rejection {
+            cause: RejectionCause::Hold,
+            ..self.reject(StateName::Open, now)
+        }
     }
 
     fn after_wait(&self, verdict: Verdict, wait: &Wait, now: Instant) -> Verdict {

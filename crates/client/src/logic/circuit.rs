@@ -52,6 +52,8 @@ pub struct Settings {
     /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
     /// count the same on a busy machine.
     pub is_patient: bool,
+    /// Whether the client has no cluster, so that its local breaker is the circuit.
+    pub is_standalone: bool,
 }
 
 impl Default for Settings {
@@ -62,6 +64,7 @@ impl Default for Settings {
             view_timeout: Duration::from_secs(1),
             drop_limit: None,
             is_patient: false,
+            is_standalone: false,
         }
     }
 }

@@ -74,6 +74,8 @@ pub(super) struct LocalBreaker {
     start_time: ClusterTime,
     /// The state by the policy. With a mode, calls do not obey it.
     underlying: StateName,
+    /// Whether an operator decides about the calls.
+    pub(super) has_mode: bool,
     /// What the next calls need, while the circuit is closed and has no mode. So they need not ask
     /// the machine.
     closed: Option<Closed>,
@@ -140,6 +142,7 @@ impl LocalBreaker {
             started_at: now,
             start_time: ClusterTime::from_micros(1),
             underlying: StateName::Closed,
+            has_mode: false,
             closed: None,
         };
         breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
@@ -358,6 +361,7 @@ impl LocalBreaker {
         self.underlying = status
             .as_ref()
             .map_or(StateName::Closed, CircuitStatus::underlying_state);
+        self.has_mode = status.as_ref().is_some_and(|circuit| circuit.mode.is_some());
         let closed = status.filter(|circuit| circuit.state == StateName::Closed && circuit.mode.is_none());
         self.closed = closed.map(|circuit| Closed {
             generation: circuit.generation,
@@ -390,6 +394,7 @@ impl LocalBreaker {
             session: None,
             items,
             is_deciding: false,
+            client: None,
         }));
     }
 

@@ -12,7 +12,7 @@ use brama_core::reply::Admission;
 use brama_core::{ClusterTime, Name, ramp};
 use brama_proto::v1;
 
-use crate::types::call_error::Rejection;
+use crate::types::call_error::{Rejection, RejectionCause};
 use crate::types::error::Error;
 use crate::types::from_proto;
 
@@ -246,6 +246,11 @@ impl CachedView {
             },
             opened_at: self.status.as_ref().and_then(|status| status.circuit.opened_at),
             generation: self.generation,
+            cause: match state {
+                StateName::HalfOpen => RejectionCause::HalfOpen,
+                _ if self.has_mode => RejectionCause::Forced,
+                _ => RejectionCause::Open,
+            },
         }
     }
 
@@ -268,10 +273,12 @@ impl CachedView {
     }
 
     /// See [`Ramp::reject`]. Without a ramp, nothing is rejected.
-    pub(super) fn reject_by_ramp(&self, draw: f64, now: Instant) -> Option<Admission> {
+    pub(super) fn reject_by_ramp(&self, draw: f64, now: Instant) -> Option<Rejection> {
         let (ramp, now) = self.running_ramp(now)?;
-        let mut rejection = ramp.reject(draw, now, self.generation)?;
-        rejection.reason = self.shedding.clone().or(rejection.reason);
+        let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);
+        if self.shedding.is_some() {
+            (rejection.cause, rejection.reason) = (RejectionCause::Shedding, self.shedding.clone());
+        }
         Some(rejection)
     }
 }

@@ -1,6 +1,7 @@
 //! Why a guarded call has no result.
 
 use std::convert::Infallible;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,7 @@ use crate::types::error::Error;
 #[derive(Debug, thiserror::Error)]
 pub enum CallError<E> {
     /// The circuit rejected the call. The call was not made.
-    // Without the reason: it comes from other programs, and this text may go to users.
-    #[error("{}", rejected_by(*state))]
+    #[error("{}", RejectionText(*state, *cause, reason.as_deref()))]
     #[non_exhaustive]
     Rejected {
         /// Open, or half-open without a free permit. Closed: after the circuit closed, the policy
@@ -33,6 +33,8 @@ pub enum CallError<E> {
         opened_at: Option<ClusterTime>,
         /// The circuit's generation.
         generation: u64,
+        /// What has stopped the call.
+        cause: RejectionCause,
     },
     /// The call was made and failed with this error.
     #[error(transparent)]
@@ -43,12 +45,58 @@ pub enum CallError<E> {
     Cluster(#[source] Error),
 }
 
-fn rejected_by(state: StateName) -> &'static str {
-    blame::on_not_made_displayed(state == StateName::HalfOpen);
-    match state {
-        StateName::Open => "the circuit is open",
-        StateName::HalfOpen => "the circuit is half_open",
-        StateName::Closed => "the circuit has just closed, and allows only a part of the calls",
+/// What has stopped a call. The state alone does not say that: a suspended client has the state
+/// `Open`, although the circuit is closed for all others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RejectionCause {
+    /// The circuit is open.
+    Open,
+    /// The circuit is half-open, and the call has got no permit.
+    HalfOpen,
+    /// An operator has forced the circuit open.
+    Forced,
+    /// The cluster has suspended this client, because its calls fail.
+    Suspended,
+    /// An adaptive circuit admits only a share of the calls, or limits the running calls.
+    Shedding,
+    /// The circuit has just closed, and allows only a part of the calls.
+    Ramp,
+    /// The calls of this client have failed, and the cluster has not answered yet.
+    Hold,
+    /// This client decides without the cluster.
+    Offline,
+}
+
+/// The text may go to users. So it has only the reason of shedding, which Brama writes: the other
+/// reasons can come from other programs.
+struct RejectionText<'a>(StateName, RejectionCause, Option<&'a str>);
+
+impl fmt::Display for RejectionText<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self(state, cause, reason) = *self;
+        blame::on_not_made_displayed(state == StateName::HalfOpen);
+        let (name, why) = match cause {
+            // Programs can rely on these three texts.
+            RejectionCause::Open => return f.write_str("the circuit is open"),
+            RejectionCause::HalfOpen => return f.write_str("the circuit is half_open"),
+            RejectionCause::Ramp => {
+                return f.write_str("the circuit has just closed, and allows only a part of the calls");
+            }
+            RejectionCause::Forced => ("forced", "an operator has forced the circuit open"),
+            RejectionCause::Suspended => (
+                "suspended",
+                "the cluster has suspended this client, because its calls fail",
+            ),
+            RejectionCause::Shedding => ("shedding", reason.unwrap_or_default()),
+            RejectionCause::Hold => (
+                "hold",
+                "the calls of this client have failed, and the cluster has not answered yet",
+            ),
+            RejectionCause::Offline => ("offline", "this client decides without the cluster"),
+        };
+        let separator = if why.is_empty() { "" } else { ": " };
+        write!(f, "the circuit ({name}) rejected the call{separator}{why}")
     }
 }
 
@@ -84,6 +132,8 @@ pub struct Rejection {
     pub opened_at: Option<ClusterTime>,
     /// The circuit's generation.
     pub generation: u64,
+    /// What has stopped the call.
+    pub cause: RejectionCause,
 }
 
 impl From<Admission> for Rejection {
@@ -94,6 +144,11 @@ impl From<Admission> for Rejection {
             reason: admission.reason,
             opened_at: admission.opened_at,
             generation: admission.generation,
+            cause: match admission.state {
+                StateName::Open => RejectionCause::Open,
+                StateName::HalfOpen => RejectionCause::HalfOpen,
+                StateName::Closed => RejectionCause::Ramp,
+            },
         }
     }
 }
@@ -106,6 +161,7 @@ impl<E> From<Rejection> for CallError<E> {
             reason: rejection.reason,
             opened_at: rejection.opened_at,
             generation: rejection.generation,
+            cause: rejection.cause,
         }
     }
 }
@@ -120,12 +176,14 @@ impl CallError<Infallible> {
                 retry_after,
                 opened_at,
                 generation,
+                cause,
             } => CallError::Rejected {
                 state,
                 reason,
                 retry_after,
                 opened_at,
                 generation,
+                cause,
             },
             Self::Inner(never) => match never {},
             Self::Cluster(error) => CallError::Cluster(error),
@@ -172,12 +230,14 @@ impl<E> CallError<E> {
                 retry_after,
                 opened_at,
                 generation,
+                cause,
             } => E::from(NotMade::Rejected {
                 state,
                 reason,
                 retry_after,
                 opened_at,
                 generation,
+                cause,
             }),
         }
     }
@@ -206,6 +266,7 @@ mod tests {
             retry_after,
             opened_at: None,
             generation: 2,
+            cause: RejectionCause::Open,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The command `calls`.
 
 use std::cell::Cell;
+use std::fmt::Display;
 use std::time::Duration;
 
 use brama_client::{CallError, Circuit, CircuitName, Client, Error};
@@ -25,6 +26,8 @@ struct Caller {
     limit: Option<Duration>,
     admitted: Cell<u64>,
     rejected: Cell<u64>,
+    /// The text of the last rejection.
+    message: Cell<String>,
     not_made: Cell<Option<Error>>,
 }
 
@@ -35,6 +38,7 @@ impl Calls {
             limit: self.timeout_ms.map(Duration::from_millis),
             admitted: Cell::new(0),
             rejected: Cell::new(0),
+            message: Cell::default(),
             not_made: Cell::new(None),
         };
         let error = self.error.as_deref().unwrap_or_default();
@@ -56,7 +60,8 @@ impl Calls {
                 return Err(error.into());
             }
         }
-        Ok(json!({ "admitted": caller.admitted.get(), "rejected": caller.rejected.get() }))
+        let (admitted, rejected) = (caller.admitted.get(), caller.rejected.get());
+        Ok(json!({ "admitted": admitted, "rejected": rejected, "message": caller.message.take() }))
     }
 }
 
@@ -69,11 +74,14 @@ impl Caller {
         }
     }
 
-    fn count<E>(&self, result: Result<(), CallError<E>>) -> bool {
+    fn count<E: Display>(&self, result: Result<(), CallError<E>>) -> bool {
         let is_success = result.is_ok();
         match result {
             Ok(()) | Err(CallError::Inner(_)) => self.admitted.set(self.admitted.get() + 1),
-            Err(CallError::Rejected { .. }) => self.rejected.set(self.rejected.get() + 1),
+            Err(error @ CallError::Rejected { .. }) => {
+                self.rejected.set(self.rejected.get() + 1);
+                self.message.set(error.to_string());
+            }
             Err(CallError::Cluster(error)) => self.not_made.set(Some(error)),
         }
         is_success

@@ -105,7 +105,7 @@ struct Driver {
 impl Driver {
     async fn run(&mut self, command: Command) -> Fallible<Value> {
         match command {
-            Command::Features => return Ok(json!({ "features": ["standalone"] })),
+            Command::Features => return Ok(json!({ "features": ["standalone", "causes"] })),
             Command::Create(settings) => self.client = Some(create(&settings, &self.seen)?),
             Command::Register(declaration) => self.register(declaration).await?,
             Command::Calls(calls) => return calls.make(self.client()?).await,
