@@ -8,8 +8,8 @@ global:
 
 route:
   receiver: chat
-  # One incident of the pager for each circuit, and one for each other kind of alert.
-  group_by: [alertname, scope, circuit]
+  # One incident of the pager for each circuit, and one for each other kind of alert of a cluster.
+  group_by: [alertname, job, cluster, namespace, scope, circuit]
   group_wait: 10s
   group_interval: 1m
   repeat_interval: 4h
@@ -22,12 +22,17 @@ receivers:
     pagerduty_configs:
       - routing_key_file: pagerduty.key
         severity: critical
-        description: "{{ range $i, $alert := .Alerts }}{{ if $i }}; {{ end }}{{ $alert.Annotations.summary }}{{ end }}"
+        # Ends with the labels of the cluster.
+        description: >-
+          {{ range $i, $alert := .Alerts }}{{ if $i }}; {{ end }}{{ $alert.Annotations.summary }}{{ end }}
+          {{- with .GroupLabels.Remove (stringSlice "alertname" "scope" "circuit") }} ({{ .Values | join ", " }}){{ end }}
   - name: chat
     slack_configs:
       - api_url_file: slack.url
         send_resolved: true
-        title: "{{ .Status }}: {{ .GroupLabels.alertname }}"
+        title: >-
+          {{ .Status }}: {{ .GroupLabels.alertname }}
+          {{- with .GroupLabels.Remove (stringSlice "alertname" "scope" "circuit") }} ({{ .Values | join ", " }}){{ end }}
         fallback: "{{ .Status }}: {{ .GroupLabels.alertname }}"
         # Escaped, so that the name of a circuit cannot mention anybody.
         text: |-
@@ -38,3 +43,4 @@ receivers:
 inhibit_rules:
   - source_matchers: ['alertname="BramaNoLeader"']
     target_matchers: ['alertname="BramaTimersStuck"']
+    equal: [job, cluster, namespace]

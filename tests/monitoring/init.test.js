@@ -68,6 +68,7 @@ test("after brama init, an alert that names the circuit reaches the pager, and e
   const [{ routing_key: key, event_action: action, payload }] = pages();
   assert.deepEqual([key, action, payload.severity], [ROUTING_KEY, "trigger", "critical"]);
   assert.ok(payload.summary.startsWith(`Circuit shop / ${NAME} has been open for `), payload.summary);
+  assert.ok(payload.summary.endsWith(" (brama-circuits)"), "the labels of the cluster follow");
 
   await brama("close", ...circuit);
   await until("the pager's incident is resolved", async () => pages().at(-1).event_action === "resolve");

@@ -141,3 +141,26 @@ tests:
           - exp_labels: { severity: critical, job: brama, cluster: lost, cluster_id: bb }
             exp_annotations: { summary: "Cluster lost has the new id bb: it was restored, or has lost its state" }
       - { alertname: BramaNewCluster, eval_time: 275m }
+  # After 20 minutes, a token of `token` and of `both` has a warning. The certificates of `both` and
+  # of `certificate` expire in a week, and `plain` has none.
+  - interval: 1m
+    input_series:
+      - { series: 'brama_security_warnings{cluster="token", instance="1"}', values: "0x20 1x20" }
+      - { series: 'brama_security_warnings{cluster="token", instance="2"}', values: "0x20 1x20" }
+      - { series: 'brama_certificate_expiry_time_seconds{cluster="token", instance="1"}', values: "90000000x40" }
+      - { series: 'brama_certificate_expiry_time_seconds{cluster="token", instance="2"}', values: "90000000x40" }
+      - { series: 'brama_security_warnings{cluster="both", instance="3"}', values: "1x20 2x20" }
+      - { series: 'brama_certificate_expiry_time_seconds{cluster="both", instance="3"}', values: "604800x40" }
+      - { series: 'brama_security_warnings{cluster="certificate", instance="4"}', values: "1x40" }
+      - { series: 'brama_certificate_expiry_time_seconds{cluster="certificate", instance="4"}', values: "604800x40" }
+      - { series: 'brama_security_warnings{cluster="plain", instance="5"}', values: "2x40" }
+      - { series: 'brama_certificate_expiry_time_seconds{cluster="plain", instance="5"}', values: "0x40" }
+    alert_rule_test:
+      - { alertname: BramaSecurityWarning, eval_time: 20m }
+      - alertname: BramaSecurityWarning
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: { severity: warning, cluster: token }
+            exp_annotations: &security { summary: "A token expires soon, or security has another warning: `brama cluster status` names it" }
+          - exp_labels: { severity: warning, cluster: both }
+            exp_annotations: *security
