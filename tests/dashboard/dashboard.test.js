@@ -116,7 +116,7 @@ test("every action has a reason and changes the circuit", async () => {
   const page = await open(pageOf(name));
   await shows(page, "Closed");
 
-  await act(page, "Open...", { "Half-open after": "1h 30m", Reason: "maintenance" });
+  await act(page, "Stop all calls...", { "Half-open after": "1h 30m", Reason: "maintenance" });
   await shows(page, "Open");
   await page.getByText("It half-opens in 1 h").waitFor();
   const opened = await status();
@@ -127,12 +127,12 @@ test("every action has a reason and changes the circuit", async () => {
   await cluster.request("POST", `${path}/failure?scope=shop`, {});
   await shows(page, "Closed");
   await page.getByText("1 of 7").waitFor();
-  await act(page, "Open...", { "Half-open after": "never" });
+  await act(page, "Stop all calls...", { "Half-open after": "never" });
   await page.getByText("until somebody closes it").waitFor();
-  await act(page, "Close...", { Reason: "it works again" });
+  await act(page, "Allow calls...", { Reason: "it works again" });
   await shows(page, "Closed");
   assert.equal((await status()).failure_count, 1, "closing keeps the failures");
-  await act(page, "Reset...", { Reason: "start again" });
+  await act(page, "Allow calls and reset...", { Reason: "start again" });
   await page.getByText("0 of 7").waitFor();
   assert.equal((await status()).last_reason, "start again");
 
@@ -165,7 +165,7 @@ test("every action has a reason and changes the circuit", async () => {
   await page.keyboard.press("Escape");
   await dialog.waitFor({ state: "detached" });
 
-  await act(page, "Remove...", { Reason: "moved" });
+  await act(page, "Remove circuit...", { Reason: "moved" });
   await page.getByRole("heading", { name: "Circuits" }).waitFor();
   await assert.rejects(status(), /CIRCUIT_NOT_FOUND/);
 });
@@ -214,7 +214,14 @@ test("a mode decides until somebody ends it", async () => {
   await cluster.register(name, { policy: { max_attempts: 1, expiry: { never: true } } });
   const page = await open(pageOf(name));
   await shows(page, "Closed");
-  await act(page, "Force...", { "End after": "2h", Reason: "maintenance", "Your name": "Alice" });
+  await page.getByRole("button", { name: "Force a mode..." }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByRole("button", { name: "Stop all calls" }).waitFor();
+  await dialog.getByRole("combobox").selectOption("forced_closed");
+  await dialog.getByRole("button", { name: "Allow all calls" }).waitFor();
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await dialog.waitFor({ state: "detached" });
+  await act(page, "Force a mode...", { "End after": "2h", Reason: "maintenance", "Your name": "Alice" });
   await shows(page, "Open");
   await page.getByText(/Forced open: no call passes for .*, until .*\. By its policy, the circuit is closed\./).waitFor();
   await page.getByText(/Forced open until .* by Alice/).waitFor();
@@ -259,7 +266,7 @@ test("several circuits change together, after the dialog has listed them", async
   await finds("5 circuits would change:");
   await keepPicture(page, "bulk");
   await dialog.getByLabel("Reason").fill("maintenance");
-  await dialog.getByRole("button", { name: "Force open 5 circuits" }).click();
+  await dialog.getByRole("button", { name: "Stop all calls of 5 circuits" }).click();
   await page.getByText("5 circuits changed.").waitFor();
   const { circuits } = await cluster.request("GET", "/v1/circuits?selector.modes=forced_open");
   assert.deepEqual(circuits.map((/** @type {any} */ { name }) => name.identifier), ["b01", "b03", "b05", "b07", "b09"]);
@@ -297,7 +304,7 @@ test("names, reasons and metadata appear as text", async () => {
   await list.locator(".summary dd", { hasText: MARKUP }).waitFor();
   await list.locator(".events .reason", { hasText: "onerror" }).first().waitFor();
   await keepPicture(list, "markup-circuit");
-  await list.getByRole("button", { name: "Close..." }).click();
+  await list.getByRole("button", { name: "Allow calls..." }).click();
   await list.getByRole("dialog").getByText("onerror").first().waitFor();
   assert.equal(await list.locator("img").count(), 0);
   assert.notEqual(await list.title(), "broken");
@@ -336,7 +343,7 @@ test("the keyboard is enough", async () => {
   assert.equal(await page.evaluate(() => document.activeElement?.textContent), "keys 2");
   await page.keyboard.press("Tab");
   await page.keyboard.press("Enter");
-  const dialog = page.getByRole("dialog", { name: "Open keys 2" });
+  const dialog = page.getByRole("dialog", { name: "Stop all calls to keys 2" });
   await dialog.waitFor();
   await dialog.getByLabel("Reason").focus();
   await page.keyboard.type("typed");
@@ -403,7 +410,7 @@ test("the page says when its node is gone, and continues when it is back", async
   const link = page.getByRole("link", { name: new URL(other.url).host });
   assert.equal(await link.getAttribute("href"), `${other.url}/?search=survivor`);
   await keepPicture(page, "connection-lost");
-  await page.getByRole("button", { name: "Open... survivor" }).click();
+  await page.getByRole("button", { name: "Stop all calls... survivor" }).click();
   await page.getByRole("dialog").locator("button.primary").click();
   await page.getByRole("dialog").getByText("This node does not answer").waitFor();
   await page.keyboard.press("Escape");
@@ -500,7 +507,7 @@ test("dialogs and the nodes fit on a phone", async () => {
   const page = await open(pageOf({ identifier: "phone" }));
   await page.setViewportSize({ width: 390, height: 844 });
   const fits = (/** @type {Element} */ element) => element.scrollWidth <= element.clientWidth && element.getBoundingClientRect().right <= innerWidth;
-  for (const [link, button] of [["", "Force..."], ["Circuits", "Change several..."]]) {
+  for (const [link, button] of [["", "Force a mode..."], ["Circuits", "Change several..."]]) {
     if (link) await page.getByRole("link", { name: link }).click();
     await page.getByRole("button", { name: button }).click();
     assert.ok(await page.getByRole("dialog").evaluate(fits), button);
@@ -525,7 +532,7 @@ test("axe finds nothing serious, also on a phone and in the dark", async () => {
         await keepPicture(page, `${title}-${colorScheme}-${width}`);
         assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${title} fits into ${width}`);
         await checkAccessibility(page);
-        await page.getByRole("button", { name: /^(Close|Change policy)\.\.\./ }).first().click();
+        await page.getByRole("button", { name: /^(Allow calls|Change policy)\.\.\./ }).first().click();
         await page.getByRole("dialog").waitFor();
         await checkAccessibility(page);
         await page.close();

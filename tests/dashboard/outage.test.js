@@ -209,9 +209,9 @@ test("one click shows the same for the circuits that are still closed", async ()
 
   await click("stock");
   await says("Why", "no route to host");
-  await says("Failures from", "1 of 6 replicas: checkout-2 (suspect)");
+  await says("Failures from", "1 of 6 replicas: checkout-2 (suspended)");
   await says("Failing since", "GMT+9");
-  await page.locator(".events").getByText("they stop calling (checkout-2)").first().waitFor();
+  await page.locator(".events").getByText("checkout-2 (checkout): Suspended for").first().waitFor();
   await onFirstScreen("stock", [page.locator(".summary"), page.locator(".chart")]);
 });
 

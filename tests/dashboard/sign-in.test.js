@@ -125,8 +125,8 @@ test("the page says who is signed in, and offers only what the token allows", as
   await keepPicture(page, "observer");
   await page.getByRole("link", { name: "shop_db" }).click();
   await page.getByText("opened by hand", { exact: true }).waitFor();
-  assert.deepEqual(await enabled(), ["Try another policy..."]);
-  assert.equal(await page.getByRole("button", { name: "Close..." }).getAttribute("title"), "This needs the role operate");
+  assert.deepEqual(await enabled(), ["Show", "Try another policy..."]);
+  assert.equal(await page.getByRole("button", { name: "Allow calls..." }).getAttribute("title"), "This needs the role operate");
   await page.goto(`${URL_OF_NODE}/clients`);
   await page.getByText("No client is connected").waitFor();
   await context.close();
@@ -157,9 +157,9 @@ test("the dashboard works under a sub-path and behind Basic authentication", { s
   assert.equal(page.url(), `${root}circuit?identifier=payments`);
   assert.deepEqual((await context.cookies()).map((cookie) => cookie.path), ["/brama/"]);
   await page.reload();
-  await page.getByRole("button", { name: /^Open/ }).click();
+  await page.getByRole("button", { name: /^Stop all calls/ }).click();
   await page.getByRole("dialog").getByLabel("Reason").fill("through the proxy");
-  await page.getByRole("dialog").getByRole("button", { name: /^Open/ }).click();
+  await page.getByRole("dialog").getByRole("button", { name: /^Stop all calls/ }).click();
   await page.getByText("through the proxy").first().waitFor();
   await page.getByRole("link", { name: "Cluster" }).click();
   await page.getByText(`127.0.0.1:${PORTS[2]}`).first().waitFor();

@@ -6,12 +6,13 @@ import { test } from "node:test";
 import { commandIn } from "../../crates/node/assets/dashboard/commands.js";
 import { conditionOf, shownFigures } from "../../crates/node/assets/dashboard/condition.js";
 import { readEvents } from "../../crates/node/assets/dashboard/event-stream.js";
-import { duration, parseDuration, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
+import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../crates/node/assets/dashboard/format.js";
 import { Model } from "../../crates/node/assets/dashboard/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../crates/node/assets/dashboard/policy.js";
 import { problemsOf } from "../../crates/node/assets/dashboard/problems.js";
-import { RecentEvents } from "../../crates/node/assets/dashboard/recent-events.js";
+import { RecentEvents, repeats } from "../../crates/node/assets/dashboard/recent-events.js";
 import { admits, failures, happened, meaning, sheddingOf, stretches } from "../../crates/node/assets/dashboard/state.js";
+import { suspectText, suspectsOf, suspensions } from "../../crates/node/assets/dashboard/suspensions.js";
 import { fittingRange, marks, scale } from "../../crates/node/assets/dashboard/axes.js";
 import { failingSince, trafficIn } from "../../crates/node/assets/dashboard/traffic.js";
 
@@ -377,6 +378,58 @@ test("reports of failures become one row, and push no other event out", () => {
     "998 failed calls, timeout: 998",
     "Registered",
   ]);
+});
+
+test("events that repeat share a row, but not across a command or a long silence", () => {
+  /** @param {number} age @param {string} session */
+  const pause = (age, session) => [
+    event("a", "failure", { time: earlier(age), count: 2 }),
+    event("a", "reporter_suspect", { time: earlier(age), suspects: [session] }),
+  ];
+  const events = [
+    ...[5_000, 4_990].flatMap((age) => pause(age, "01")),
+    ...[90, 80, 70].flatMap((age) => pause(age, "01")),
+    ...pause(60, "02"),
+    event("a", "circuit_reset", { time: earlier(50), cause: "manual" }),
+    ...pause(40, "01"),
+  ].map((each, revision) => ({ ...each, revision }));
+  const rows = repeats(events.toReversed());
+  assert.deepEqual(rows.map(({ event, all }) => `${all.length} ${event.suspects ?? event.count ?? event.type}`), [
+    "1 01", "1 2", "1 circuit_reset", "1 02", "4 8", "3 01", "1 01", "1 2", "1 01", "1 2",
+  ]);
+  assert.equal(rows[4].event.since, earlier(90));
+  assert.equal(rows.flatMap(({ all }) => all).length, events.length);
+});
+
+test("a suspension lasts for its pauses, or until the circuit changes", () => {
+  /** @param {number} age @param {number | undefined} end @param {string[]} suspects */
+  const pause = (age, end, ...suspects) => event("a", "reporter_suspect", { time: earlier(age), expires_at: end && earlier(end), suspects });
+  const events = [
+    pause(300, 290, "01"),
+    pause(289, 270, "01", "02"),
+    event("a", "shadow_reporter_suspect", { time: earlier(250), suspects: ["03"] }),
+    pause(200, undefined, "01"),
+    event("a", "circuit_reset", { time: earlier(150), generation: 2 }),
+    { ...pause(20, -60), generation: 2 },
+  ];
+  const found = suspensions(events, NOW).map(({ from, to, client }) => [client.session, (NOW - from) / 1_000, (NOW - to) / 1_000]);
+  assert.deepEqual(found, [["01", 300, 270], ["02", 289, 270], ["01", 200, 150], ["", 20, 0]]);
+});
+
+test("an event names its suspended clients, and else a client with that session does", () => {
+  const stored = [{ session: "01", service: "shop", host: "web-1" }, { session: "02" }];
+  const clients = /** @type {any[]} */ ([{ sessions: ["01", "02"], service: "", host: "", address: "10.0.0.2" }]);
+  const suspects = suspectsOf(event("a", "reporter_suspect", { suspects: ["01", "02", "03"], suspect_clients: stored }), clients);
+  assert.deepEqual(suspects.map(suspectText), ["web-1 (shop)", "10.0.0.2", "session 03"]);
+});
+
+test("a time in a link needs its zone", () => {
+  for (const text of ["2026-12-22T03:12:00Z", "2026-12-22t03:12z", "2026-12-22T12:12:00.000000+09:00", "2026-12-22 12:12:00 09:00", "2026-12-21T22:12:00-05:00"]) {
+    assert.equal(parseTime(text), Date.UTC(2026, 11, 22, 3, 12), text);
+  }
+  for (const text of ["", "1", "yesterday", "2026-12-22", "2026-12-22T03:12:00", "2026-02-30T03:12:00Z", "2026-13-01T03:12:00Z", "2026-12-22T25:12:00Z"]) {
+    assert.equal(parseTime(text), undefined, text);
+  }
 });
 
 test("a problem that several nodes list appears once", () => {

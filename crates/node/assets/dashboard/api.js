@@ -102,7 +102,8 @@ export async function readCircuit(name) {
 /**
  * The URL of the page of a circuit.
  * @param {CircuitName} name
+ * @param {string} [at] The time that it shows, in RFC 3339. Absent: the present.
  */
-export function circuitPage(name) {
-  return browserPath(`/circuit?${new URLSearchParams({ ...name })}`);
+export function circuitPage(name, at) {
+  return browserPath(`/circuit?${new URLSearchParams({ ...name, ...(at && { at }) })}`);
 }

@@ -15,12 +15,12 @@ import { html, useEffect, useRef, useState } from "./ui.js";
 
 /** The actions, with the words on the button. @type {Record<string, [string, string]>} */
 const ACTIONS = {
-  open: ["Open", "Open"],
-  close: ["Close", "Close"],
-  reset: ["Reset: close, and forget the failures", "Reset"],
-  forced_open: ["Force open: no call passes", "Force open"],
-  forced_closed: ["Force closed: all calls pass", "Force closed"],
-  metrics_only: ["Metrics only: all calls pass, to try a policy", "Only observe"],
+  open: ["Open: stop all calls", "Stop all calls of"],
+  close: ["Close: allow calls", "Allow calls of"],
+  reset: ["Reset: allow calls, and forget the failures", "Allow calls and reset"],
+  forced_open: ["Force open: no call passes", "Stop all calls of"],
+  forced_closed: ["Force closed: all calls pass", "Allow all calls of"],
+  metrics_only: ["Metrics only: all calls pass, to try a policy", "Allow all calls of"],
   normal: ["End the mode", "End the mode of"],
   configure: ["Change the policy", "Change the policy of"],
 };

@@ -3,10 +3,12 @@
 import { marks, scale } from "./axes.js";
 import { CONDITIONS } from "./condition.js";
 import { clock, counted, duration, number, rate, zone } from "./format.js";
+import { suspectText } from "./suspensions.js";
 import { totalOf } from "./traffic.js";
 import { html } from "./ui.js";
 
 /** @typedef {import("./state.js").Stretch} Stretch */
+/** @typedef {import("./suspensions.js").Suspension} Suspension */
 
 /**
  * @typedef {{ from: number, succeeded: number, slow: number, failed: number, rejected: number }} Period
@@ -17,6 +19,9 @@ import { html } from "./ui.js";
 
 /** The size of the plot, in its own units. */
 const [WIDTH, HEIGHT] = [1000, 100];
+
+/** A suspension of a second stays visible. */
+const MIN_WIDTH = 4;
 
 /** On a phone, a label needs this part of the time axis. */
 const LABEL_SHARE = 0.13;
@@ -34,9 +39,14 @@ function callsText(periods) {
   return [counted(succeeded + slow + failed + rejected, "call"), `${number(failed)} failed`, ...more].filter(Boolean).join(", ");
 }
 
-/** @param {{ calls: Calls, stretches: Stretch[], openings: number }} props */
-export function Chart({ calls, stretches, openings }) {
+/**
+ * @param {{ calls: Calls, stretches: Stretch[], suspensions: Suspension[], openings: number,
+ *   at?: number }} props A line marks `at`.
+ */
+export function Chart({ calls, stretches, suspensions, openings, at }) {
   const { from, to, step, periods } = calls;
+  const isShown = (/** @type {{ from: number, to: number }} */ each) => each.to > from && each.from <= to;
+  const [shownStretches, suspended] = [stretches.filter(isShown), suspensions.filter(isShown)];
   const x = (/** @type {number} */ time) => (WIDTH * Math.min(Math.max(time - from, 0), to - from)) / (to - from);
   // The last period is not over. If it has just begun, a single report would look like a peak.
   const length = (/** @type {Period} */ period) => Math.min(step, Math.max(to - period.from, step / 4));
@@ -52,9 +62,18 @@ export function Chart({ calls, stretches, openings }) {
     });
     return html`<g><title>${`${clock(period.from)}, ${duration(step)}: ${callsText([period])}`}</title>${parts}</g>`;
   };
-  const text = `${callsText(periods)}, opened ${counted(openings, "time")}`;
+  const part = (/** @type {{ from: number, to: number }} */ each, /** @type {string} */ kind, /** @type {string} */ title) => {
+    const width = Math.max(kind === "suspended" ? MIN_WIDTH : 1, x(each.to) - x(each.from));
+    return html`
+      <rect class=${kind} x=${Math.min(x(each.from), WIDTH - width)} width=${width} height=${kind === "suspended" ? 0.6 : 1}>
+        <title>${`${title}: ${clock(Math.max(each.from, from))} to ${clock(each.to)}`}</title>
+      </rect>
+    `;
+  };
+  const replicas = new Set(suspended.map(({ client }) => client.session)).size;
+  const text = `${callsText(periods)}, opened ${counted(openings, "time")}${replicas > 0 ? `, ${counted(replicas, "replica")} suspended` : ""}`;
   const outcomes = OUTCOMES.toReversed().filter((outcome) => outcome !== "slow" || periods.some(({ slow }) => slow > 0));
-  const states = [...new Set(stretches.map(({ state }) => state))];
+  const states = [...new Set(shownStretches.map(({ state }) => state))];
   return html`
     <figure class="chart">
       <p class="unit">Calls ${unit}</p>
@@ -62,21 +81,19 @@ export function Chart({ calls, stretches, openings }) {
       <svg class="plot" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label=${text}>
         ${[0, HEIGHT / 2, HEIGHT].map((y) => html`<line x1="0" x2=${WIDTH} y1=${y} y2=${y} />`)}
         ${periods.map(bar)}
+        ${at !== undefined && html`<line class="at" x1=${x(at)} x2=${x(at)} y1="0" y2=${HEIGHT} />`}
       </svg>
       <span class="band-label">State</span>
       <svg class="band" viewBox=${`0 0 ${WIDTH} 1`} preserveAspectRatio="none" aria-hidden="true">
-        ${stretches.filter((stretch) => stretch.to > from).map((stretch) => html`
-          <rect class=${stretch.state} x=${x(stretch.from)} width=${Math.max(1, x(stretch.to) - x(stretch.from))} height="1">
-            <title>${`${stateText(stretch.state)}: ${clock(Math.max(stretch.from, from))} to ${clock(stretch.to)}`}</title>
-          </rect>
-        `)}
+        ${shownStretches.map((stretch) => part(stretch, stretch.state, stateText(stretch.state)))}
+        ${suspended.map((each) => part(each, "suspended", `Suspended, ${suspectText(each.client)}`))}
       </svg>
       <div class="times">
         ${marks(from, to - LABEL_SHARE * (to - from)).map(({ time, label }) => html`<span style=${{ left: `${(100 * x(time)) / WIDTH}%` }}>${label}</span>`)}
       </div>
       <figcaption>
         <span class="legend">${outcomes.map((outcome) => html`<span class=${`key ${outcome}`}>${outcome}</span>`)}</span>
-        <span class="legend">${states.map((state) => html`<span class=${`key line ${state}`}>${stateText(state).toLowerCase()}</span>`)}</span>
+        <span class="legend">${states.map((state) => html`<span class=${`key line ${state}`}>${stateText(state).toLowerCase()}</span>`)}${replicas > 0 && html`<span class="key line suspended">replica suspended</span>`}</span>
         <span>${text}</span>
         <span>Times in ${zone(to)}</span>
       </figcaption>

@@ -4,14 +4,16 @@ import { circuitPath } from "./api.js";
 import { Badge } from "./badge.js";
 import { conditionOf } from "./condition.js";
 import { Name } from "./dialog.js";
-import { FLEET_INTERVAL_MS, hostName } from "./fleet.js";
-import { ago, clock, counted, number, visible } from "./format.js";
-import { History } from "./history.js";
+import { Events } from "./events.js";
+import { FLEET_INTERVAL_MS } from "./fleet.js";
+import { ago, clock, counted, number, parseTime, visible } from "./format.js";
+import { GoToTime, History } from "./history.js";
 import { keyOf } from "./model.js";
-import { NEVER_OPENS, effectiveValues, eventChangeText, originText } from "./policy.js";
+import { Past } from "./past.js";
+import { NEVER_OPENS, effectiveValues, originText } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { ActionButton } from "./rights.js";
-import { classFigures, failures, happened, meaning, sheddingOf, windowFigures } from "./state.js";
+import { classFigures, failures, meaning, sheddingOf, windowFigures } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
 import { html, useEffect, useMemo, useState } from "./ui.js";
@@ -29,20 +31,36 @@ const INCIDENTS = { since_ms: 14 * 24 * HOUR_MS, limit: 10 };
 const INCIDENTS_INTERVAL_MS = 60_000;
 /** The number of replicas with failures that the page lists. */
 const REPLICAS = 20;
-/** The number of events that the page shows at first. */
-const FIRST_EVENTS = 8;
 
 /**
  * @param {{ live: import("./live.js").Live, update: Update | null, now: number, name: CircuitName,
- *   isDev: boolean }} props `now` is cluster time. `isDev`: the cluster is one of `brama dev`.
+ *   at: string | null, isDev: boolean }} props `now` is cluster time. `at` is the time that the URL
+ *   asks for. `isDev`: the cluster is one of `brama dev`.
  */
-export function CircuitPage({ live, update, now, name, isDev }) {
+export function CircuitPage({ live, update, now, name, at, isDev }) {
   const key = keyOf(name);
   useEffect(() => live.show({ kind: "circuit", name }), [key]);
   const shown = update?.circuit?.key === key ? update.circuit : undefined;
-  if (shown?.circuit) return html`<${Registered} ...${shown} now=${now} isDev=${isDev} />`;
+  const time = at ? parseTime(at) : undefined;
+  if (shown && time !== undefined) {
+    return html`<${Past} ...${shown} name=${name} at=${time} now=${now} clockOffset=${update?.connection.clockOffset ?? 0} />`;
+  }
+  const note = at && time === undefined && html`<p class="banner warning">"<bdi>${visible(at)}</bdi>" is not a time such as 2026-12-22T03:12:00Z, so this is the present.</p>`;
+  if (shown?.circuit) return html`${note}<${Registered} ...${shown} now=${now} isDev=${isDev} />`;
   const text = !shown || shown.isLoading ? "Loading..." : "This circuit is not registered.";
-  return html`<main><h1><${Name} name=${name} /></h1><p class="note">${text}</p>${shown && html`<${Events} ...${shown} now=${now} />`}</main>`;
+  return html`
+    ${note}
+    <main>
+      <h1><${Name} name=${name} /></h1>
+      <p class="note">${text}</p>
+      ${shown && html`<${GoToTime} name=${name} /><${Events} name=${name} events=${shown.events} empty=${noEvents(shown.isLoading)} now=${now} />`}
+    </main>
+  `;
+}
+
+/** @param {boolean} isLoading */
+function noEvents(isLoading) {
+  return isLoading ? "Loading..." : "The cluster no longer has events of this circuit.";
 }
 
 /** @param {{ circuit: Circuit, events: CircuitEvent[], isLoading: boolean, now: number, isDev: boolean }} props */
@@ -60,12 +78,12 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   const start = useStart(circuit, isFailing ? traffic : undefined);
   /** @type {["open" | "close" | "reset" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
-    ["open", "Open..."],
-    ["close", "Close..."],
-    ["reset", "Reset..."],
-    ["force", "Force..."],
+    ["open", "Stop all calls..."],
+    ["close", "Allow calls..."],
+    ["reset", "Allow calls and reset..."],
+    ["force", "Force a mode..."],
     ["policy", "Change policy..."],
-    ["remove", "Remove..."],
+    ["remove", "Remove circuit..."],
   ];
   if (circuit.mode) actions.unshift(["release", "End the mode..."]);
   return html`
@@ -73,16 +91,16 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
       <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} /></div>
       <p class="meaning">${isFailing && !circuit.mode ? "The circuit is closed, but some calls do not succeed." : meaning({ ...circuit, ...admitted }, now)}</p>
       ${(list || circuit.incident) && html`<${Trouble} circuit=${circuit} traffic=${traffic} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />`}
-      <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
+      <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} clients=${callers?.failing} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
       <p class="actions">${actions.map(([kind, label]) => html`<${ActionButton} action=${{ kind, circuit }}>${label}<//>`)}</p>
       ${isDev && html`<${Report} circuit=${circuit} />`}
       <${Callers} callers=${callers} problem=${problem} />
-      <${Incidents} incidents=${incidents} />
+      <${Incidents} name=${name} incidents=${incidents} />
       <div class="columns">
         <${Figures} circuit=${circuit} now=${now} />
         <${Policy} circuit=${circuit} />
       </div>
-      <${Events} events=${events} isLoading=${isLoading} clients=${callers?.failing} now=${now} />
+      <${Events} name=${name} events=${events} empty=${noEvents(isLoading)} clients=${callers?.failing} now=${now} />
     </main>
   `;
 }
@@ -215,34 +233,5 @@ function Report({ circuit }) {
       <pre tabindex="0"><code>${command}</code></pre>
       ${"clipboard" in navigator && html`<button onClick=${copy}>${isCopied ? "Copied" : "Copy"}</button>`}
     </details>
-  `;
-}
-
-/**
- * @param {{ events: import("./recent-events.js").EventRow[], isLoading: boolean,
- *   clients?: import("./types.js").Client[], now: number }} props `clients` give suspects a name.
- */
-function Events({ events, isLoading, clients = [], now }) {
-  const [showsAll, setShowsAll] = useState(false);
-  const shown = showsAll ? events : events.slice(0, FIRST_EVENTS);
-  const suspectHosts = (/** @type {CircuitEvent} */ { suspects = [] }) => {
-    const found = clients.filter(({ sessions }) => sessions.some((session) => suspects.includes(session)));
-    return found.length > 0 && html` (${found.map((client, i) => html`${i > 0 && ", "}${hostName(client)}`)})`;
-  };
-  return html`
-    <section>
-      <h2>Recent events</h2>
-      ${events.length === 0 && html`<p class="note">${isLoading ? "Loading..." : "The cluster no longer has events of this circuit."}</p>`}
-      <ol class="events">
-        ${shown.map((event) => html`
-          <li key=${event.revision}>
-            <time datetime=${event.time} title=${ago(now - Date.parse(event.time))}>${clock(event.time)}</time>
-            <span class=${event.type}>${happened(event)}${suspectHosts(event)}${event.actor && html` by <bdi>${visible(event.actor)}</bdi>`}</span>
-            <bdi class="reason">${event.reason ?? eventChangeText(event)}</bdi>
-          </li>
-        `)}
-      </ol>
-      ${shown.length < events.length && html`<p><button onClick=${() => setShowsAll(true)}>Show ${counted(events.length - shown.length, "older event")}</button></p>`}
-    </section>
   `;
 }

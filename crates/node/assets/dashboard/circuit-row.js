@@ -103,7 +103,7 @@ function trouble(circuit, failing, start, now) {
  * @param {Traffic} [traffic]
  */
 function note(circuit, failing, traffic) {
-  if (traffic?.stopped_clients) return `${counted(traffic.stopped_clients, "host")} stopped`;
+  if (traffic?.stopped_clients) return `${counted(traffic.stopped_clients, "host")} suspended`;
   if (circuit.failure_count > 0 && !traffic?.failures) return `${failures(circuit)} failed in a row`;
   if (!failing) return "";
   if (failing.slow > failing.unsuccessful) return "calls are slow";
@@ -117,5 +117,5 @@ function note(circuit, failing, traffic) {
  */
 function actionFor({ state, mode }) {
   if (mode) return ["release", "End the mode..."];
-  return state === "closed" ? ["open", "Open..."] : ["close", "Close..."];
+  return state === "closed" ? ["open", "Stop all calls..."] : ["close", "Allow calls..."];
 }

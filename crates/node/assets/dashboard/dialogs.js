@@ -8,7 +8,7 @@ import { duration, parseDuration, visible } from "./format.js";
 import { TryPolicy } from "./history.js";
 import { EXPIRY, changesIn, valuesOf } from "./policy.js";
 import { MODES, STATES } from "./state.js";
-import { html } from "./ui.js";
+import { html, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
 /** @typedef {import("./dialog.js").Done} Done */
@@ -80,9 +80,9 @@ function Open({ circuit, close }) {
     return { text: `${nameText(circuit.name)} is open.` };
   };
   return html`
-    <${Dialog} title=${html`Open <${Name} name=${circuit.name} />`} button="Open the circuit" submit=${submit} close=${close}>
+    <${Dialog} title=${html`Stop all calls to <${Name} name=${circuit.name} />`} button="Stop all calls" submit=${submit} close=${close}>
       <${ModeNote} circuit=${circuit} />
-      <p>All services stop calling the dependency at once, until the circuit half-opens.</p>
+      <p>The circuit opens. All services stop calling the dependency at once, until the circuit half-opens.</p>
       <${Expiry} placeholder=${expiry} />
       <${Reason} />
     <//>
@@ -96,11 +96,11 @@ function Close({ circuit, close }) {
     return { text: `${nameText(circuit.name)} is closed.` };
   };
   return html`
-    <${Dialog} title=${html`Close <${Name} name=${circuit.name} />`} button="Close the circuit" submit=${submit} close=${close}>
+    <${Dialog} title=${html`Allow calls to <${Name} name=${circuit.name} />`} button="Allow calls" submit=${submit} close=${close}>
       <${ModeNote} circuit=${circuit} />
       <p>
-        All services call the dependency again. The circuit keeps its failure count, so one more failure can open it
-        again. To start from 0, reset it.
+        The circuit closes, and all services call the dependency again. It keeps its failure count, so one more failure
+        can open it again. To start from 0, reset it.
       </p>
       <${Reason} />
     <//>
@@ -114,9 +114,9 @@ function Reset({ circuit, close }) {
     return { text: `${nameText(circuit.name)} is closed and has no failures.` };
   };
   return html`
-    <${Dialog} title=${html`Reset <${Name} name=${circuit.name} />`} button="Reset the circuit" submit=${submit} close=${close}>
+    <${Dialog} title=${html`Allow calls to <${Name} name=${circuit.name} />, and reset it`} button="Allow calls and reset" submit=${submit} close=${close}>
       <${ModeNote} circuit=${circuit} />
-      <p>All services call the dependency again. The failure count starts from 0.</p>
+      <p>The circuit closes, and all services call the dependency again. The failure count starts from 0.</p>
       <${Reason} />
     <//>
   `;
@@ -134,13 +134,15 @@ function ModeNote({ circuit: { mode } }) {
 
 /** @param {CircuitProps} props */
 function Force({ circuit, close }) {
+  const [stops, setStops] = useState(true);
+  const change = (/** @type {FormData} */ form) => setStops(form.get("mode") === "forced_open");
   const submit = async (/** @type {FormData} */ form) => {
     const mode = /** @type {import("./types.js").Mode} */ (form.get("mode"));
     await request("POST", circuitPath(circuit.name, "mode"), { ...why(form), mode, duration_ms: durationIn(form) });
     return { text: `${nameText(circuit.name)}: ${MODES[mode].toLowerCase()}.` };
   };
   return html`
-    <${Dialog} title=${html`Force <${Name} name=${circuit.name} />`} button="Set the mode" submit=${submit} close=${close}>
+    <${Dialog} title=${html`Force a mode on <${Name} name=${circuit.name} />`} button=${stops ? "Stop all calls" : "Allow all calls"} change=${change} submit=${submit} close=${close}>
       <p>The mode decides about calls until it ends. Meanwhile, the circuit keeps counting failures.</p>
       <${Select} name="mode" label="Mode" options=${FORCED} />
       <${Duration} />
@@ -158,7 +160,7 @@ function Release({ circuit, close }) {
   const state = STATES[circuit.mode?.underlying_state ?? circuit.state].toLowerCase();
   return html`
     <${Dialog} title=${html`End the mode of <${Name} name=${circuit.name} />`} button="End the mode" submit=${submit} close=${close}>
-      <p>The circuit follows its policy again. It is ${state} then.</p>
+      <p>The circuit follows its policy again. It is ${state} then.${state === "open" && " No call passes."}</p>
       <${Reason} />
     <//>
   `;

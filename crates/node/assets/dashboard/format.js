@@ -100,6 +100,18 @@ export function clock(time) {
 }
 
 /**
+ * Reads a time in RFC 3339, in milliseconds since 1970. `undefined`: it is not one. The seconds are
+ * optional. A space can stand for `+`, because that is what a query makes of it.
+ * @param {string} text
+ */
+export function parseTime(text) {
+  const [, day, time, offset] = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[-+ ]\d\d:\d\d)$/.exec(text.toUpperCase()) ?? [];
+  const ms = day ? Date.parse(`${day}T${time}${offset.replace(" ", "+")}`) : NaN;
+  // Browsers take February 30 for a day in March.
+  return Number.isNaN(ms) || !new Date(day).toISOString().startsWith(day) ? undefined : ms;
+}
+
+/**
  * The time zone of this browser at a time, such as `UTC` or `GMT+1`.
  * @param {number} time
  */

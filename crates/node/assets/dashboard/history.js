@@ -1,6 +1,6 @@
 // The history of a circuit as a chart, and policies to try on it.
 
-import { circuitPath, request } from "./api.js";
+import { circuitPage, circuitPath, request } from "./api.js";
 import { RANGES, fittingRange } from "./axes.js";
 import { Chart } from "./chart.js";
 import { Dialog, Field, Name, Select } from "./dialog.js";
@@ -8,8 +8,10 @@ import { clock, counted, duration } from "./format.js";
 import { changesIn, valuesOf } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { happened, stretches } from "./state.js";
+import { suspensions } from "./suspensions.js";
 import { callsIn } from "./traffic.js";
 import { html, useMemo, useState } from "./ui.js";
+import { navigate } from "./urls.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -29,11 +31,12 @@ const PERIODS = [
 ];
 
 /**
- * @param {{ circuit: Circuit, recent?: import("./chart.js").Calls, events: CircuitEvent[], fitMs: number }} props
+ * @param {{ circuit: Circuit, recent?: import("./chart.js").Calls, events: CircuitEvent[],
+ *   clients?: import("./types.js").Client[], fitMs: number }} props
  *   `recent` are the calls of the last 5 minutes, and `events` the newest events. Until the user
  *   chooses a range, it contains the last `fitMs`.
  */
-export function History({ circuit, recent, events, fitMs }) {
+export function History({ circuit, recent, events, clients, fitMs }) {
   const [chosen, setChosen] = useState("");
   const range = chosen || fittingRange(fitMs);
   const path = () => circuitPath(circuit.name, "history", { since_ms: range });
@@ -49,22 +52,58 @@ export function History({ circuit, recent, events, fitMs }) {
     const newer = events.filter(({ revision }) => revision > (recorded.at(-1)?.revision ?? 0)).reverse();
     const all = [...recorded, ...newer].filter(({ time }) => Date.parse(time) >= calls.from);
     const states = stretches({ from, to, events: all, gaps: history?.gaps ?? [] }, circuit);
-    return html`<${Chart} calls=${calls} stretches=${states} openings=${all.filter(({ type }) => type === "circuit_opened").length} />`;
-  }, [live, history, circuit.state, circuit.shedding?.since, events[0]?.revision, events.length]);
+    // A suspension can have begun before the range.
+    const earlier = events.filter(({ revision }) => revision < (recorded[0]?.revision ?? 0)).reverse();
+    const suspended = suspensions([...earlier, ...recorded, ...newer], calls.to, clients);
+    return html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspended} openings=${all.filter(({ type }) => type === "circuit_opened").length} />`;
+  }, [live, history, clients, circuit.state, circuit.shedding?.since, events[0]?.revision, events.length]);
   return html`
     <section class="history">
       <div class="title">
         <h2>History</h2>
-        <label>
-          Last <select value=${range} onChange=${(/** @type {Event} */ event) => setChosen(/** @type {HTMLSelectElement} */ (event.target).value)}>
-            ${RANGES.map(([value, text]) => html`<option value=${value} selected=${value === range}>${text}</option>`)}
-          </select>
-        </label>
+        <${RangeChoice} label="Last" ranges=${RANGES} range=${range} choose=${setChosen} />
       </div>
       ${problem && html`<p class="note">${problem}</p>`}
       ${chart}
       ${history && history.gaps.length > 0 && html`<p class="note">No node has the history of the times whose state is not known.</p>`}
+      <${GoToTime} name=${circuit.name} />
     </section>
+  `;
+}
+
+/**
+ * @param {{ label: string, ranges: [string, string][], range: string,
+ *   choose: (range: string) => void }} props
+ */
+export function RangeChoice({ label, ranges, range, choose }) {
+  return html`
+    <label>
+      ${label} <select value=${range} onChange=${(/** @type {Event} */ event) => choose(/** @type {HTMLSelectElement} */ (event.target).value)}>
+        ${ranges.map(([value, text]) => html`<option value=${value} selected=${value === range}>${text}</option>`)}
+      </select>
+    </label>
+  `;
+}
+
+/**
+ * Asks for a time in the zone of the browser, and goes to the page of a circuit at that time.
+ * @param {{ name: import("./types.js").CircuitName, at?: number }} props
+ */
+export function GoToTime({ name, at }) {
+  const [first] = useState(() => {
+    const time = new Date(at ?? Date.now());
+    return new Date(time.getTime() - time.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+  });
+  const submit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const local = String(new FormData(/** @type {HTMLFormElement} */ (event.target)).get("at"));
+    navigate(circuitPage(name, new Date(local).toISOString().replace(".000", "")));
+  };
+  return html`
+    <form class="go-to" onSubmit=${submit}>
+      <label>Go to <input type="datetime-local" name="at" defaultValue=${first} max="9999-01-01T00:00" required /></label>
+      <button>Show</button>
+    </form>
   `;
 }
 

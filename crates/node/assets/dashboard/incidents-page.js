@@ -3,6 +3,7 @@
 import { circuitPage } from "./api.js";
 import { Badge, useHealth } from "./badge.js";
 import { Name } from "./dialog.js";
+import { TimeLink } from "./events.js";
 import { ago, clock, number, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
 import { table } from "./table.js";
@@ -38,7 +39,7 @@ export function IncidentsPage({ live, now }) {
     ["Circuit", ({ name }) => html`<a href=${circuitPage(name)}><${Name} name=${name} /></a>`],
     ["Now", ({ name }) => healthOf(name)?.condition && html`<${Badge} condition=${healthOf(name)?.condition} />`],
     ["Ended", ({ incident: { ended_at: end } }) => end && html`<time datetime=${end} title=${clock(end)}>${ago(now - Date.parse(end))}</time>`],
-    ["Start", ({ incident: { started_at: start } }) => html`<time datetime=${start}>${clock(start)}</time>`],
+    ["Start", ({ name, incident }) => html`<${TimeLink} name=${name} time=${incident.started_at} />`],
     ["Duration", ({ incident: { started_at: start, ended_at: end } }) => html`<time>${roughly((end ? Date.parse(end) : now) - Date.parse(start))}</time>`],
     ["Why", ({ incident }) => why(incident)],
     ["Failed", ({ incident }) => number(incident.failures)],

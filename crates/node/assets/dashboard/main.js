@@ -15,7 +15,7 @@ import { Paused } from "./poll.js";
 import { Actions } from "./rights.js";
 import { SignedIn, SignIn, useSession } from "./sign-in.js";
 import { html, render, useEffect, useMemo, useState } from "./ui.js";
-import { nodePath, ROOT } from "./urls.js";
+import { navigate, nodePath, ROOT } from "./urls.js";
 
 /** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./dialogs.js").Done} Done */
@@ -128,7 +128,7 @@ function App() {
       <div class=${isLost ? "outdated" : ""}>
         <${Actions.Provider} value=${actions}>
           <${Paused.Provider} value=${pausedAt !== 0}>
-            ${pathname === "/circuit" && html`<${CircuitPage} name=${name} isDev=${isDev} ...${common} />`}
+            ${pathname === "/circuit" && html`<${CircuitPage} name=${name} at=${searchParams.get("at")} isDev=${isDev} ...${common} />`}
             ${pathname === "/incidents" && html`<${IncidentsPage} live=${live} now=${now} />`}
             ${pathname === "/clients" && html`<${ClientsPage} live=${live} />`}
             ${pathname === "/service" && html`<${ServicePage} key=${service} live=${live} service=${service} />`}
@@ -189,16 +189,6 @@ function useTime() {
     return () => clearInterval(timer);
   }, []);
   return time;
-}
-
-/**
- * Shows another page of the dashboard without loading it, so that the connection stays.
- * @param {string} path
- */
-function navigate(path) {
-  history.pushState(null, "", path);
-  dispatchEvent(new PopStateEvent("popstate"));
-  if (!location.hash) scrollTo(0, 0);
 }
 
 /** @param {MouseEvent} event */

@@ -1,7 +1,7 @@
 // Reads from the node again and again what no event announces.
 
 import { request } from "./api.js";
-import { createContext, useContext, useEffect, useState } from "./ui.js";
+import { createContext, useContext, useEffect, useRef, useState } from "./ui.js";
 
 /** Whether the user has paused the updates of this tab. */
 export const Paused = createContext(false);
@@ -13,18 +13,22 @@ export const Paused = createContext(false);
  * @param {(() => string) | null} path `null`: there is nothing to read. An error becomes `problem`.
  * @param {number} intervalMs The pause between an answer and the next request.
  * @param {unknown} [version] If it changes, the request is repeated at once.
+ * @param {string} [subject] Names what is read, if `path` gives another URL for each request.
  * @returns {{ data?: T, problem?: string }}
  */
-export function usePolled(path, intervalMs, version) {
+export function usePolled(path, intervalMs, version, subject) {
   const isPaused = useContext(Paused);
   const [result, setResult] = useState(/** @type {{ url?: string, data?: T, problem?: string }} */ ({}));
   let url = "";
   let invalid;
   try {
     url = path?.() ?? "";
+    if (url !== "") url = subject ?? url;
   } catch (error) {
     invalid = messageOf(error);
   }
+  const newest = useRef({ path, intervalMs });
+  newest.current = { path, intervalMs };
   useEffect(() => {
     if (url === "" || (isPaused && result.url === url)) return undefined;
     let isCurrent = true;
@@ -34,14 +38,14 @@ export function usePolled(path, intervalMs, version) {
     const readIfDue = async () => {
       if (!isDue || document.hidden) return;
       isDue = false;
-      const answer = await request("GET", url).then((data) => ({ data }), (error) => ({ problem: messageOf(error) }));
+      const answer = await request("GET", (subject && newest.current.path?.()) || url).then((data) => ({ data }), (error) => ({ problem: messageOf(error) }));
       if (!isCurrent) return;
       setResult((last) => ({ url, data: last.url === url ? last.data : undefined, ...answer }));
       if (isPaused) return;
       timer = setTimeout(() => {
         isDue = true;
         void readIfDue();
-      }, intervalMs);
+      }, newest.current.intervalMs);
     };
     void readIfDue();
     document.addEventListener("visibilitychange", readIfDue);

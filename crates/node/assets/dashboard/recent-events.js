@@ -8,7 +8,16 @@
  * @typedef {CircuitEvent & { since?: string }} EventRow
  */
 
+/** @typedef {{ event: EventRow, all: EventRow[] }} Repeats `event` stands for `all`. */
+
 const [MAX_FAILURES, MAX_OTHERS] = [1_000, 100];
+
+/** From so many on, equal events share a row. */
+const MIN_REPEATS = 3;
+/** After a longer silence, equal events belong to another outage. */
+const MAX_SILENCE_MS = 10 * 60_000;
+/** What a circuit does by itself, again and again. */
+const REPEATING = /^(failure|reporter_suspect|probe_|shadow_|circuit_|shedding_|expiry_changed)/;
 
 export class RecentEvents {
   /** The oldest first. @type {CircuitEvent[]} */
@@ -35,7 +44,7 @@ export class RecentEvents {
   }
 }
 
-/** @param {CircuitEvent[]} events The newest first. */
+/** @param {EventRow[]} events The newest first. */
 function folded(events) {
   /** @type {EventRow[]} */
   const rows = [];
@@ -46,11 +55,35 @@ function folded(events) {
       continue;
     }
     newer.count += event.count;
-    newer.since = event.time;
+    newer.since = event.since ?? event.time;
     newer.reason ??= event.reason;
     if (event.classes) newer.classes = sum(newer.classes ?? {}, event.classes);
   }
   return rows;
+}
+
+/**
+ * Folds the events that repeat, also in turns with others, into the row of the newest one. Nothing
+ * moves past what somebody has done.
+ * @param {EventRow[]} events The newest first.
+ * @returns {Repeats[]}
+ */
+export function repeats(events) {
+  /** @type {Map<string, EventRow[]>} */
+  const groups = new Map();
+  let run = 0;
+  for (const [i, event] of events.entries()) {
+    const { type, subtype, cause, rule, suspects, shedding, shadow, time } = event;
+    const isOwn = cause !== "manual" && REPEATING.test(subtype ?? type);
+    if (!isOwn || Date.parse(events[i - 1]?.time) - Date.parse(time) > MAX_SILENCE_MS) run += 1;
+    const key = JSON.stringify([run, subtype ?? type, cause, rule?.kind, suspects, shedding?.cause, !shadow]);
+    const group = groups.get(key) ?? [];
+    group.push(event);
+    groups.set(key, group);
+    if (!isOwn) run += 1;
+  }
+  const rows = [...groups.values()].flatMap((all) => (all.length < MIN_REPEATS ? all.map((event) => [event]) : [all]));
+  return rows.map((all) => ({ event: all[0].type === "failure" ? folded(all)[0] : all[0], all })).sort((a, b) => b.event.revision - a.event.revision);
 }
 
 /** @param {Record<string, number>[]} counts */

@@ -238,15 +238,19 @@ export function happened(event) {
     }
     case "circuit_half_opened":
       return "Half-opened";
-    case "circuit_closed":
-      if (cause === "expiry") return "Closed, because it was half-open for too long";
-      return cause === "probe" ? "Closed, because probes succeeded" : `Closed${byHand}`;
+    case "circuit_closed": {
+      const ramp = event.ramp_ends_at ? ` (a rising share of the calls passes until ${clock(event.ramp_ends_at)})` : "";
+      if (cause === "expiry") return `Closed, because it was half-open for too long${ramp}`;
+      return (cause === "probe" ? "Closed, because probes succeeded" : `Closed${byHand}`) + ramp;
+    }
     case "circuit_reset":
       return `Reset${byHand}`;
     case "probe_expired":
       return "A probe ended without a result";
-    case "reporter_suspect":
-      return `${rule ? ruleFigures(rule) : "Failures"}, but from single clients: they stop calling`;
+    case "reporter_suspect": {
+      const pause = expires_at ? ` for ${roughly(Date.parse(expires_at) - Date.parse(event.time))}` : "";
+      return `Suspended${pause}${rule ? `: ${ruleFigures(rule)}` : ""}`;
+    }
     case "expiry_changed":
       return expires_at ? `Half-opens at ${clock(expires_at)} instead` : "Stays open until it is closed by hand";
     default:
@@ -259,7 +263,8 @@ export function happened(event) {
 /**
  * The states that clients obeyed, the shedding, and the gaps. Later ones cover earlier ones.
  * @param {Pick<CircuitHistory, "from" | "to" | "events" | "gaps">} history
- * @param {Pick<Circuit, "state" | "shedding" | "mode">} current
+ * @param {Pick<Circuit, "shedding" | "mode"> & { state: State | "unspecified" }} current Its state
+ *   counts if no event changes it.
  * @returns {Stretch[]}
  */
 export function stretches({ from, to, events, gaps }, current) {

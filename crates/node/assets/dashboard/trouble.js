@@ -2,6 +2,7 @@
 
 import { circuitPath } from "./api.js";
 import { recentIncident, shownFigures } from "./condition.js";
+import { TimeLink } from "./events.js";
 import { CALL_COLUMNS, Missing, RECENT, Services, hostName, serviceLink, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
 import { usePolled } from "./poll.js";
@@ -88,7 +89,7 @@ export function why(incident) {
 
 /** @param {CallerList} callers */
 function hosts({ failing, total_failing: count, total }) {
-  const named = worstFirst(failing).slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspect)"}`);
+  const named = worstFirst(failing).slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspended)"}`);
   const more = count > named.length ? ` and ${number(count - named.length)} more` : "";
   return html`${number(count)} of ${counted(Math.max(total, count), "replica")}: ${named}${more}`;
 }
@@ -119,14 +120,14 @@ export function Callers({ callers, problem }) {
       <section>
         <h2>Replicas with failures</h2>
         ${table("Replicas with failures", [
-          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspect</span>`}${client.stop && html`<div class="note">Stopped ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}</div>`}`],
+          ["Host", (client) => html`${hostName(client)}${client.suspect && html` <span class="badge failing">Suspended</span>`}${client.stop && html`<div class="note">Began ${ago(now - Date.parse(client.stop.since))}: ${ruleFigures(client.stop.rule)}</div>`}`],
           ["Service", serviceLink],
           ...CALL_COLUMNS,
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
           ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`],
         ], worstFirst(callers.failing))}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
-        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspect has stopped calling, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
+        ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspended replica has stopped calling, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
       </section>
     `}
     <section>
@@ -140,15 +141,15 @@ export function Callers({ callers, problem }) {
 
 /**
  * The incidents that have ended.
- * @param {{ incidents: Incident[] }} props
+ * @param {{ name: Circuit["name"], incidents: Incident[] }} props
  */
-export function Incidents({ incidents }) {
+export function Incidents({ name, incidents }) {
   if (incidents.length === 0) return null;
   return html`
     <section>
       <h2>Earlier incidents</h2>
       ${table("Earlier incidents", [
-        ["Start", ({ started_at: at }) => clock(at)],
+        ["Start", ({ started_at: at }) => html`<${TimeLink} name=${name} time=${at} />`],
         ["Lasted", ({ started_at: start, ended_at: end }) => end && roughly(Date.parse(end) - Date.parse(start))],
         ["Why", why],
         ["Failed", ({ failures }) => number(failures)],

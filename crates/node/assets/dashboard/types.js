@@ -108,7 +108,10 @@
  * @property {string} [subtype] The name of an event that has no type of its own.
  * @property {Shedding} [shedding]
  * @property {string[]} [suspects] Their sessions.
+ * @property {SuspectClient[]} [suspect_clients] Events of older versions lack them.
  * @property {boolean} [verified] Whether a node has verified `actor` and `origin`.
+ *
+ * @typedef {{ session: string, service?: string, host?: string }} SuspectClient
  *
  * @typedef {{ from: string, to: string }} HistoryGap
  *
@@ -119,6 +122,7 @@
  * @property {{ from: string, successes: number, failures: number, slow: number, ignored: number,
  *   rejected: number }[]} periods Those with calls.
  * @property {CircuitEvent[]} events
+ * @property {number} events_left_out
  * @property {HistoryGap[]} gaps What no node has.
  *
  * @typedef {{ verdict: "opens" | "may_open" | "stays_closed", time: string, expires_at?: string,

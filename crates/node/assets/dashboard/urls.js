@@ -18,3 +18,13 @@ export function browserPath(path) {
 export function nodePath(path) {
   return path.startsWith(ROOT) ? path.slice(ROOT.length - 1) : "";
 }
+
+/**
+ * Shows another page of the dashboard without loading it, so that the connection stays.
+ * @param {string} path
+ */
+export function navigate(path) {
+  history.pushState(null, "", path);
+  dispatchEvent(new PopStateEvent("popstate"));
+  if (!location.hash) scrollTo(0, 0);
+}
