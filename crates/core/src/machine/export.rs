@@ -73,10 +73,13 @@ impl Machine {
         }
         let layers = self.layers_of(&target);
         let follows = matches!(&target, Target::Circuit(name) if self.followed_service(name).is_some());
+        // An end of the range of the expiry that has adapted to the other is not set by anybody.
+        let (overlaid, merged) = (layers.overlaid(), layers.merged());
+        let set = merged.without(merged.differing(&overlaid));
         let mut settings = match (&query.owner, query.with_code.unwrap_or(!follows)) {
             (Some(_), _) => layers.file.clone(),
-            (None, true) => layers.merged().overlaid(&layers.file),
-            (None, false) => layers.merged().only(layers.hand.fields()).overlaid(&layers.file),
+            (None, true) => set.overlaid(&layers.file),
+            (None, false) => set.only(layers.hand.fields()).overlaid(&layers.file),
         };
         let (policy, file) = (&mut settings.policy, &layers.file.policy);
         if policy.max_expiry_ms.is_some() && policy.initial_expiry_ms > policy.max_expiry_ms {
