@@ -18,6 +18,7 @@ pub mod command;
 pub mod cursor;
 pub mod decision;
 pub mod deployment;
+pub mod effects;
 pub mod entries;
 pub mod event;
 pub mod event_log;

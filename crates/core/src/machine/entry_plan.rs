@@ -32,7 +32,7 @@ impl Machine {
         Ok(changes)
     }
 
-    fn plan_entry(&self, entry: &Entry, adopt: bool) -> Result<EntryChange, Refusal> {
+    pub(super) fn plan_entry(&self, entry: &Entry, adopt: bool) -> Result<EntryChange, Refusal> {
         let stored = self.state.entries.get(&entry.target);
         let previous_owner = stored
             .map(|stored| &stored.owner)

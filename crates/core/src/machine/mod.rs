@@ -29,6 +29,7 @@ mod configure;
 mod decisions;
 mod deployments;
 mod digest;
+mod effects;
 mod entries;
 mod entry_plan;
 mod event_recorder;
@@ -49,6 +50,7 @@ mod report;
 mod report_events;
 mod shared_reports;
 mod suspensions;
+mod unmatched;
 mod webhooks;
 
 use std::sync::Arc;

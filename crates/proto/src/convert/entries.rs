@@ -93,7 +93,7 @@ impl From<v1::DiffPoliciesRequest> for v1::ApplyPoliciesRequest {
     }
 }
 
-/// The response to `Apply` or `Diff`, without its header.
+/// The response to `Apply` or `Diff`, without its header and its effects.
 pub fn applied(apply: &Apply, changes: &[EntryChange], hidings: &[Hiding]) -> v1::ApplyPoliciesResponse {
     let mut entries: BTreeMap<_, v1::EntryChange> = changes
         .iter()
@@ -116,6 +116,7 @@ pub fn applied(apply: &Apply, changes: &[EntryChange], hidings: &[Hiding]) -> v1
         differs: entries.values().any(|entry| entry.differs),
         entries: entries.into_values().collect(),
         unchanged: apply.entries.len().saturating_sub(stored.count()) as u64,
+        effects: None,
     }
 }
 

@@ -3,6 +3,7 @@
 use brama_core::FeatureLevel;
 use brama_core::layers::{Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target};
 use brama_core::policy::spec::OPTIONS;
+use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::profile::ProfileStatus;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Machine, Name};
@@ -38,7 +39,7 @@ fn duration_text(mut ms: u64) -> String {
 }
 
 /// `scope=shop,metadata.kind=http`.
-fn binding_text(binding: &Selector) -> String {
+pub(super) fn binding_text(binding: &Selector) -> String {
     let scope = binding
         .scope
         .iter()
@@ -106,6 +107,41 @@ pub(super) fn origin(layers: &[Layer], effective: &Settings, field: Field) -> Op
     })
 }
 
+/// The origin of an end of the range of the expiry that has adapted to the other end: the layer
+/// that sets the other end. `None`: the field has not adapted.
+fn adapted_origin(layers: &[Layer], effective: &Settings, field: Field) -> Option<v1::OptionOrigin> {
+    let other = match field.name() {
+        "initial_expiry" => "max_expiry",
+        "max_expiry" => "initial_expiry",
+        _ => return None,
+    };
+    let other = Field::all().find(|field| field.name() == other)?;
+    let value = field_text(effective, field)?;
+    let hides: Vec<_> = layers
+        .iter()
+        .filter_map(|layer| layer_value(layer, field))
+        .collect();
+    let by_default = || {
+        let expiry = Policy {
+            expiry: effective.policy.expiry,
+            ..Policy::default()
+        };
+        let policy = EffectivePolicy::resolve_values(FeatureLevel::NEWEST, &[&expiry]);
+        field_text(&policy.all_values().into(), field)
+    };
+    if hides.first().map(|set| set.value.clone()).or_else(by_default)? == value {
+        return None;
+    }
+    let mut others = layers.iter().filter_map(|layer| layer_value(layer, other));
+    let mut applies = others.find(|other| other.value == value)?;
+    applies.source += &format!(", through {}", other.name());
+    Some(v1::OptionOrigin {
+        option: field.name().to_owned(),
+        applies: Some(applies),
+        hides,
+    })
+}
+
 /// An option that is newer than 0.8.0 has an entry only if a layer sets it. So programs for that
 /// release find each entry at its position.
 fn origins(layers: &[Layer], effective: &Settings) -> Vec<v1::OptionOrigin> {
@@ -117,7 +153,9 @@ fn origins(layers: &[Layer], effective: &Settings) -> Vec<v1::OptionOrigin> {
     let is_set = |field| layers.iter().any(|layer| layer_value(layer, field).is_some());
     Field::all()
         .filter(|field| !is_newer(*field) || is_set(*field))
-        .filter_map(|field| origin(layers, effective, field))
+        .filter_map(|field| {
+            adapted_origin(layers, effective, field).or_else(|| origin(layers, effective, field))
+        })
         .collect()
 }
 

@@ -969,6 +969,9 @@ pub struct Deployment {
     /// How long the process has been running.
     #[prost(uint64, tag = "2")]
     pub process_age_ms: u64,
+    /// ClientInfo.instance, if the process is a client of Fleet. So the cluster knows when it ends.
+    #[prost(string, tag = "3")]
+    pub instance: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterResponse {
@@ -1049,6 +1052,10 @@ pub struct ConfigureRequest {
     /// renamed. The values stay until the next process declares its own. Needs feature level 8.
     #[prost(bool, tag = "8")]
     pub release: bool,
+    /// `clear` removes only values that were set by hand, and never a registered one. Needs feature
+    /// level 9.
+    #[prost(bool, tag = "9")]
+    pub manual_only: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureResponse {
@@ -3176,18 +3183,37 @@ pub struct Event {
     /// The shedding after such an event.
     #[prost(message, optional, boxed, tag = "37")]
     pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
-    /// configured, profile_changed and entry_changed: what a file or a deployment has changed in its
-    /// own layer. `policy_change` lacks the values that an earlier layer hides.
+    /// configured, profile_changed and entry_changed: what has changed in one layer. `policy_change`
+    /// lacks the values that stay as they are. A change by hand has it only if there are such values.
     #[prost(message, optional, boxed, tag = "40")]
     pub layer_change: ::core::option::Option<::prost::alloc::boxed::Box<LayerChange>>,
+    /// reporter_suspect: those of `suspects` that have stated who they are. From feature level 9 on.
+    #[prost(message, repeated, tag = "41")]
+    pub suspect_clients: ::prost::alloc::vec::Vec<SuspectClient>,
+    /// With `by_registration`: the event is in the audit, because a layer of the policy has changed.
+    /// From feature level 9 on.
+    #[prost(bool, tag = "42")]
+    pub audited: bool,
+}
+/// A suspended client, as it has named itself in ClientInfo.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SuspectClient {
+    /// The id of its session.
+    #[prost(bytes = "vec", tag = "1")]
+    pub session: ::prost::alloc::vec::Vec<u8>,
+    #[prost(string, optional, tag = "2")]
+    pub service: ::core::option::Option<::prost::alloc::string::String>,
+    /// Its address, if it states no host.
+    #[prost(string, optional, tag = "3")]
+    pub host: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// A change of one layer of a policy. See LayerValue.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LayerChange {
-    /// "file" or "code".
+    /// "hand", "file" or "code".
     #[prost(string, tag = "1")]
     pub layer: ::prost::alloc::string::String,
-    /// The owner of the entry, or the service.
+    /// The owner of the entry, or the service. Empty: there is none.
     #[prost(string, tag = "2")]
     pub owner: ::prost::alloc::string::String,
     /// Set if the layer passes from another owner or service.
@@ -5369,6 +5395,9 @@ pub struct BulkConfigure {
     /// The names of options to inherit again, e.g. "max_attempts".
     #[prost(string, repeated, tag = "2")]
     pub clear: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// See ConfigureRequest.
+    #[prost(bool, tag = "3")]
+    pub manual_only: bool,
 }
 /// Removes the circuits, like Unregister. Needs feature level 8.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6422,6 +6451,134 @@ pub struct ApplyPoliciesResponse {
     /// The entries of the request that the cluster has already.
     #[prost(uint64, tag = "5")]
     pub unchanged: u64,
+    /// Absent before 0.9.0.
+    #[prost(message, optional, tag = "6")]
+    pub effects: ::core::option::Option<PolicyEffects>,
+}
+/// What a request means for the circuits within the scopes of the token. Apply computes it just
+/// before it writes.
+///
+/// A request concerns the circuits that it names, those whose policy it changes, and those that
+/// inherit from one of its profiles or from its defaults.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyEffects {
+    /// The number of registered circuits whose effective policy changes.
+    #[prost(uint64, tag = "1")]
+    pub changed_circuits: u64,
+    /// How it changes. This list and the next two have at most 100 groups, the largest first.
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<EffectiveChange>,
+    /// The warnings afterwards: of the request's entries, and of the circuits that it concerns.
+    #[prost(message, repeated, tag = "3")]
+    pub warnings: ::prost::alloc::vec::Vec<PolicyWarning>,
+    /// What is set by hand afterwards for the same. Of other profiles and of the cluster, it has the
+    /// values that those circuits inherit.
+    #[prost(message, repeated, tag = "4")]
+    pub manual: ::prost::alloc::vec::Vec<ManualValues>,
+    /// Whether one of these three lists lacks groups.
+    #[prost(bool, tag = "5")]
+    pub truncated: bool,
+    /// The number of the request's circuits that are not registered, and at most 32 of them.
+    #[prost(uint64, tag = "6")]
+    pub unregistered_circuits: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub unregistered: ::prost::alloc::vec::Vec<UnregisteredCircuit>,
+    #[prost(message, repeated, tag = "8")]
+    pub idle_bindings: ::prost::alloc::vec::Vec<IdleBinding>,
+    /// With `prune`: the first 100 owners that it does not prune, if they have entries that the
+    /// request lacks.
+    #[prost(message, repeated, tag = "9")]
+    pub other_owners: ::prost::alloc::vec::Vec<OwnerEntries>,
+}
+/// The circuits, profiles and defaults that have something in common.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyTargets {
+    /// The number of circuits, and at most 10 of them.
+    #[prost(uint64, tag = "1")]
+    pub circuits: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<CircuitName>,
+    #[prost(string, repeated, tag = "3")]
+    pub profiles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "4")]
+    pub defaults: bool,
+}
+/// Circuits whose effective policies change in the same way.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EffectiveChange {
+    #[prost(message, optional, tag = "1")]
+    pub targets: ::core::option::Option<PolicyTargets>,
+    /// Besides options, it can have "profile" and "open_periods". `initial_expiry` and `max_expiry`
+    /// are left out if no layer sets them and no rule reads them.
+    #[prost(message, repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<ValueChange>,
+}
+/// Values are texts, as in LayerValue. Absent: there is none.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ValueChange {
+    #[prost(string, tag = "1")]
+    pub option: ::prost::alloc::string::String,
+    #[prost(string, optional, tag = "2")]
+    pub before: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "3")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// See EffectivePolicy.warnings. For a profile, the defaults, and a circuit that is not registered,
+/// it holds unless the code sets further options.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PolicyWarning {
+    #[prost(message, optional, tag = "1")]
+    pub targets: ::core::option::Option<PolicyTargets>,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+/// Values that are set by hand: for some circuits, for one profile, or for the cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ManualValues {
+    #[prost(message, optional, tag = "1")]
+    pub targets: ::core::option::Option<PolicyTargets>,
+    /// By option, as in LayerValue.
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// How to clear them, for people. The text can change.
+    #[prost(string, tag = "3")]
+    pub advice: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnregisteredCircuit {
+    #[prost(message, optional, tag = "1")]
+    pub name: ::core::option::Option<CircuitName>,
+    /// A registered circuit that may be meant: it differs only in its scope, or by a typing error.
+    #[prost(message, optional, tag = "2")]
+    pub similar: ::core::option::Option<CircuitName>,
+}
+/// A binding of the request that matches no circuit, or whose circuits get another profile. A
+/// profile of the request with a higher priority does not count, nor one that has this as its base.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdleBinding {
+    #[prost(string, tag = "1")]
+    pub profile: ::prost::alloc::string::String,
+    /// As in a file, e.g. "scope=shop,name=pay\*".
+    #[prost(string, tag = "2")]
+    pub binding: ::prost::alloc::string::String,
+    /// The number of circuits that get another profile. 0: the binding matches none.
+    #[prost(uint64, tag = "3")]
+    pub lost_circuits: u64,
+    /// One of them, and its profile.
+    #[prost(message, optional, tag = "4")]
+    pub example: ::core::option::Option<CircuitName>,
+    #[prost(string, optional, tag = "5")]
+    pub other_profile: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerEntries {
+    #[prost(string, tag = "1")]
+    pub owner: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub entries: u64,
 }
 /// What Apply does with an entry. Without `circuit` and `profile`, it is that of the defaults.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8835,6 +8992,9 @@ pub struct NodeClientsRequest {
     /// Return `uses` instead of `clients`.
     #[prost(bool, tag = "5")]
     pub by_circuit: bool,
+    /// With `by_circuit`: only running clients that state an instance. Its hash is their id.
+    #[prost(bool, tag = "6")]
+    pub by_instance: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeClientsResponse {
@@ -8846,6 +9006,9 @@ pub struct NodeClientsResponse {
     pub uses: ::prost::alloc::vec::Vec<CircuitUse>,
     #[prost(bool, tag = "4")]
     pub incomplete: bool,
+    /// With `by_instance`: the ids of the clients, also of those without circuits.
+    #[prost(uint64, repeated, tag = "5")]
+    pub instances: ::prost::alloc::vec::Vec<u64>,
 }
 /// The clients of one node that use a circuit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9661,6 +9824,9 @@ pub struct Webhook {
     /// See AddWebhookRequest.
     #[prost(uint64, optional, tag = "11")]
     pub min_duration_ms: ::core::option::Option<u64>,
+    /// The time that applies: see AddWebhookRequest. Absent: the receiver gets each incident.
+    #[prost(uint64, optional, tag = "12")]
+    pub resolve_after_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AddWebhookRequest {
@@ -9687,6 +9853,11 @@ pub struct AddWebhookRequest {
     /// Needs feature level 8.
     #[prost(uint64, optional, tag = "8")]
     pub min_duration_ms: ::core::option::Option<u64>,
+    /// Report the end of an incident when the circuit has had none for this long. Until then, further
+    /// incidents continue it. At most 24 hours. Needs feature level 9. From that level on, the default
+    /// is 30 seconds for PagerDuty and with `min_duration_ms`.
+    #[prost(uint64, optional, tag = "9")]
+    pub resolve_after_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddWebhookResponse {
@@ -9726,6 +9897,9 @@ pub struct RemoveWebhookResponse {
     /// False if the webhook did not exist.
     #[prost(bool, tag = "2")]
     pub existed: bool,
+    /// The incidents whose starts the receiver has got, and whose ends it will never get.
+    #[prost(uint64, tag = "3")]
+    pub open_incidents: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PauseWebhookRequest {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use brama_core::effects::Effects;
 use brama_core::entries::{Action, Apply, EntryChange, ExportQuery};
 use brama_core::layers::{Field, Hiding, Settings, Target};
 use brama_core::limits::MAX_APPLIED;
@@ -24,6 +25,7 @@ struct Trial {
     apply: Apply,
     changes: Vec<EntryChange>,
     hidings: Vec<Hiding>,
+    effects: Effects,
     revision: u64,
 }
 
@@ -112,6 +114,7 @@ impl Api {
                 _ => Default::default(),
             };
             Ok(Trial {
+                effects: machine.effects(&apply, &changes),
                 apply,
                 changes,
                 hidings,
@@ -125,13 +128,15 @@ impl Api {
     /// The response has texts for up to 11,000 entries, so a thread for blocking work writes it.
     async fn respond_with(&self, trial: Trial) -> Result<Response<v1::ApplyPoliciesResponse>, Status> {
         let header = self.header(trial.revision);
-        let written = tokio::task::spawn_blocking(move || {
-            convert::applied(&trial.apply, &trial.changes, &trial.hidings)
+        let written = tokio::task::spawn_blocking(move || v1::ApplyPoliciesResponse {
+            header,
+            effects: Some((&trial.effects).into()),
+            ..convert::applied(&trial.apply, &trial.changes, &trial.hidings)
         });
         let response = written
             .await
             .map_err(|error| Status::internal(format!("cannot describe the changes: {error}")))?;
-        Ok(Response::new(v1::ApplyPoliciesResponse { header, ..response }))
+        Ok(Response::new(response))
     }
 
     /// What hides a change by hand that this node has applied. `set`: the options that it has set.
