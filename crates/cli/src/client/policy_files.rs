@@ -1,6 +1,8 @@
 //! The commands `export`, `diff` and `apply`: policies in files.
 
 mod changes;
+mod effects;
+mod folders;
 mod input;
 
 use std::io::Write as _;
@@ -8,13 +10,15 @@ use std::path::PathBuf;
 
 use brama_core::limits::MAX_APPLIED;
 use brama_node::policy_file::{self, PolicyFiles};
-use brama_proto::v1;
+use brama_proto::{convert, v1};
 use clap::Args;
 
+use self::input::Size;
 use super::caller::{CallerArgs, origin};
 use super::connection::Connection;
 use super::format::count;
 use super::json::print_json;
+use super::policy_notes;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// `brama export ..`
@@ -55,6 +59,9 @@ struct FileArgs {
 pub(crate) struct Diff {
     #[command(flatten)]
     files: FileArgs,
+    /// Count values that were set by hand as differences, also those that the files do not name
+    #[arg(long)]
+    fail_on_manual: bool,
     #[command(flatten)]
     connection: Connection,
 }
@@ -113,7 +120,7 @@ pub(crate) async fn export(args: Export) -> CommandResult {
 }
 
 pub(crate) async fn diff(args: Diff) -> CommandResult {
-    let files = input::read(&args.files.files)?;
+    let files = input::read(&args.files.files, args.files.prune, Size::Export)?;
     // An export can be larger than one request. Only `prune` needs all circuits in one.
     match files.check_size() {
         Err(error) if args.files.prune => return Err(CommandError::usage(error.to_string())),
@@ -139,20 +146,34 @@ pub(crate) async fn diff(args: Diff) -> CommandResult {
         all.differs |= part.differs;
         all.unchanged += part.unchanged;
         all.entries.extend(part.entries);
+        match (&mut all.effects, part.effects) {
+            (_, None) if args.fail_on_manual => {
+                let text = "--fail-on-manual needs nodes of 0.9.0 or later";
+                return Err(CommandError::new(ExitCode::General, text));
+            }
+            (Some(all), Some(part)) => effects::add_part(all, part),
+            (all @ None, part) if skipped == 0 => *all = part,
+            (all, _) => *all = None,
+        }
     }
+    let has_manual = all
+        .effects
+        .as_ref()
+        .is_some_and(|effects| !effects.manual.is_empty());
+    let fails = all.differs || (args.fail_on_manual && has_manual);
     let printed = match args.connection.json {
         true => print_json(&all),
-        false => changes::print_differences(&all),
+        false => changes::print_differences(&all, args.fail_on_manual),
     };
     match printed {
         Err(error) if error.code != ExitCode::OutputClosed => Err(error),
-        _ if all.differs => Err(CommandError::silent(ExitCode::Differences)),
+        _ if fails => Err(CommandError::silent(ExitCode::Differences)),
         _ => Ok(()),
     }
 }
 
 pub(crate) async fn apply(args: Apply) -> CommandResult {
-    let files = input::read(&args.files.files)?;
+    let files = input::read(&args.files.files, args.files.prune, Size::OneRequest)?;
     files
         .check()
         .map_err(|error| CommandError::usage(error.to_string()))?;
@@ -184,10 +205,28 @@ impl FileArgs {
 fn print_checked(request: &v1::ApplyPoliciesRequest, as_json: bool) -> CommandResult {
     let (circuits, profiles) = (request.circuits.len() as u64, request.profiles.len() as u64);
     let has_defaults = request.defaults.is_some();
+    let apply = convert::apply_command(request.clone())
+        .map_err(|refusal| CommandError::usage(refusal.to_string()))?;
+    let warnings = convert::policy_warnings(&apply.warnings());
+    let warnings = warnings.iter().map(|warning| {
+        let text = effects::warning(warning);
+        format!("{text} (unless the code or the cluster sets more)")
+    });
+    let warnings: Vec<_> = warnings.collect();
     let line = match as_json {
-        true => serde_json::json!({ "circuits": circuits, "profiles": profiles, "defaults": has_defaults })
-            .to_string(),
+        true => serde_json::json!({
+            "circuits": circuits, "profiles": profiles, "defaults": has_defaults, "warnings": warnings,
+        })
+        .to_string(),
         false => {
+            for note in request
+                .circuits
+                .iter()
+                .filter_map(|entry| effects::pattern_note(entry.name.as_ref()))
+            {
+                eprint_line(&format!("note: {note}"));
+            }
+            policy_notes::warn(&warnings);
             let defaults = if has_defaults { ", defaults" } else { "" };
             format!(
                 "valid: {}, {}{defaults}",

@@ -2,7 +2,9 @@
 //! in `golden/control.trycmd` and `golden/profile.trycmd`.
 
 mod generated_policies;
+mod policy_effects;
 mod policy_files;
+mod policy_folders;
 
 use crate::support::{CommandOutput, OneNode, eventually, run, try_run};
 use brama_harness::size::size;

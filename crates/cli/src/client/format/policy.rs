@@ -84,7 +84,11 @@ pub(crate) fn with_origin(value: &str, option: &str, origins: &[v1::OptionOrigin
     let Some(origin) = origins.iter().find(|origin| origin.option == option) else {
         return value.to_owned();
     };
-    let source = origin.applies.as_ref().map_or("", |applies| &applies.source);
+    let source = match (&origin.applies, option) {
+        (Some(applies), "initial_expiry" | "max_expiry") if applies.layer == "built_in" => "follows expiry",
+        (Some(applies), _) => &applies.source,
+        (None, _) => "",
+    };
     let hidden = origin
         .hides
         .iter()

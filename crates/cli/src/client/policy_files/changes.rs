@@ -5,18 +5,32 @@ use std::io::Write;
 
 use brama_proto::v1;
 
+use super::effects;
 use crate::client::format::circuit_name;
 use crate::exit::{CommandResult, eprint_line};
 use crate::unicode::{escape_name, escape_text};
 
-/// For `diff`. Without differences, standard output stays empty.
-pub(super) fn print_differences(response: &v1::ApplyPoliciesResponse) -> CommandResult {
+/// For `diff`. Without differences, standard output stays empty. `fail_on_manual`: values that are
+/// set by hand are differences.
+pub(super) fn print_differences(response: &v1::ApplyPoliciesResponse, fail_on_manual: bool) -> CommandResult {
     let (different, equal): (Vec<_>, Vec<_>) = changed(response).partition(|entry| entry.differs);
     let unchanged = response.unchanged + equal.len() as u64;
-    if different.is_empty() {
+    let effects = response.effects.as_ref();
+    let manual = effects
+        .filter(|_| fail_on_manual)
+        .map_or(&[][..], |effects| &effects.manual);
+    for values in manual {
+        writeln!(std::io::stdout(), "! {}", effects::manual(values))?;
+    }
+    if !different.is_empty() || effects.is_some_and(|effects| effects.changed_circuits > 0) {
+        print_entries(
+            &different,
+            effects,
+            ["to add", "to change", "to remove"],
+            unchanged,
+        )?;
+    } else if manual.is_empty() {
         eprint_line("no differences");
-    } else {
-        print_entries(&different, ["to add", "to change", "to remove"], unchanged)?;
     }
     if !equal.is_empty() {
         eprint_line(&format!(
@@ -24,7 +38,7 @@ pub(super) fn print_differences(response: &v1::ApplyPoliciesResponse) -> Command
             equal.len()
         ));
     }
-    print_hidden(response);
+    print_remarks(response, !fail_on_manual);
     Ok(())
 }
 
@@ -38,9 +52,15 @@ pub(super) fn print_applied(response: &v1::ApplyPoliciesResponse) -> CommandResu
             response.unchanged
         )?;
     } else {
-        print_entries(&entries, ["added", "changed", "removed"], response.unchanged)?;
+        let effects = response.effects.as_ref();
+        print_entries(
+            &entries,
+            effects,
+            ["added", "changed", "removed"],
+            response.unchanged,
+        )?;
     }
-    print_hidden(response);
+    print_remarks(response, true);
     Ok(())
 }
 
@@ -49,13 +69,21 @@ fn changed(response: &v1::ApplyPoliciesResponse) -> impl Iterator<Item = &v1::En
 }
 
 /// `verbs`: for the numbers of added, changed and removed entries.
-fn print_entries(entries: &[&v1::EntryChange], verbs: [&str; 3], unchanged: u64) -> CommandResult {
+fn print_entries(
+    entries: &[&v1::EntryChange],
+    effects: Option<&v1::PolicyEffects>,
+    verbs: [&str; 3],
+    unchanged: u64,
+) -> CommandResult {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     for entry in entries {
         writeln!(out, "{}", heading(entry))?;
         for option in &entry.options {
             writeln!(out, "{}", option_line(option))?;
         }
+    }
+    for line in effects.into_iter().flat_map(effects::change_lines) {
+        writeln!(out, "{line}")?;
     }
     let [added, changed, removed] = ["add", "change", "remove"]
         .map(|action| entries.iter().filter(|entry| entry.action == action).count());
@@ -120,10 +148,34 @@ fn option_line(change: &v1::OptionChange) -> String {
     escape_text(&line).into_owned()
 }
 
-fn print_hidden(response: &v1::ApplyPoliciesResponse) {
+/// Prints notes, and then warnings. `with_manual`: also about the values that are set by hand.
+fn print_remarks(response: &v1::ApplyPoliciesResponse, with_manual: bool) {
     for entry in &response.entries {
-        for hidden in &entry.hidden {
+        for hidden in entry
+            .hidden
+            .iter()
+            .filter(|hidden| with_manual || hidden.circuits > 0)
+        {
             eprint_line(&format!("note: {}: {}", subject(entry), hidden.text));
         }
+    }
+    let Some(effects) = &response.effects else {
+        return eprint_line("note: this node is older than 0.9.0, and does not tell the effects on circuits");
+    };
+    let manual = with_manual.then(|| effects::manual_notes(effects, &response.entries));
+    for note in manual
+        .into_iter()
+        .flatten()
+        .chain(effects::unmatched_notes(effects))
+    {
+        eprint_line(&format!("note: {note}"));
+    }
+    if effects.truncated {
+        eprint_line(
+            "note: not all effects, warnings and values set by hand are listed; diff fewer entries at once",
+        );
+    }
+    for warning in &effects.warnings {
+        eprint_line(&format!("warning: {}", effects::warning(warning)));
     }
 }

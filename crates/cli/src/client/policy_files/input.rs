@@ -1,40 +1,54 @@
 //! Reads the policy files that a command names.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use brama_node::policy_file::PolicyFiles;
 
+use super::folders::{Folder, check_skipped};
 use crate::client::format::count;
-use crate::exit::{CommandError, ExitCode, eprint_line};
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
 /// All files of a command together. An export of 100,000 circuits with ten options each fits.
 const MAX_BYTES: u64 = 32 * 1024 * 1024;
+/// The characters of a file with which a key, a value or a table can begin or end. Each can cost
+/// a kilobyte in the parser. The largest file that `apply` takes has about 70,000.
+const MAX_SEPARATORS: usize = 400_000;
+/// What an entry with all options adds to that, in a file that is only compared.
+const SEPARATORS_PER_CIRCUIT: usize = 80;
+const CIRCUIT: &[u8] = b"[[circuit]]";
 const STANDARD_INPUT: &str = "-";
 
+/// How many circuits a command takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Size {
+    OneRequest,
+    /// All that a cluster can have.
+    Export,
+}
+
 /// Reads files, folders and standard input. Prints all errors in the files.
-pub(super) fn read(arguments: &[PathBuf]) -> Result<PolicyFiles, CommandError> {
+pub(super) fn read(arguments: &[PathBuf], prune: bool, size: Size) -> Result<PolicyFiles, CommandError> {
     let (mut contents, mut room) = (Vec::new(), MAX_BYTES);
-    for argument in arguments {
-        for path in files_of(argument)? {
-            let (name, bytes) = match path.as_os_str() == STANDARD_INPUT {
-                true => ("stdin".to_owned(), read_up_to(io::stdin(), room)),
-                false => (
-                    path.display().to_string(),
-                    File::open(&path).and_then(|file| read_up_to(file, room)),
-                ),
-            };
-            let bytes = bytes.map_err(|error| unreadable(&path, &error))?;
-            room = room.checked_sub(bytes.len() as u64).ok_or_else(|| {
-                CommandError::usage(format!(
-                    "{name}: the files have more than {} MiB",
-                    MAX_BYTES >> 20
-                ))
-                .with_hint("give the parts different owners, and apply them separately")
-            })?;
-            contents.push((name, bytes));
-        }
+    for path in files_of(arguments, prune)? {
+        let (name, bytes) = match path.as_os_str() == STANDARD_INPUT {
+            true => ("stdin".to_owned(), read_up_to(io::stdin(), room)),
+            false => (
+                path.display().to_string(),
+                File::open(&path).and_then(|file| read_up_to(file, room)),
+            ),
+        };
+        let bytes = bytes.map_err(|error| unreadable(&path, &error))?;
+        room = room.checked_sub(bytes.len() as u64).ok_or_else(|| {
+            CommandError::usage(format!(
+                "{name}: the files have more than {} MiB",
+                MAX_BYTES >> 20
+            ))
+            .with_hint("give the parts different owners, and apply them separately")
+        })?;
+        check_separators(&name, &bytes, size)?;
+        contents.push((name, bytes));
     }
     let files = contents
         .iter()
@@ -51,31 +65,47 @@ pub(super) fn read(arguments: &[PathBuf]) -> Result<PolicyFiles, CommandError> {
     })
 }
 
-/// The path itself, or the policy files directly in a folder, by name.
-fn files_of(path: &Path) -> Result<Vec<PathBuf>, CommandError> {
-    if path.as_os_str() == STANDARD_INPUT || !path.is_dir() {
-        return Ok(vec![path.to_owned()]);
+/// The files that the arguments name: the path itself, or the policy files directly in a folder.
+fn files_of(arguments: &[PathBuf], prune: bool) -> Result<Vec<PathBuf>, CommandError> {
+    let (mut files, mut subfolders) = (Vec::new(), Vec::new());
+    for path in arguments {
+        if path.as_os_str() == STANDARD_INPUT || !path.is_dir() {
+            files.push(path.clone());
+            continue;
+        }
+        let folder = Folder::read(path).map_err(|error| unreadable(path, &error))?;
+        if folder.files.is_empty() {
+            let error = CommandError::usage(format!("the folder {} has no file *.toml", path.display()));
+            return Err(match folder.subfolders.is_empty() {
+                true => error,
+                false => error.with_hint("subfolders are not read, so name them instead"),
+            });
+        }
+        files.extend(folder.files);
+        subfolders.extend(folder.subfolders);
     }
-    let entries = fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut files: Vec<PathBuf> = entries.map_err(|error| unreadable(path, &error))?;
-    // Editors and tools keep their own files under names with a dot.
-    let is_hidden = |file: &Path| {
-        file.file_name()
-            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
-    };
-    files.retain(|file| {
-        file.extension()
-            .is_some_and(|end| end.eq_ignore_ascii_case("toml"))
-            && !is_hidden(file)
-    });
-    files.sort_unstable();
-    if files.is_empty() {
-        return Err(CommandError::usage(format!(
-            "the folder {} has no file *.toml",
-            path.display()
-        )));
-    }
+    check_skipped(&subfolders, &files, prune)?;
     Ok(files)
+}
+
+/// Refuses a file for which the parser would need too much memory.
+fn check_separators(name: &str, bytes: &[u8], size: Size) -> CommandResult {
+    let (mut separators, mut allowed) = (0, MAX_SEPARATORS);
+    for line in bytes.split(|byte| b"\r\n".contains(byte)) {
+        // In UTF-16, every other byte of these characters is 0.
+        let text = || line.iter().filter(|byte| !b"\0 \t".contains(byte));
+        if text().next() != Some(&b'#') {
+            separators += text().filter(|byte| b"=[{,.".contains(byte)).count();
+        }
+        if size == Size::Export && text().take(CIRCUIT.len()).eq(CIRCUIT) {
+            allowed += SEPARATORS_PER_CIRCUIT;
+        }
+    }
+    if separators > allowed {
+        let error = CommandError::usage(format!("{name}: the file has too many keys and values"));
+        return Err(error.with_hint("split it into files with different owners, and apply them separately"));
+    }
+    Ok(())
 }
 
 /// Reads one byte more than `max` if there is one.

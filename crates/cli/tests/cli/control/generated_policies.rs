@@ -93,7 +93,7 @@ impl Generator {
         }
     }
 
-    fn one_of<T: Clone>(&mut self, values: &[T]) -> T {
+    pub(crate) fn one_of<T: Clone>(&mut self, values: &[T]) -> T {
         values[self.0.random_range(0..values.len())].clone()
     }
 }

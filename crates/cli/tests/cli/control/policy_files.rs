@@ -16,10 +16,10 @@ use tempfile::NamedTempFile;
 use crate::control::generated_policies::Generator;
 use crate::support::{CommandOutput, OneNode, eventually};
 
-const DIFFERENCES: i32 = 12;
+pub(super) const DIFFERENCES: i32 = 12;
 
 /// Runs a command with these texts as its files.
-fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> CommandOutput {
+pub(super) fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> CommandOutput {
     let files: Vec<_> = texts.iter().map(|_| NamedTempFile::new().unwrap()).collect();
     for (file, text) in files.iter().zip(texts) {
         std::fs::write(file, text).unwrap();
@@ -29,7 +29,7 @@ fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> CommandOutput {
 }
 
 /// Sends requests that may be repeated.
-fn call<Q: Rpc>(cluster: &OneNode, requests: impl IntoIterator<Item = Q>) -> Vec<Q::Response> {
+pub(super) fn call<Q: Rpc>(cluster: &OneNode, requests: impl IntoIterator<Item = Q>) -> Vec<Q::Response> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoints[0]));
     let channel = runtime.block_on(endpoint.unwrap().connect()).unwrap();

@@ -6,7 +6,7 @@ const PAGE: &str = "policy-files.md";
 
 #[test]
 fn a_pipeline_checks_and_applies_the_files_of_one_scope() {
-    assert_eq!(all_blocks(PAGE, "sh").len(), 3, "each block is tested");
+    assert_eq!(all_blocks(PAGE, "sh").len(), 4, "each block is tested");
     let [start] = blocks(PAGE, "Start from a running cluster", "sh");
     let [pull_request, merge] = blocks(PAGE, "A pipeline", "sh");
     let [example] = blocks(PAGE, "The format", "toml");
@@ -43,8 +43,28 @@ fn a_pipeline_checks_and_applies_the_files_of_one_scope() {
     assert_eq!(status["circuit"]["policy"]["max_attempts"], 3);
     // The pruned circuit stays, and so does the owner's entry outside the scope of the token.
     site.sh("brama status old_api --scope shop; brama diff bank.toml");
+    let [nightly] = blocks(PAGE, "Find forgotten overrides", "sh");
+    site.sh(&with("review", &nightly));
+    site.sh("brama configure payment_api --scope shop --min-reporters 16");
+    let found = site.sh(&with("review", &format!("{} || [ $? -eq 12 ]", nightly.trim())));
+    assert!(found.out.contains("--clear-manual min_reporters"), "{found:?}");
     site.until("brama audit | grep 'file of shop.*max_attempts 5 -> 3.*by merge'");
     assert!(!site.sh(&with("review", "brama export")).out.contains("ledger"));
+
+    // The remarks tell nothing about circuits and owners outside the scope.
+    site.write(
+        "guess.toml",
+        "owner = 'guess'\n[[circuit]]\nscope = 'shop'\nname = 'vault'",
+    );
+    site.sh(
+        "brama register vault --scope bank; brama configure vault --scope bank --max-attempts 9
+        sed s/shop/bankers/ bank.toml | brama apply --adopt -",
+    );
+    let guess = "brama diff --prune --fail-on-manual --json guess.toml || true";
+    let all = site.sh(guess).out;
+    assert!(all.contains("\"bank\"") && all.contains("bankers"), "{all}");
+    let scoped = site.sh(&with("review", guess)).out;
+    assert!(scoped.contains("vault") && !scoped.contains("bank"), "{scoped}");
 
     site.write("policies/more.toml", "owner = 'shop'\n[defaults]\nexpiry = 30");
     site.says(
