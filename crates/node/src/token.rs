@@ -9,6 +9,8 @@
 
 use ring::digest::{SHA256, digest};
 
+pub use crate::security::expiring_tokens::expiry_warning;
+
 const PREFIX: &str = "brama_";
 
 /// The file in the data directory with the token of the node's owner.

@@ -189,7 +189,7 @@ async fn status(connection: &Connection) -> CommandResult {
 
 /// What needs the attention of an operator, each once. A text about nodes begins with their ids.
 pub(super) fn warnings<'a>(statuses: impl Iterator<Item = &'a v1::ClusterStatusResponse>) -> Vec<String> {
-    let mut of_cluster: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut of_cluster: BTreeMap<[&str; 2], &str> = BTreeMap::new();
     let mut of_nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for status in statuses {
         let id = status.header.as_ref().map_or(0, |header| header.node_id);
@@ -200,7 +200,7 @@ pub(super) fn warnings<'a>(statuses: impl Iterator<Item = &'a v1::ClusterStatusR
         of_cluster.extend(
             webhooks
                 .iter()
-                .map(|problem| (&*problem.subject, &*problem.message)),
+                .map(|problem| ([&*problem.subject, &*problem.kind], &*problem.message)),
         );
         for text in backups
             .iter()

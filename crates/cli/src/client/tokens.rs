@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use brama_node::config::{self, Sources};
-use brama_node::token::OWNER_FILE;
+use brama_node::token::{OWNER_FILE, expiry_warning};
 use brama_proto::convert::system_time;
 use brama_proto::v1;
 use clap::{Args, Subcommand, ValueEnum};
@@ -199,9 +199,20 @@ async fn list(connection: &Connection) -> CommandResult {
     let request = v1::ListTokensRequest::default();
     let response = connection.call(request).await?;
     if connection.json {
-        return print_json(&response);
+        print_json(&response)?;
+    } else {
+        print_table(&response.tokens)?;
     }
-    print_table(&response.tokens)
+    let now = response.header.and_then(|header| header.cluster_time);
+    let now = now.as_ref().map_or_else(SystemTime::now, system_time);
+    for warning in response
+        .tokens
+        .iter()
+        .filter_map(|token| expiry_warning(token, now))
+    {
+        eprint_line(&format!("warning: {warning}"));
+    }
+    Ok(())
 }
 
 pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {

@@ -4,6 +4,7 @@ mod backups;
 mod bounded;
 mod certificates;
 mod disasters;
+mod expiring_tokens;
 mod monitor;
 mod operations;
 mod policy_files;

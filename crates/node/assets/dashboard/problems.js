@@ -18,6 +18,7 @@ export function problemsOf(nodes) {
       const summaries = new Map([
         ["webhook_failing", `Webhook ${visible(subject)} fails`],
         ["webhook_paused", `Webhook ${visible(subject)} is paused`],
+        ["token_expiring", `Token ${visible(subject)} expires soon`],
         ["backup_failing", `Backups of node ${id} fail`],
       ]);
       messages.set(summaries.get(kind) ?? `Node ${id}: ${kind.replaceAll("_", " ")} ${visible(subject)}`.trim(), message);

@@ -30,6 +30,7 @@ use crate::DESCRIPTORS;
 use crate::config::{Config, SecurityMode};
 use crate::errors::problem::{Problem, is_of_dashboard, without_challenge};
 use crate::errors::{self, unauthenticated};
+use crate::security::expiring_tokens::log_expiring_tokens;
 use crate::server::request_stats::RequestStats;
 
 /// The response to a request.
@@ -75,9 +76,12 @@ impl AccessControl {
         }))
     }
 
-    /// Keeps the tokens up to date, until `stop` is cancelled.
+    /// Keeps the tokens up to date and warns of their ends, until `stop` is cancelled.
     pub(crate) async fn follow_tokens(self: Arc<Self>, stop: CancellationToken) {
-        self.grants.follow(stop).await;
+        tokio::select! {
+            () = self.grants.follow(stop) => {}
+            () = log_expiring_tokens(&self.replica) => {}
+        }
     }
 
     /// Responds to a request with `respond`, if its caller may send it.

@@ -1,10 +1,12 @@
-//! Lists the webhooks and backups that do not work, for the status of a node.
+//! Lists the webhooks and backups that do not work, and the tokens that expire soon, for the status
+//! of a node.
 
 use brama_core::webhook::Webhook;
 use brama_proto::convert::timestamp;
 use brama_proto::v1;
 
 use super::Api;
+use crate::security::expiring_tokens::expiring_tokens;
 
 impl Api {
     /// Without a majority this lists no webhooks, because their state can be out of date.
@@ -16,7 +18,8 @@ impl Api {
             subject: String::new(),
             message: format!("regular backups fail: {error}"),
         });
-        webhooks.chain(backup).collect()
+        let tokens = expiring_tokens(&self.replica);
+        webhooks.chain(backup).chain(tokens).collect()
     }
 }
 

@@ -140,6 +140,7 @@ impl Metrics {
         let source = replica.clone();
         add.group("storage", move |encoder| storage::write(encoder, &source));
         add.group("backup", move |encoder| backup::write(encoder, &backups));
+        let of_tokens = replica.clone();
         let source = replica.clone();
         add.group("webhooks", move |encoder| webhooks::write(encoder, &source));
         add.group("access", move |encoder| access::write(encoder, access.as_deref()));
@@ -148,7 +149,9 @@ impl Metrics {
             clients::write(encoder, &replica, &subscribers, &connections)?;
             clients::write_fleet(encoder, &fleet)
         });
-        add.group("security", move |encoder| security::write(encoder, &security));
+        add.group("security", move |encoder| {
+            security::write(encoder, &security, &of_tokens)
+        });
         add.group("requests", move |encoder| requests::write(encoder, &requests));
         let micros = scrape_micros.clone();
         add.group("scrape", move |encoder| {

@@ -1,18 +1,20 @@
-//! Metrics of encrypted connections.
+//! Metrics of encrypted connections, and the number of warnings about security.
 
 use std::fmt;
 use std::time::UNIX_EPOCH;
 
+use brama_raft::Replica;
 use brama_tls::NodeTls;
 
 use super::encoder::Encoder;
 use crate::security::Security;
+use crate::security::expiring_tokens::expiring_tokens;
 
-pub(super) fn write(encoder: &mut Encoder<'_>, security: &Security) -> fmt::Result {
+pub(super) fn write(encoder: &mut Encoder<'_>, security: &Security, replica: &Replica) -> fmt::Result {
     encoder.gauge(
         "brama_security_warnings",
-        "Warnings about ports without protection and certificates that expire; `brama cluster status` shows them",
-        security.warnings().len(),
+        "Warnings about ports without protection, and certificates and tokens that expire; `brama cluster status` shows them",
+        security.warnings().len() + expiring_tokens(replica).len(),
     )?;
     let tls = security.tls();
     let expires_at = tls.and_then(|tls| tls.valid_until().duration_since(UNIX_EPOCH).ok());

@@ -1,5 +1,7 @@
 //! Encrypted connections of a node, and warnings about what is not protected.
 
+pub(crate) mod expiring_tokens;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +15,9 @@ use brama_tls::{NodeTls, TlsError, tcp_connector};
 
 use crate::config::{Config, SecurityMode};
 
-/// The time between two looks at the files with certificates.
+/// The time between two looks at the files with certificates, and at the ends of tokens.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
-/// A certificate that expires within this time is a reason for a warning.
+/// A certificate or a token that expires within this time is a reason for a warning.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// The certificates of this node, if it has `[security]`. Cheap to clone.
