@@ -8,6 +8,8 @@ mod commands;
 mod consistency;
 mod control;
 mod endpoints;
+#[cfg(target_os = "linux")]
+mod flood;
 mod golden;
 mod history_repair;
 mod monitor;

@@ -35,3 +35,4 @@ pub(crate) use self::origin::{Origin, run_from};
 pub(crate) use self::owner::write_owner_token;
 pub(crate) use self::peer::Peer;
 pub(crate) use self::profiles::{hides_profile, sees_profile, without_details};
+pub(crate) use self::rules::is_for_observers;

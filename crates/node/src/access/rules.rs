@@ -143,6 +143,13 @@ const PUBLIC_FOLDERS: [&str; 2] = ["/ui/", "/grpc.health.v1.Health/"];
 /// HTTP/JSON. Each valid token passes this rule. The method that the request calls has its own one.
 const JSON_FOLDER: &str = "/v1/";
 
+/// Whether the method with this full name changes nothing, as each one for observers.
+pub(crate) fn is_for_observers(method: &str) -> bool {
+    METHODS
+        .iter()
+        .any(|(name, role, _)| *name == method && *role == Role::Observe)
+}
+
 /// The rules of all requests, by path.
 #[derive(Debug)]
 pub(super) struct Rules {

@@ -11,6 +11,7 @@ mod nearest;
 mod place;
 mod read;
 mod schema;
+mod tables;
 mod text;
 mod value;
 mod write;
@@ -23,6 +24,7 @@ use brama_proto::{convert, v1};
 use self::place::Places;
 pub use self::place::{FileError, FileErrors};
 pub use self::schema::schema;
+pub(crate) use self::tables::has_too_many_tables;
 pub use self::write::write;
 
 /// The entries of one or more files, and where each one stands.

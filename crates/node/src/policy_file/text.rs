@@ -50,6 +50,11 @@ impl Text {
         }
     }
 
+    /// The lines, without their ends.
+    pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
+        self.text.lines()
+    }
+
     /// The line in which a part of the text begins. The first is 1.
     pub(super) fn line(&self, span: Option<Range<usize>>) -> usize {
         let at = span.map_or(0, |span| span.start);

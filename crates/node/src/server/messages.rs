@@ -1,7 +1,7 @@
 //! Splits the body of a gRPC request into messages, and checks each one before it is decoded.
 //!
-//! A service gets only complete messages that are within the limits. Until a message is complete,
-//! it takes only as much memory as the client has sent.
+//! A service gets only complete messages that are within the limits, and for which the
+//! [budget](super::budget) has room.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -14,7 +14,11 @@ use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::json::MessageType;
 use brama_proto::reason::ErrorReason;
 
+use super::budget::{OverBudget, Reservation};
+use super::cost;
 use super::request_body::RequestBody;
+use super::request_stats::MethodStats;
+use super::upload::Upload;
 use crate::errors;
 
 /// The bytes before each message: whether it is compressed, and its length.
@@ -49,12 +53,18 @@ fn check_size_of(bytes: usize, max: usize, advice: impl FnOnce() -> String) -> R
     ))
 }
 
+/// The length of the message that begins with these bytes. `None`: they are too few.
+pub(super) fn length_in(begin: &[u8]) -> Option<usize> {
+    let [_, length @ ..] = begin.first_chunk::<PREFIX_BYTES>()?;
+    Some(u32::from_be_bytes(*length) as usize)
+}
+
 /// A message of a request.
 pub(super) struct Message {
-    /// With the prefix. Of a message that is too large, only the beginning.
+    /// With the prefix. Of a message that was skipped, only the beginning.
     pub(super) bytes: Bytes,
-    /// An error if it must not be decoded.
-    pub(super) checked: Result<(), Status>,
+    /// What the reservation holds for it, or an error if it must not be decoded.
+    pub(super) cost: Result<usize, Status>,
 }
 
 /// The messages of a request.
@@ -67,16 +77,22 @@ pub(super) struct Messages {
     /// What has arrived, and is not looked at yet.
     unread: Bytes,
     /// The beginning of a message that arrives in parts.
-    partial: Vec<u8>,
+    partial: Upload,
+    /// Set if the budget has no room for that message: the bytes that were removed from `partial`.
+    freed: Option<usize>,
+    reservation: Reservation,
+    /// Set when a request that is no stream has had its message.
+    is_complete: bool,
     /// The bytes of a refused message that are still to come.
     skipped: usize,
 }
 
 impl Messages {
-    pub(super) fn new(body: RequestBody, input: Option<&'static MessageType>, is_stream: bool) -> Self {
+    pub(super) fn new(body: RequestBody, method: &MethodStats) -> Self {
+        let input = method.input;
         let max_bytes = match input {
             None => MAX_FOREIGN_BYTES,
-            Some(_) if is_stream => MAX_SKIPPED_BYTES,
+            Some(_) if method.is_client_stream => MAX_SKIPPED_BYTES,
             Some(input) => input.max_bytes(),
         };
         Self {
@@ -84,39 +100,80 @@ impl Messages {
             input,
             max_bytes,
             unread: Bytes::new(),
-            partial: Vec::new(),
+            partial: Upload::default(),
+            freed: None,
+            reservation: method.reservation(),
+            is_complete: false,
             skipped: 0,
         }
     }
 
-    /// Waits for the end of a request that is no stream, and returns its message.
-    pub(super) async fn single(mut self) -> Result<Bytes, Status> {
+    /// Waits for the end of a request that is no stream, and returns its message. That counts in
+    /// the budget until the reservation is dropped.
+    pub(super) async fn single(mut self) -> Result<(Bytes, Reservation), Status> {
         let mut first = None;
-        while let Some(message) = std::future::poll_fn(|cx| self.poll_next(cx)).await? {
-            message.checked?;
-            if first.replace(message.bytes).is_some() {
-                return Err(errors::invalid("request", "has more than one message"));
+        // The client decides when the request ends, so the message counts as arriving until then.
+        while let Some((bytes, length)) = std::future::poll_fn(|cx| self.poll_whole(cx)).await? {
+            self.check(&bytes, length)?;
+            self.is_complete = true;
+            if !self.body.is_end_stream() {
+                self.partial.count(bytes.len(), &mut self.reservation)?;
             }
+            first = Some(bytes);
         }
-        Ok(first.unwrap_or_default())
+        let message = first.unwrap_or_default();
+        let cost = self.cost(&message);
+        self.reservation.process(cost)?;
+        Ok((message, self.reservation))
     }
 
-    /// The next message. `None`, or an error: the request has ended.
+    /// The next message of a stream. `None`, or an error: the request has ended.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Message>, Status>> {
+        let Some((bytes, length)) = ready!(self.poll_whole(cx))? else {
+            return Poll::Ready(Ok(None));
+        };
+        self.reservation.end_receiving();
+        let cost = self.check(&bytes, length).and_then(|()| {
+            let cost = self.cost(&bytes);
+            Ok(self.reservation.process_further(cost)?)
+        });
+        Poll::Ready(Ok(Some(Message { bytes, cost })))
+    }
+
+    /// What the messages of a stream hold.
+    pub(super) fn reservation(&mut self) -> &mut Reservation {
+        &mut self.reservation
+    }
+
+    /// Refuses the message that is arriving, if it has taken long and others need its memory.
+    pub(super) fn give_way_if_slow(&mut self) {
+        if self.partial.must_give_way(&self.reservation) {
+            self.refuse_partial();
+        }
+    }
+
+    /// The next message that is complete or refused, and its length.
+    fn poll_whole(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<(Bytes, usize)>, Status>> {
         loop {
-            if let Some((bytes, length)) = self.take()? {
-                let checked = self.check_length(length).and_then(|()| {
-                    let counted = self
-                        .input
-                        .map_or(Ok(()), |input| input.check_counts(&bytes[PREFIX_BYTES..]));
-                    counted.map_err(|error| errors::invalid(&error.field, &error.problem))
-                });
-                return Poll::Ready(Ok(Some(Message { bytes, checked })));
+            if self.is_complete && !self.unread.is_empty() {
+                return Poll::Ready(Err(errors::invalid("request", "has more than one message")));
             }
-            match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
-                Some(frame) => self.unread = frame?.into_data().unwrap_or_default(),
-                None if self.partial.is_empty() => return Poll::Ready(Ok(None)),
-                None => return Poll::Ready(Err(Status::internal("the request ends within a message"))),
+            if let Some(message) = self.take()? {
+                return Poll::Ready(Ok(Some(message)));
+            }
+            match Pin::new(&mut self.body).poll_frame(cx) {
+                Poll::Ready(Some(frame)) => self.unread = frame?.into_data().unwrap_or_default(),
+                Poll::Ready(None) if self.partial.bytes().is_empty() => return Poll::Ready(Ok(None)),
+                Poll::Ready(None) => {
+                    return Poll::Ready(Err(Status::internal("the request ends within a message")));
+                }
+                Poll::Pending => {
+                    let refusal = ready!(self.partial.poll_give_way(cx, &self.reservation));
+                    if self.is_complete {
+                        return Poll::Ready(Err(refusal.into()));
+                    }
+                    self.refuse_partial();
+                }
             }
         }
     }
@@ -127,46 +184,75 @@ impl Messages {
         self.unread.advance(skipped);
         self.skipped -= skipped;
         // Most messages arrive in one part, and are not copied.
-        if self.partial.is_empty()
+        if self.partial.bytes().is_empty()
             && let Some(length) = self.length(&self.unread)?
             && self.unread.len() >= PREFIX_BYTES + length
         {
             return Ok(Some((self.unread.split_to(PREFIX_BYTES + length), length)));
         }
-        self.fill(PREFIX_BYTES);
-        let Some(length) = self.length(&self.partial)? else {
+        self.fill(PREFIX_BYTES)?;
+        let Some(length) = self.length(self.partial.bytes())? else {
             return Ok(None);
         };
-        let kept = if length > self.max_message_bytes() {
-            BEGIN_BYTES
+        let is_too_large = length > self.max_message_bytes();
+        if !is_too_large && self.freed.is_none() && self.fill(PREFIX_BYTES + length).is_err() {
+            self.refuse_partial();
+        }
+        let kept = if is_too_large || self.freed.is_some() {
+            BEGIN_BYTES.min(length)
         } else {
             length
         };
-        self.fill(PREFIX_BYTES + kept);
-        if self.partial.len() < PREFIX_BYTES + kept {
+        self.fill(PREFIX_BYTES + kept)?;
+        if self.partial.bytes().len() < PREFIX_BYTES + kept {
             return Ok(None);
         }
-        self.skipped = length - kept;
-        Ok(Some((std::mem::take(&mut self.partial).into(), length)))
+        self.skipped = length - kept - self.freed.take().unwrap_or(0);
+        Ok(Some((self.partial.take(), length)))
+    }
+
+    /// Frees all of `partial` but its beginning. The rest of the message is skipped.
+    fn refuse_partial(&mut self) {
+        let kept = PREFIX_BYTES + BEGIN_BYTES;
+        self.freed = Some(self.partial.bytes().len().saturating_sub(kept));
+        self.partial.truncate(kept, &mut self.reservation);
     }
 
     /// Moves bytes to `partial` until it has this many.
-    fn fill(&mut self, wanted: usize) {
-        let moved = wanted.saturating_sub(self.partial.len()).min(self.unread.len());
-        self.partial.extend_from_slice(&self.unread[..moved]);
+    fn fill(&mut self, wanted: usize) -> Result<(), OverBudget> {
+        let missing = wanted.saturating_sub(self.partial.bytes().len());
+        let moved = missing.min(self.unread.len());
+        self.partial
+            .append(&self.unread[..moved], wanted, &mut self.reservation)?;
         self.unread.advance(moved);
+        Ok(())
     }
 
-    /// The length of the message that begins with these bytes. `None`: they are too few.
+    /// As [`length_in`]. An error if the length ends the request.
     fn length(&self, begin: &[u8]) -> Result<Option<usize>, Status> {
-        let Some([_, length @ ..]) = begin.first_chunk::<PREFIX_BYTES>() else {
-            return Ok(None);
-        };
-        let length = u32::from_be_bytes(*length) as usize;
-        if length > self.max_bytes {
+        let length = length_in(begin);
+        if let Some(length) = length.filter(|length| *length > self.max_bytes) {
             self.check_length(length)?;
         }
-        Ok(Some(length))
+        Ok(length)
+    }
+
+    /// Checks that a message with this length may be decoded.
+    fn check(&self, bytes: &[u8], length: usize) -> Result<(), Status> {
+        self.check_length(length)?;
+        if bytes.len() < PREFIX_BYTES + length {
+            return Err(OverBudget.into());
+        }
+        let counted = self
+            .input
+            .map_or(Ok(()), |input| input.check_counts(&bytes[PREFIX_BYTES..]));
+        counted.map_err(|error| errors::invalid(&error.field, &error.problem))
+    }
+
+    /// Requests for health and reflection are tiny, and always pass.
+    fn cost(&self, bytes: &[u8]) -> usize {
+        let message = self.input.and(bytes.get(PREFIX_BYTES..));
+        message.map_or(0, cost::of_message)
     }
 
     /// The largest message that is decoded.

@@ -7,15 +7,20 @@
 pub(crate) mod accept;
 mod backpressure;
 pub(crate) mod batches;
+pub(crate) mod blocking;
+pub(crate) mod budget;
 mod connection;
 pub(crate) mod connection_limit;
+pub(crate) mod cost;
 mod idle;
+mod large_response;
 mod load_limit;
 pub(crate) mod messages;
-mod overloaded;
+pub(crate) mod overloaded;
 mod protocol;
 pub(crate) mod request_body;
 pub(crate) mod request_stats;
+pub(crate) mod upload;
 mod write_coalescing;
 
 use std::convert::Infallible;
@@ -41,6 +46,7 @@ use tonic::codegen::Service as TowerService;
 use tonic::server::NamedService;
 
 use self::backpressure::{CallExecutor, StreamKind};
+use self::batches::Intake;
 use self::connection::Connection;
 use self::idle::Exchanges;
 use self::messages::Messages;
@@ -108,14 +114,14 @@ impl<S: GrpcService> Services<S> {
             } else {
                 Timeout::EachPart
             };
-            let request =
-                request.map(|body| Messages::new(RequestBody::new(body, timeout), method.input, is_stream));
+            let request = request.map(|body| Messages::new(RequestBody::new(body, timeout), method));
             if is_stream {
-                return self.route(batches::checked_stream(request)).await;
+                let (request, intake) = Intake::begin(request);
+                return self.route(request).await.map(|response| intake.follow(response));
             }
             let (head, messages) = request.into_parts();
-            let message = match messages.single().await {
-                Ok(message) => Full::new(message),
+            let (message, _until_response) = match messages.single().await {
+                Ok((message, reservation)) => (Full::new(message), reservation),
                 Err(status) => return Ok(status.into_http()),
             };
             method

@@ -13,7 +13,7 @@ use tonic::body::Body;
 use crate::errors;
 
 /// When a client may send a call again that the node could not process.
-const RETRY_AFTER: Duration = Duration::from_millis(250);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 static HEADERS: LazyLock<HeaderMap> =
     LazyLock::new(|| Status::from(Overloaded).into_http::<()>().into_parts().0.headers);

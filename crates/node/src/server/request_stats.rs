@@ -26,8 +26,11 @@ use brama_proto::json::MessageType;
 use brama_proto::reason::ErrorReason;
 use brama_raft::histogram::{Distribution, Histogram, SHORT_MICROS};
 
+use super::budget::{Budget, Part, Reservation};
+use super::large_response;
 use super::load_limit::LoadLimit;
 use super::overloaded::Overloaded;
+use crate::access;
 
 /// The names of status codes, by number.
 const CODES: [&str; 17] = [
@@ -75,14 +78,19 @@ pub(crate) struct MethodStats {
     codes: [AtomicU64; CODES.len()],
     in_flight: AtomicU64,
     limit: Option<LoadLimit>,
+    budget: Part,
+    /// Whether it changes nothing, and has a single response.
+    is_read: bool,
     durations: Histogram,
 }
 
 impl MethodStats {
-    fn new(service: &str, name: &str, [is_client_stream, is_stream]: [bool; 2]) -> Self {
+    fn new(service: &str, name: &str, [is_client_stream, is_stream]: [bool; 2], budget: &Budget) -> Self {
         let path = format!("/{service}/{name}");
         Self {
             limit: LoadLimit::of(&path),
+            budget: budget.part(&path),
+            is_read: !is_stream && access::is_for_observers(&format!("{service}.{name}")),
             path,
             service: service.to_owned(),
             name: name.to_owned(),
@@ -116,6 +124,11 @@ impl MethodStats {
         (!self.is_stream).then(|| self.durations.read())
     }
 
+    /// An empty reservation in the budget of memory, for a request of this method.
+    pub(crate) fn reservation(&self) -> Reservation {
+        self.budget.reservation()
+    }
+
     /// Processes a call, unless the node gets too many. Its caller is known, and its request is
     /// complete.
     pub(crate) async fn under_limit<F, E>(&self, process: impl FnOnce() -> F) -> Result<Response<Body>, E>
@@ -129,6 +142,10 @@ impl MethodStats {
         let response = process().await?;
         if let Some(running) = running {
             running.end(response.headers());
+        }
+        if self.is_read {
+            // Boxed, so that the future of a report stays small.
+            return Ok(Box::pin(large_response::within_budget(response, &self.budget)).await);
         }
         Ok(response)
     }
@@ -144,7 +161,7 @@ impl RequestStats {
     /// # Errors
     /// If a descriptor set cannot be decoded.
     pub(crate) fn new(descriptors: &[&[u8]]) -> Result<Self, prost::DecodeError> {
-        let mut methods = Vec::new();
+        let (mut methods, budget) = (Vec::new(), Budget::default());
         for descriptors in descriptors {
             for file in FileDescriptorSet::decode(*descriptors)?.file {
                 for service in &file.service {
@@ -153,7 +170,7 @@ impl RequestStats {
                         let streams = [method.client_streaming(), method.server_streaming()];
                         MethodStats {
                             input: MessageType::named(method.input_type().trim_start_matches('.')),
-                            ..MethodStats::new(&full_name, method.name(), streams)
+                            ..MethodStats::new(&full_name, method.name(), streams, &budget)
                         }
                     }));
                 }
@@ -161,7 +178,7 @@ impl RequestStats {
         }
         methods.sort_by(|a, b| a.path.cmp(&b.path));
         // Its requests may be streams, e.g. those of reflection.
-        methods.push(MethodStats::new("other", "other", [true, false]));
+        methods.push(MethodStats::new("other", "other", [true, false], &budget));
         Ok(Self {
             methods,
             errors: Default::default(),

@@ -14,24 +14,22 @@ use http_body_util::BodyExt as _;
 use tonic::Status;
 use tonic::codegen::Service as _;
 
-use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::VOCABULARY as NEWEST_VOCABULARY;
 use brama_proto::json::{MessageType, Repairs};
 use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
 
+use super::failure::Failure;
 use super::request::RequestJson;
 use super::route::{Route, VOCABULARY};
-use super::{idempotency, policy_files, stream};
+use super::{body, idempotency, policy_files, stream};
 use crate::access::AccessControl;
 use crate::api::http::guard::Guard;
-use crate::errors;
 use crate::errors::problem::Problem;
+use crate::server::budget::{OverBudget, Reservation};
 use crate::server::request_stats::{RequestStats, TrackedResponse};
+use crate::server::{blocking, cost};
 
-/// Of a body that is too large, the node skips this much, because many clients read the response
-/// only after they have sent everything.
-const MAX_SKIPPED_BYTES: usize = 8 * MAX_REQUEST_BYTES;
 /// A larger message becomes JSON on a thread for blocking work.
 const MAX_INLINE_BYTES: usize = 64 * 1024;
 /// The bytes before each message of gRPC: whether it is compressed, and its length.
@@ -66,15 +64,22 @@ impl Calls {
 
     /// Responds to a request of this route.
     pub(super) async fn respond(&self, route: &Route, request: Request) -> Response {
-        let response = self.try_respond(route, request).await;
-        response.unwrap_or_else(|problem| problem.into_response())
+        match self.try_respond(route, request).await {
+            Ok(response) => response,
+            Err(Failure::Problem(problem)) => problem.into_response(),
+            Err(Failure::OverBudget) => {
+                self.stats.count_error(Some(ErrorReason::Overloaded));
+                Problem::from(Status::from(OverBudget)).into_response()
+            }
+        }
     }
 
-    async fn try_respond(&self, route: &Route, request: Request) -> Result<Response, Problem> {
+    async fn try_respond(&self, route: &Route, request: Request) -> Result<Response, Failure> {
         // Before the body is read.
         if let Some(access) = &self.access {
-            access.check_method(&method_path(route))?;
+            access.check_method(&route.method_path)?;
         }
+        let mut reservation = self.stats.method(&route.method_path).reservation();
         let call = |message: Vec<u8>| async move {
             let response = self.call(route, &message, Repairs::default()).await?;
             single_message(response.into_body()).await
@@ -82,20 +87,17 @@ impl Calls {
         if policy_files::is_sent(route, request.headers()) {
             let (parts, body) = request.into_parts();
             self.guard.check_origin(&parts.uri, &parts.headers)?;
-            let (query, body) = (
-                parts.uri.query().unwrap_or_default(),
-                read_body(body, route.input).await?,
-            );
-            return as_json(
-                route.output,
-                policy_files::send(&self.replica, route, query, body, call).await?,
-            )
-            .await;
+            let query = parts.uri.query().unwrap_or_default();
+            let body = body::read(body, route.input, &mut reservation).await?;
+            let response =
+                policy_files::send(&self.replica, route, query, body, &mut reservation, call).await?;
+            return Ok(as_json(route.output, response).await?);
         }
         let wants_file = policy_files::is_wanted(route, request.headers());
-        let (message, repairs) = self.message(route, request).await?;
+        let (message, repairs) = self.message(route, request, &mut reservation).await?;
+        reservation.process(cost::of_message(&message))?;
         if wants_file {
-            return policy_files::export(&message, call).await;
+            return Ok(policy_files::export(&message, call).await?);
         }
         let response = self.call(route, &message, repairs).await?;
         if route.is_file() {
@@ -104,11 +106,16 @@ impl Calls {
         if route.is_stream() {
             return Ok(stream::respond(route, response.into_body()));
         }
-        as_json(route.output, single_message(response.into_body()).await?).await
+        Ok(as_json(route.output, single_message(response.into_body()).await?).await?)
     }
 
     /// The message that path, query, headers and body describe, and what was removed from it.
-    async fn message(&self, route: &Route, request: Request) -> Result<(Vec<u8>, Repairs), Problem> {
+    async fn message(
+        &self,
+        route: &Route,
+        request: Request,
+        reservation: &mut Reservation,
+    ) -> Result<(Vec<u8>, Repairs), Failure> {
         let (mut parts, body) = request.into_parts();
         if route.verb != Method::GET {
             self.guard.check_origin(&parts.uri, &parts.headers)?;
@@ -118,9 +125,10 @@ impl Calls {
         }
         let body = match route.verb {
             Method::GET => Bytes::new(),
-            _ => read_body(body, route.input).await?,
+            _ => body::read(body, route.input, reservation).await?,
         };
-        let mut json = RequestJson::from_body(route, &body)?;
+        let mut json =
+            RequestJson::from_body(route, &body, || reservation.process(cost::of_text(body.len())))?;
         if !route.path_parameters.is_empty() {
             let texts = parts.extract::<RawPathParams>().await;
             let texts = texts.map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.body_text()))?;
@@ -157,7 +165,7 @@ impl Calls {
         // At most the size of a body, which fits.
         framed.put_u32(message.len() as u32);
         framed.put_slice(message);
-        let mut request = Request::post(method_path(route))
+        let mut request = Request::post(route.method_path.as_str())
             .header(CONTENT_TYPE, "application/grpc")
             .header(TE, "trailers")
             .body(Body::from(framed.freeze()))
@@ -179,12 +187,6 @@ impl Calls {
     }
 }
 
-/// The path of the method in gRPC.
-fn method_path(route: &Route) -> String {
-    let method = &route.method;
-    format!("/{}/{}", method.parent_service().full_name(), method.name())
-}
-
 /// A form of another site can send other types without asking for permission.
 fn check_content_type(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
     let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
@@ -199,37 +201,6 @@ fn check_content_type(route: &Route, headers: &HeaderMap) -> Result<(), Problem>
         false => "the body must be JSON: set the header Content-Type to application/json",
     };
     Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text))
-}
-
-async fn read_body(mut body: Body, input: &MessageType) -> Result<Bytes, Problem> {
-    let max_bytes = input.max_body_bytes();
-    let (mut read, mut length) = (BytesMut::new(), 0);
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(unreadable)?;
-        let Ok(data) = frame.into_data() else { continue };
-        length += data.len();
-        if length <= max_bytes {
-            read.extend_from_slice(&data);
-        } else if length > MAX_SKIPPED_BYTES.max(2 * max_bytes) {
-            break;
-        }
-    }
-    if length > max_bytes {
-        let advice = input.advice();
-        let text = format!("the body is too large, at most {max_bytes} bytes are allowed{advice}");
-        return Err(errors::limit_reached(ErrorReason::RequestTooLarge, max_bytes as u64, text).into());
-    }
-    Ok(read.freeze())
-}
-
-fn unreadable(error: axum::Error) -> Problem {
-    let status = Status::from_error(error.into_inner());
-    match status.code() {
-        tonic::Code::DeadlineExceeded => {
-            Problem::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time")
-        }
-        _ => Problem::new(StatusCode::BAD_REQUEST, status.message()),
-    }
 }
 
 /// The message of a response that is not a stream.
@@ -249,12 +220,30 @@ async fn single_message(body: Body) -> Result<Bytes, Problem> {
     Ok(body.split_off(PREFIX_BYTES))
 }
 
+/// A large response counts in the budget for as long as its message is kept.
+struct LargeJson {
+    json: Vec<u8>,
+    _message: Bytes,
+}
+
+impl AsRef<[u8]> for LargeJson {
+    fn as_ref(&self) -> &[u8] {
+        &self.json
+    }
+}
+
 async fn as_json(output: &'static MessageType, message: Bytes) -> Result<Response, Problem> {
     let json = if message.len() > MAX_INLINE_BYTES {
-        let written = tokio::task::spawn_blocking(move || write(output, &message)).await;
-        written.map_err(|panic| internal(panic.to_string()))??
+        let written = blocking::run(move || {
+            let json = write(output, &message)?;
+            Ok::<_, Problem>(Bytes::from_owner(LargeJson {
+                json,
+                _message: message,
+            }))
+        });
+        written.await.map_err(|panic| internal(panic.to_string()))??
     } else {
-        write(output, &message)?
+        write(output, &message)?.into()
     };
     let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
     Ok((headers, json).into_response())

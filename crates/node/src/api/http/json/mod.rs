@@ -11,7 +11,10 @@
 //! So validation, limits, errors and metrics are those of gRPC. [`route`] reads the rules, and
 //! [`openapi`] describes the routes. Only [`policy_files`] adds a second format for some methods.
 
+mod body;
 mod call;
+mod failure;
+mod file_thread;
 mod idempotency;
 mod nullable;
 mod openapi;

@@ -7,13 +7,18 @@ use axum::response::{IntoResponse as _, Response};
 use prost::Message;
 use tonic::Status;
 
+use brama_core::name::cut;
 use brama_proto::v1;
 use brama_raft::Replica;
 
+use super::failure::{Failure, MAX_FIELD_BYTES};
+use super::file_thread::Turn;
 use super::route::Route;
 use crate::errors;
 use crate::errors::problem::Problem;
 use crate::policy_file::{self, FileErrors, PolicyFiles};
+use crate::server::budget::Reservation;
+use crate::server::cost;
 
 const TOML: &str = "application/toml";
 /// What errors call the file.
@@ -65,27 +70,39 @@ pub(super) async fn send<F: Future<Output = Result<Bytes, Problem>>>(
     route: &Route,
     query: &str,
     body: Bytes,
+    reservation: &mut Reservation,
     call: impl FnOnce(Vec<u8>) -> F,
-) -> Result<Bytes, Problem> {
-    let files = blocking(move || read(&body)).await?;
-    let mut request = files.request();
-    add_query(&mut request, query)?;
-    let message = match route.method.name() {
-        "Diff" => policy_file::diff_request(request).encode_to_vec(),
-        _ => request.encode_to_vec(),
+) -> Result<Bytes, Failure> {
+    reservation.process(cost::of_text(body.len()))?;
+    let (query, input, is_diff) = (query.to_owned(), route.input, route.method.name() == "Diff");
+    let convert = move || {
+        let files = read(&body)?;
+        let mut request = files.request();
+        add_query(&mut request, &query)?;
+        let message = match is_diff {
+            true => policy_file::diff_request(request).encode_to_vec(),
+            false => request.encode_to_vec(),
+        };
+        // What leaves the thread has the limits of any other request.
+        input.check_counts(&message)?;
+        Ok::<_, Failure>((files, message))
     };
-    call(message).await.map_err(|problem| {
+    let (files, message) = Turn::wait().await?.run(convert).await??;
+    reservation.process(cost::of_message(&message))?;
+    let response = call(message).await.map_err(|problem| {
         let profiles = replica.read(|machine| machine.profiles());
         let names: Vec<_> = profiles.iter().map(|profile| profile.name.to_string()).collect();
         match files.locate(problem.detail(), 0, &names) {
             Some(error) => with_places(problem, &error.into()),
             None => problem,
         }
-    })
+    });
+    Ok(response?)
 }
 
 fn read(body: &[u8]) -> Result<PolicyFiles, Problem> {
-    if body.iter().filter(|byte| b"=[{,.".contains(byte)).count() > MAX_SEPARATORS {
+    let separators = body.iter().filter(|byte| b"=[{,.".contains(byte)).count();
+    if separators > MAX_SEPARATORS || policy_file::has_too_many_tables(body) {
         let problem = "has too many keys and values: split it into files with different owners";
         return Err(errors::invalid(FILE_NAME, problem).into());
     }
@@ -100,7 +117,7 @@ fn read(body: &[u8]) -> Result<PolicyFiles, Problem> {
 fn with_places(problem: Problem, errors: &FileErrors) -> Problem {
     let first = errors.errors.first();
     let line = first.map(|error| ("line", error.line.to_string()));
-    let key = first.and_then(|error| Some(("key", error.key.clone()?)));
+    let key = first.and_then(|error| Some(("key", cut(error.key.as_ref()?, MAX_FIELD_BYTES).to_owned())));
     problem.explained(errors.to_string(), line.into_iter().chain(key))
 }
 
@@ -130,25 +147,19 @@ pub(super) async fn export<F: Future<Output = Result<Bytes, Problem>>>(
     call: impl Fn(Vec<u8>) -> F,
 ) -> Result<Response, Problem> {
     let mut request: v1::ExportPoliciesRequest = decode(message)?;
+    // All pages are in memory at once.
+    let turn = Turn::wait().await?;
     let mut export: v1::ExportPoliciesResponse = decode(&call(request.encode_to_vec()).await?)?;
     while !export.next_page_token.is_empty() {
         request.page_token.clone_from(&export.next_page_token);
         let page = call(request.encode_to_vec()).await?;
         policy_file::add_page(&mut export, decode(&page)?);
     }
-    let write =
-        move || policy_file::write(&request, &export).map_err(|refusal| errors::refusal(refusal).into());
+    let write = move || policy_file::write(&request, &export).map_err(errors::refusal);
     let headers = [(CONTENT_TYPE, TOML), (CACHE_CONTROL, "no-store")];
-    Ok((headers, blocking(write).await?).into_response())
+    Ok((headers, turn.run(write).await??).into_response())
 }
 
 fn decode<M: Message + Default>(message: &[u8]) -> Result<M, Status> {
     M::decode(message).map_err(|error| Status::internal(error.to_string()))
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
-) -> Result<T, Problem> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|panic| Status::internal(panic.to_string()))?
 }

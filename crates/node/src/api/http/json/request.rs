@@ -1,13 +1,16 @@
 //! Builds the message of a request from path, query and body.
 
 use axum::http::{HeaderMap, StatusCode};
+use brama_core::name::cut;
 use brama_proto::json::{check_json_counts, with_valid_unicode};
 use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value};
 
+use super::failure::{Failure, MAX_FIELD_BYTES};
 use super::route::{Form, Parameter, Route, choice_of};
 use crate::errors;
 use crate::errors::problem::Problem;
+use crate::server::budget::OverBudget;
 
 /// The JSON of a request, before its types are checked.
 #[derive(Debug, Default)]
@@ -16,12 +19,17 @@ pub(super) struct RequestJson {
 }
 
 impl RequestJson {
-    /// Parses a body. An empty one is an empty object.
-    pub(super) fn from_body(route: &Route, body: &[u8]) -> Result<Self, Problem> {
+    /// Parses a body. An empty one is an empty object. `reserve` runs after the checks that need no
+    /// memory, so that nobody is told to repeat a request that fails them.
+    pub(super) fn from_body(
+        route: &Route,
+        body: &[u8],
+        reserve: impl FnOnce() -> Result<(), OverBudget>,
+    ) -> Result<Self, Failure> {
         let Some(expected) = &route.body else {
             return match body.is_empty() {
                 true => Ok(Self::default()),
-                false => Err(bad_request("this request has no body: use parameters in the URL")),
+                false => Err(bad_request("this request has no body: use parameters in the URL").into()),
             };
         };
         // Programs on Windows begin UTF-8 with a byte order mark.
@@ -30,6 +38,7 @@ impl RequestJson {
             return Ok(Self::default());
         }
         route.input.check_json_counts(body)?;
+        reserve()?;
         let mut parsed = serde_json::from_slice(body);
         if parsed.is_err() && route.is_of_fleet() {
             let repaired = with_valid_unicode(body);
@@ -39,7 +48,7 @@ impl RequestJson {
         let fields =
             match parsed.map_err(|error| bad_request(format!("the body is not valid JSON: {error}")))? {
                 Value::Object(fields) => fields,
-                _ => return Err(bad_request("the body must be a JSON object")),
+                _ => return Err(bad_request("the body must be a JSON object").into()),
             };
         // Fields in the URL belong to the message, too, but not to the body.
         let is_unknown = |name: &&String| expected.fields.iter().all(|field| field.name() != **name);
@@ -48,7 +57,7 @@ impl RequestJson {
         {
             let names: Vec<_> = expected.fields.iter().map(FieldDescriptor::name).collect();
             let problem = format!("is unknown in the body; available: {}", names.join(", "));
-            return Err(errors::invalid(unknown, &problem).into());
+            return Err(errors::invalid(cut(unknown, MAX_FIELD_BYTES), &problem).into());
         }
         let fields = match &expected.parent {
             Some(parent) => Map::from_iter([(parent.clone(), fields.into())]),

@@ -29,6 +29,8 @@ pub(super) struct Route {
     pub(super) query: Vec<Parameter>,
     pub(super) body: Option<RequestBody>,
     pub(super) method: MethodDescriptor,
+    /// The path of the method in gRPC.
+    pub(super) method_path: String,
     pub(super) input: &'static MessageType,
     pub(super) output: &'static MessageType,
     /// Whether this is the first route of its method.
@@ -226,6 +228,7 @@ impl Route {
             input: message_type(&input),
             output: message_type(&method.output()),
             method: method.clone(),
+            method_path: format!("/{}/{}", method.parent_service().full_name(), method.name()),
             is_first,
         }
     }
