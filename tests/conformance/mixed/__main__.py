@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
@@ -28,6 +28,7 @@ from .load import CIRCUIT, Load, Record, outcomes
 
 NAME = {"identifier": CIRCUIT}
 WORKERS, PROBES, OPENINGS, ATTEMPTS, LIMIT_MS = 4, 2, 10, 3, 100
+DECISION_SECONDS = 5
 OUTCOMES = {"paid": "successes", "failed": "failures", "rejected": "rejected"}
 Member = Callable[[Load], Iterator[Record]]
 
@@ -139,7 +140,10 @@ def open_by_a_failure(fleet: Fleet) -> float:
             call.fail("boom")
         fleet.made["failures"] += 1
         counted = {"totals": {"failures": fleet.made["failures"]}}
-        if until(lambda: fleet.request("GET")["circuit"], counted)["state"] == "open":
+        until(lambda: fleet.request("GET")["circuit"], counted)
+        # The leader decides in a later log entry than the one that counts the failure.
+        with suppress(AssertionError):
+            until(lambda: fleet.request("GET")["circuit"]["state"], "open", DECISION_SECONDS)
             return began
         print("a failure has counted only in the totals")
     raise AssertionError(f"none of {ATTEMPTS} failures has opened the circuit")
