@@ -1,7 +1,7 @@
 //! Runs the [controller](brama_control) of this node.
 //!
 //! Every node feeds its controller, so that of a new leader is ready. The leader proposes the
-//! decisions from the loop of its [timers](crate::timers).
+//! decisions beside its [timers](crate::timers).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,13 +31,19 @@ pub struct Control {
     replica: Replica,
     /// Locked before the state machine.
     controller: Arc<Mutex<Controller>>,
+    /// Held until the proposed decisions are applied, so that none is proposed twice.
+    proposing: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Control {
     /// It does nothing until [`timers::run_with`](crate::timers::run_with) runs it.
     pub fn new(replica: Replica, tuning: Tuning) -> Self {
         let controller = Arc::new(Mutex::new(Controller::new(tuning)));
-        Self { replica, controller }
+        Self {
+            replica,
+            controller,
+            proposing: Arc::default(),
+        }
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Controller, &Machine, ClusterTime) -> T) -> T {
@@ -70,6 +76,7 @@ impl Control {
 
     /// Proposes the decisions that are due, and returns when they are applied.
     pub(crate) async fn propose(&self, term: u64) -> Result<(), ProposeError> {
+        let _proposing = self.proposing.lock().await;
         let (mut decisions, mut named) = (Vec::new(), 0);
         for circuit in self.with(Controller::due) {
             for decision in self.decide(circuit) {

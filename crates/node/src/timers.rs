@@ -1,5 +1,6 @@
 //! Fires the timers while this node is the leader. They end open periods, expire probes, and remove
-//! idle sessions and circuits. The same loop proposes the decisions of the controller.
+//! idle sessions and circuits. A second loop proposes the decisions of the controller, so that a
+//! timer does not wait for their commit.
 //!
 //! This loop only reads which timers are due, and proposes them. The state machine then decides
 //! what happens. A timer stays due until its effect is applied, so the loop repeats a lost
@@ -13,10 +14,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use brama_core::ClusterTime;
+use brama_core::circuit::StateName;
 use brama_core::command::Due;
 use brama_core::limits::MAX_FIRE;
 use brama_core::mutants::{self, Mutant};
+use brama_core::{ClusterTime, Machine};
 use brama_raft::Replica;
 use brama_raft::failpoints::{self, Point};
 
@@ -48,7 +50,10 @@ pub async fn run_with(replica: Replica, control: Control, stop: CancellationToke
         let term = leadership.borrow_and_update().term;
         let lead = async {
             match term {
-                Some(term) => fire_while_leading(&replica, &control, term).await,
+                Some(term) => {
+                    let decide = decide_while_leading(&replica, &control, term);
+                    tokio::join!(biased; decide, fire_while_leading(&replica, &control, term));
+                }
                 None => control.follow().await,
             }
         };
@@ -59,6 +64,39 @@ pub async fn run_with(replica: Replica, control: Control, stop: CancellationToke
             () = lead => {}
         }
     }
+}
+
+async fn decide_while_leading(replica: &Replica, control: &Control, term: u64) {
+    let mut applied = replica.applied();
+    loop {
+        applied.borrow_and_update();
+        if wait_until_due(replica, control.next_due(), &mut applied).await {
+            applied.borrow_and_update();
+            if propose(control, term).await && matches!(applied.has_changed(), Ok(false) | Err(_)) {
+                tokio::time::sleep(TIMER_RESOLUTION).await;
+            }
+        }
+    }
+}
+
+/// Proposes the decisions that are due. False: that has failed, and it is time to retry.
+async fn propose(control: &Control, term: u64) -> bool {
+    let Err(error) = control.propose(term).await else {
+        return true;
+    };
+    tracing::debug!(term, %error, "cannot propose decisions; retrying");
+    tokio::time::sleep(RETRY_DELAY).await;
+    false
+}
+
+/// Whether a timer ends a wait, a grace period or a shedding, about which the controller decides.
+fn is_of_closed_circuit(machine: &Machine, due: &Due) -> bool {
+    let Due::Expiry { circuit, .. } = due else {
+        return false;
+    };
+    machine
+        .controlled(*circuit)
+        .is_some_and(|circuit| circuit.state == StateName::Closed)
 }
 
 async fn fire_while_leading(replica: &Replica, control: &Control, term: u64) {
@@ -74,18 +112,17 @@ async fn fire_while_leading(replica: &Replica, control: &Control, term: u64) {
     loop {
         applied.borrow_and_update();
         let next = replica.read(|machine| machine.next_due());
-        let next = next.into_iter().chain(control.next_due()).min();
         if !wait_until_due(replica, next, &mut applied).await {
             continue;
         }
         let now = replica.now();
         let (mut due, changes) =
             replica.read(|machine| (machine.due(now, MAX_TIMERS), machine.bulk_changes()));
-        // Decisions come first. Otherwise the timer of a wait would overtake them on a new or a
-        // busy leader, and open the circuit for the whole expiry.
-        if let Err(error) = control.propose(term).await {
-            tracing::debug!(term, %error, "cannot propose decisions; retrying");
-            tokio::time::sleep(RETRY_DELAY).await;
+        // Otherwise the timer of a wait would overtake the decisions on a new or a busy leader, and
+        // open the circuit for the whole expiry.
+        let awaits_decisions =
+            replica.read(|machine| due.iter().any(|due| is_of_closed_circuit(machine, due)));
+        if awaits_decisions && !propose(control, term).await {
             continue;
         }
         let began = Instant::now();

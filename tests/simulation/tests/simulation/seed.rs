@@ -56,8 +56,8 @@ const ELECTION_MAX_MS: Ms = 1000;
 /// The maximum time without writes (G12).
 const RESUMES_WITHIN_MS: Ms = 4 * ELECTION_MAX_MS;
 /// How late an opening or a mode may end on a healthy cluster: 20 ms, plus the higher delays of
-/// simulated disks and links. The timer can wait for the commit of a decision before its own.
-const LATE_MS: Ms = 140;
+/// simulated disks and links.
+const LATE_MS: Ms = 80;
 /// How long the last opening and the last mode last.
 const PERIOD_MS: Ms = 300;
 
@@ -664,6 +664,7 @@ fn own_report() -> Command {
             details: None,
         }],
         is_deciding: false,
+        client: None,
     })
 }
 
