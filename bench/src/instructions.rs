@@ -97,6 +97,7 @@ fn reports(names: &[CircuitName], sequence: u64) -> Vec<Command> {
                 details: None,
             }],
             is_deciding,
+            client: None,
         })
     };
     (0..).zip(names).map(report).collect()

@@ -92,6 +92,7 @@ pub(crate) fn report(session: Option<SessionStamp>, items: Vec<ReportItem>) -> C
         session,
         items,
         is_deciding: false,
+        client: None,
     })
 }
 

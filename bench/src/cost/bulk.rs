@@ -23,6 +23,7 @@ pub(super) fn measure(names: &[CircuitName]) -> anyhow::Result<()> {
             action,
             reason: Some("maintenance".into()),
             caller: Default::default(),
+            manual_only: false,
         };
         let mut steps = vec![timed.apply(vec![Command::Bulk(Box::new(bulk))])?];
         let status = loop {

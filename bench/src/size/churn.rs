@@ -121,6 +121,7 @@ impl Churn {
                     details: None,
                 }],
                 is_deciding: false,
+                client: None,
             }));
         }
         let time = ClusterTime::from_micros(1_000_000_000 + step * 5000);

@@ -77,7 +77,7 @@ pub mod testing;
 
 pub use brama_core::bulk::BulkAction;
 pub use brama_core::circuit::StateName;
-pub use brama_core::command::{Caller, IfExists, PermitId};
+pub use brama_core::command::{Caller, ClientName, IfExists, PermitId};
 pub use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
@@ -121,7 +121,7 @@ pub use crate::outcome::ending::CallOutcome;
 pub use crate::outcome::failure::{Failure, Reasons};
 pub use crate::session::report_task::ReportStats;
 pub use crate::session::reporter::{ReportError, Reporter};
-pub use crate::types::call_error::{CallError, NotMade, Rejection};
+pub use crate::types::call_error::{CallError, NotMade, Rejection, RejectionCause};
 pub use crate::types::cursor::Cursor;
 pub use crate::types::error::Error;
 pub use crate::types::item::Item;

@@ -29,6 +29,9 @@ pub struct Bulk {
     pub reason: Option<Arc<str>>,
     /// Who sent the request.
     pub caller: Caller,
+    /// For [`BulkAction::Configure`]: see [`Configure::manual_only`](crate::command::Configure).
+    #[serde(with = "crate::feature_level::since_9")]
+    pub manual_only: bool,
 }
 
 /// What a bulk command does with each circuit.

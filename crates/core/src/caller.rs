@@ -24,3 +24,12 @@ impl Caller {
         self.actor.as_deref().filter(|_| self.verified)?.split(' ').next()
     }
 }
+
+/// Who a deciding client says it is. Each text has at most 255 bytes, and can be empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientName {
+    /// Its program.
+    pub service: Box<str>,
+    /// Its host, or else the address from which it connects.
+    pub host: Box<str>,
+}

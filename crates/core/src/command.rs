@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::caller::Caller;
+pub use crate::caller::{Caller, ClientName};
 pub use crate::ids::{CircuitId, ClusterId, PermitId};
 
 use crate::access::{Credential, Rights};
@@ -152,6 +152,8 @@ impl Command {
         let own = match self {
             Self::Bootstrap(first) => first.feature_level.max(first.needs()),
             Self::Decide { .. } => FeatureLevel::NINTH,
+            Self::Configure(configure) if configure.manual_only => FeatureLevel::NINTH,
+            Self::Bulk(bulk) if bulk.manual_only => FeatureLevel::NINTH,
             Self::SetLimits(_) | Self::Declare(_) | Self::Apply(_) => FeatureLevel::EIGHTH,
             Self::Configure(configure) if configure.release => FeatureLevel::EIGHTH,
             Self::CreateToken(create) if create.rights.first_limit().is_some() => FeatureLevel::EIGHTH,
@@ -360,6 +362,9 @@ pub struct Configure {
     /// Forget the service whose deployments the policy follows. Only allowed with a name.
     #[serde(with = "crate::feature_level::since_8")]
     pub release: bool,
+    /// Clearing removes only values that were set by hand, and never one of the code.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub manual_only: bool,
 }
 
 /// See [`Command::SetMode`].
@@ -452,6 +457,10 @@ pub struct ReportBatch {
     /// be suspended.
     #[serde(with = "crate::feature_level::since_8_or_left_out")]
     pub is_deciding: bool,
+    /// Who sends it, for the event of a suspension. The session keeps it, so only batches with
+    /// failures need it.
+    #[serde(with = "crate::feature_level::since_9_or_left_out")]
+    pub client: Option<Arc<ClientName>>,
 }
 
 /// Identifies a batch, so that it is applied exactly once.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::deployment::ReleaseChoice;
 use crate::event::{DecidingRule, RuleKind};
 use crate::ids::CircuitId;
 use crate::shedding::{ALL_CALLS, RunningLimit, Shedding};
@@ -85,6 +86,8 @@ pub enum Action {
     },
     /// Ends the shedding, and its incident.
     EndShedding,
+    /// Lets the policy of the code follow the processes that run. It needs no controller.
+    FollowRelease(ReleaseChoice),
 }
 
 /// What an adaptive circuit admits.

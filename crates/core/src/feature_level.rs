@@ -197,6 +197,12 @@ features! {
     counts_overdue_probes: NINTH,
     /// The controller judges fleets, and the state machine applies its decisions.
     has_controller: NINTH,
+    /// Pagers get outages, which join the incidents of a flapping circuit.
+    has_outages: NINTH,
+    /// A circuit remembers the policies of the processes that follow a deployment.
+    remembers_releases: NINTH,
+    /// Each change of a layer has an audited event, also if no effective value changes.
+    audits_layers: NINTH,
 }
 
 impl Default for FeatureLevel {

@@ -9,6 +9,7 @@ mod settings;
 use serde::{Deserialize, Serialize};
 
 pub use self::settings::{Field, FieldValue, Settings};
+use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitName, Name};
 use crate::named_enum::named_enum;
 use crate::policy::{OptionSet, PolicyChange};
@@ -91,12 +92,12 @@ impl Layers {
     }
 }
 
-/// What a file or a deployment has changed in its own layer, for an event.
+/// What has changed in one layer, for an event.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LayerChange {
-    /// [`LayerKind::File`] or [`LayerKind::Code`].
+    /// The layer.
     pub kind: LayerKind,
-    /// The owner of the entry, or the service.
+    /// The owner of the entry, or the service. Empty: there is none.
     pub owner: Name,
     /// Set if the layer passes from another owner or service.
     pub previous_owner: Option<Name>,
@@ -107,6 +108,30 @@ pub struct LayerChange {
 }
 
 impl LayerChange {
+    /// The change of a layer without an owner, if it has options that the merged values do not show.
+    pub(crate) fn hidden(
+        kind: LayerKind,
+        [before, after]: [&Layers; 2],
+        level: FeatureLevel,
+    ) -> Option<Box<Self>> {
+        let [old, new] = [before, after].map(|layers| match kind {
+            LayerKind::Code => &layers.code,
+            _ => &layers.hand,
+        });
+        let hidden = old
+            .differing(new)
+            .without(before.merged().differing(&after.merged()));
+        (level.audits_layers() && !hidden.is_empty()).then(|| {
+            Box::new(Self {
+                kind,
+                owner: Name::default(),
+                previous_owner: None,
+                change: old.change_to(new),
+                removed: false,
+            })
+        })
+    }
+
     /// See [`Event::cost_bytes`](crate::event::Event::cost_bytes).
     pub(crate) fn cost_bytes(&self) -> usize {
         let previous = self.previous_owner.as_ref().map_or(0, Name::len);

@@ -512,6 +512,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             if_revision: None,
             clear_configured_inactive_threshold: false,
             release: false,
+            manual_only: false,
         })),
         Command::Configure(Box::new(Configure {
             name: None,
@@ -523,16 +524,19 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             if_revision: None,
             clear_configured_inactive_threshold: false,
             release: false,
+            manual_only: false,
         })),
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 1 }),
             items: vec![item.clone()],
             is_deciding: false,
+            client: None,
         }),
         Command::Report(ReportBatch {
             session: None,
             items: vec![item, probe],
             is_deciding: false,
+            client: None,
         }),
         Command::Acquire {
             name: payments(),
@@ -644,6 +648,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             if_revision: None,
             clear_configured_inactive_threshold: false,
             release: false,
+            manual_only: false,
         }))
     };
     vec![
@@ -668,6 +673,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             session: Some(SessionStamp { id: 77, sequence: 2 }),
             items: vec![ReportItem { name: mail(), ..item }],
             is_deciding: false,
+            client: None,
         }),
         Command::Open {
             name: mail(),
@@ -743,6 +749,7 @@ fn commands_4() -> Vec<Command> {
             action,
             reason: Some("why".into()),
             caller: caller(),
+            manual_only: false,
         }))
     });
     let put = |name: &str, base: Option<&str>| {
@@ -810,6 +817,7 @@ fn bulk_queue() -> BulkQueue {
             action: BulkAction::Close,
             reason: None,
             caller: Caller::default(),
+            manual_only: false,
         }),
         started_at: TIME,
         end: CircuitId(300),
@@ -1062,6 +1070,7 @@ fn circuits_4() -> [Circuit; 2] {
             incident: None,
             code: None,
             declarer: None,
+            outages: Vec::new(),
         })),
         ..circuit::sample(2)
     })

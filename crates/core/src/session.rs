@@ -10,8 +10,11 @@
 //! 8 on, a full table stops no decision: the batches of further sessions are applied, but not
 //! stored. So they count at least once.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use crate::caller::ClientName;
 use crate::feature_level::{self, FeatureLevel};
 use crate::limits::SESSION_IDLE_MS;
 use crate::reply::BatchReply;
@@ -29,6 +32,9 @@ pub(crate) struct Session {
     /// The feature level of the encoded reply.
     #[serde(with = "crate::feature_level::since_2")]
     reply_level: FeatureLevel,
+    /// What its last batch with a name has stated.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub(crate) client: Option<Arc<ClientName>>,
 }
 
 impl Session {
@@ -39,6 +45,7 @@ impl Session {
             reply: feature_level::encode(level, reply, Vec::new()).into_boxed_slice(),
             used_at,
             reply_level: level,
+            client: None,
         }
     }
 

@@ -12,6 +12,7 @@
 mod backlog;
 mod change;
 mod follow;
+mod outage;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backlog::Webhook;
 pub use self::change::{Change, Gap, Notice, Subject};
+pub(crate) use self::outage::Outage;
 use crate::caller::Caller;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, Name};
@@ -34,8 +36,10 @@ pub const MAX_URL_BYTES: usize = 2048;
 pub const MAX_MESSAGE_CHANGES: usize = 1000;
 /// The longest routing key, in bytes.
 pub const MAX_ROUTING_KEY_BYTES: usize = 255;
-/// The longest minimum duration: a day.
+/// The longest minimum duration, and the longest `resolve_after`: a day.
 pub const MAX_MIN_DURATION_MS: u64 = 24 * 3_600_000;
+/// How long a circuit must be calm before a pager gets the end of its outage.
+pub const DEFAULT_RESOLVE_AFTER_MS: u64 = 30_000;
 
 /// Where messages go, and their keys. `Debug` shows none of these.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +83,9 @@ pub struct Settings {
     /// It gets an incident when that has lasted this long, and nothing of shorter ones.
     #[serde(with = "crate::feature_level::since_8")]
     pub min_duration_ms: u64,
+    /// See [`Settings::resolves_after_ms`]. `None`: the default for its format and minimum.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub resolve_after_ms: Option<u64>,
 }
 
 /// See [`Command::Webhook`](crate::Command::Webhook).
@@ -136,7 +143,8 @@ pub enum Step {
         /// Why, if it has accepted nothing after them.
         problem: Option<Arc<str>>,
     },
-    /// Adds the incidents that have reached the minimum duration. See [`Webhook::release_at`].
+    /// Adds the incidents that have reached the minimum duration, and the ends of calm outages. See
+    /// [`Webhook::release_at`].
     Release,
     /// See [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
     Swept {
@@ -149,6 +157,7 @@ impl Action {
     /// The first field that level 7 does not have.
     pub(crate) fn newer_field(&self) -> Option<&'static str> {
         match self {
+            Self::Add(settings) if settings.resolve_after_ms.is_some() => Some("resolve_after_ms"),
             Self::Add(settings) if settings.format == Format::PagerDuty => Some("format"),
             Self::Add(settings) if settings.receiver.routing_key.is_some() => Some("routing_key"),
             Self::Add(settings) if settings.min_duration_ms > 0 => Some("min_duration_ms"),
@@ -162,9 +171,10 @@ impl Action {
 
     /// See [`Command::needs`](crate::Command::needs).
     pub(crate) fn needs(&self) -> FeatureLevel {
-        match self.newer_field() {
-            Some(_) => FeatureLevel::EIGHTH,
-            None => FeatureLevel::SEVENTH,
+        match self {
+            Self::Add(settings) if settings.resolve_after_ms.is_some() => FeatureLevel::NINTH,
+            _ if self.newer_field().is_some() => FeatureLevel::EIGHTH,
+            _ => FeatureLevel::SEVENTH,
         }
     }
 }

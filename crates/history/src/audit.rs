@@ -78,6 +78,8 @@ struct Kind {
     incident: Option<IncidentEnd>,
     #[prost(message, optional, tag = "37")]
     shedding: Option<()>,
+    #[prost(bool, tag = "42")]
+    audited: bool,
 }
 
 /// The field of a `brama.v1.Incident` that says whether it has ended.
@@ -98,6 +100,14 @@ pub(crate) fn ends_incident(event: &[u8]) -> bool {
     Kind::decode(event).is_ok_and(Kind::ends_incident)
 }
 
+/// Whether a stored event of a circuit is [audited](brama_core::event::Event::is_audited).
+pub(crate) fn is_audited(event: &[u8]) -> bool {
+    match Source::of(event) {
+        Source::Service => Kind::decode(event).is_ok_and(|kind| kind.audited),
+        source => source == Source::Operator,
+    }
+}
+
 /// Who causes an event of a circuit. Each has its own limit in a minute.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
@@ -112,7 +122,7 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// Of a stored event. Those of `Operator` are [audited](brama_core::event::Event::is_audited).
+    /// Of a stored event.
     pub(crate) fn of(event: &[u8]) -> Self {
         let kind = Kind::decode(event).unwrap_or_default();
         match (kind.r#type(), kind.cause()) {

@@ -1,4 +1,4 @@
-//! A file for each day with the changes that people made.
+//! A file for each day with the changes that people and deployments made.
 //!
 //! Minutes have these events, too. But traffic decides which minutes exist: a burst can make one
 //! incomplete, and the size limit removes whole days. These files do not depend on traffic.
@@ -31,10 +31,14 @@ pub(crate) struct AuditFiles {
     seed: u64,
 }
 
-/// The size of a day's file up to which this event is added. So bulk commands leave space for
-/// changes of rights.
+/// The size of a day's file up to which this event is added. So services leave space for
+/// operators, and bulk commands for changes of rights.
 fn size_limit(event: &v1::Event) -> u64 {
-    if event.name.is_some() { 48 * MIB } else { 64 * MIB }
+    match event.name {
+        Some(_) if event.by_registration => 16 * MIB,
+        Some(_) => 48 * MIB,
+        None => 64 * MIB,
+    }
 }
 
 impl AuditFiles {

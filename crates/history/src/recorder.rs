@@ -194,7 +194,7 @@ impl Recorder {
     /// of an incident.
     pub(crate) fn audited(&self) -> Option<MinuteRecord> {
         self.record_of(|circuit| {
-            [Source::Operator, Source::Recovery]
+            [Source::Operator, Source::Service, Source::Recovery]
                 .iter()
                 .any(|source| circuit.stored[*source as usize] > 0)
         })

@@ -283,6 +283,7 @@ impl Node {
         );
         let backups = backups.run(replica.clone(), api.backups());
         let sample = api.monitor().run();
+        let rollouts = api.clone().follow_rollouts();
         let health_service = HealthServer::new(HealthService::from_health_reporter(health.clone()));
         let guard = Guard::new(&config);
         match grpc::services(api, health_service, guard.clone()) {
@@ -317,6 +318,7 @@ impl Node {
         node.tasks
             .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
         node.spawn_monitor("monitor", sample);
+        node.spawn_monitor("rollouts", rollouts);
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
         node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));
         node.spawn_monitor("backups", backups);

@@ -193,6 +193,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 if_revision,
                 clear_configured_inactive_threshold,
                 release,
+                manual_only,
             } = &**configure;
             let mut clear = option_names(clear, clear_added);
             let threshold = brama_core::policy::GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD;
@@ -207,6 +208,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 origin,
                 if_revision: *if_revision,
                 release: *release,
+                manual_only: *manual_only,
             };
             (CONFIGURE, message.encode_to_vec())
         }
@@ -262,11 +264,12 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 action,
                 reason,
                 caller,
+                manual_only,
             } = &**bulk;
             let (actor, origin) = caller_texts(caller);
             let message = v1::BulkRequest {
                 selector: Some(selector.into()),
-                action: Some(bulk_action(action)?),
+                action: Some(bulk_action(action, *manual_only)?),
                 unregister: None,
                 reason: reason.as_deref().map(str::to_owned),
                 command_id: id.to_be_bytes().to_vec(),
@@ -317,7 +320,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
 }
 
 /// `None`: an action that this target does not know.
-fn bulk_action(action: &BulkAction) -> Option<v1::bulk_request::Action> {
+fn bulk_action(action: &BulkAction, manual_only: bool) -> Option<v1::bulk_request::Action> {
     use v1::bulk_request::Action;
     Some(match action {
         BulkAction::Open { expiry } => Action::Open(v1::BulkOpen {
@@ -336,6 +339,7 @@ fn bulk_action(action: &BulkAction) -> Option<v1::bulk_request::Action> {
         } => Action::Configure(v1::BulkConfigure {
             policy: Some((&**set).into()),
             clear: option_names(clear, clear_added),
+            manual_only,
         }),
         _ => return None,
     })

@@ -233,6 +233,7 @@ impl BulkChange {
             Self::Configure { set, clear } => Action::Configure(v1::BulkConfigure {
                 policy: Some(set.wire()),
                 clear: clear.iter().map(|option| option.name().to_owned()).collect(),
+                manual_only: false,
             }),
         }
     }

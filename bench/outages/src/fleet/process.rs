@@ -330,6 +330,7 @@ impl Process {
             session: Some(self.session),
             items,
             is_deciding: true,
+            client: None,
         };
         self.session.sequence += 1;
         let request = self.request(Body::Report { batch, can_wait }, needs_views);

@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use brama_core::FeatureLevel;
+use brama_core::policy::spec::OPTIONS;
 use brama_proto::{VOCABULARY, convert, v1};
 use clap::{ArgGroup, Args, ValueEnum};
 use v1::bulk_request::Action;
@@ -81,6 +82,10 @@ pub(crate) struct Configure {
     /// repeated
     #[arg(long, value_name = "OPTION", value_delimiter = ',')]
     clear: Vec<String>,
+    /// The same, but only if the value was set by hand, so a value of the code stays; `all` names
+    /// all options
+    #[arg(long, value_name = "OPTION", value_delimiter = ',', conflicts_with = "clear")]
+    clear_manual: Vec<String>,
     /// Forget the service whose deployments the policy follows, so that another one can declare it
     #[arg(long, requires = "identifier", conflicts_with = "select")]
     release: bool,
@@ -171,6 +176,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         deployment: args.follow_deployment.clone().map(|service| v1::Deployment {
             service,
             process_age_ms: 0,
+            instance: String::new(),
         }),
     };
     let response = args.connection.call(request).await?;
@@ -249,15 +255,21 @@ pub(crate) async fn unregister(args: Unregister) -> CommandResult {
 
 pub(crate) async fn configure(args: Configure) -> CommandResult {
     let name = args.name.name();
+    let manual_only = !args.clear_manual.is_empty();
+    let clear = match args.clear_manual.iter().any(|option| option == "all") {
+        true => OPTIONS.iter().map(|option| option.name.to_owned()).collect(),
+        false => [args.clear, args.clear_manual].concat(),
+    };
     if let Some(selection) = args.bulk.selection()? {
         let policy = args.policy.policy();
-        if policy == v1::Policy::default() && args.clear.is_empty() {
+        if policy == v1::Policy::default() && clear.is_empty() {
             let problem = "nothing to change: add policy options, such as --expiry 30s, or --clear";
             return Err(CommandError::usage(problem));
         }
         let action = Action::Configure(v1::BulkConfigure {
             policy: Some(policy),
-            clear: args.clear,
+            clear,
+            manual_only,
         });
         return selection
             .change(&args.connection, action, None, args.caller)
@@ -270,7 +282,8 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
     };
     let request = v1::ConfigureRequest {
         policy: Some(args.policy.policy()),
-        clear: args.clear,
+        clear,
+        manual_only,
         global: name.is_none().then_some(global),
         name,
         actor: args.caller.actor(),

@@ -28,6 +28,13 @@ const fn eighth(name: &'static str) -> Feature {
     }
 }
 
+const fn ninth(name: &'static str) -> Feature {
+    Feature {
+        name,
+        level: FeatureLevel::NINTH,
+    }
+}
+
 impl Feature {
     /// Whether the node with this status knows the feature. The level of its cluster does not
     /// decide, because a node can learn of an upgrade late.
@@ -49,9 +56,11 @@ pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
     } else if let Some(configure) = request.downcast_ref::<v1::ConfigureRequest>() {
         policy = configure.policy.as_ref();
         add(configure.release, eighth("--release"));
+        add(configure.manual_only, ninth("--clear-manual"));
     } else if let Some(bulk) = request.downcast_ref::<v1::BulkRequest>().or(previewed) {
         if let Some(v1::bulk_request::Action::Configure(configure)) = &bulk.action {
             policy = configure.policy.as_ref();
+            add(configure.manual_only, ninth("--clear-manual"));
         }
         add(bulk.unregister.is_some(), eighth("unregister --select"));
     } else if let Some(put) = request.downcast_ref::<v1::PutProfileRequest>() {
@@ -64,6 +73,7 @@ pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
     } else if let Some(webhook) = request.downcast_ref::<v1::AddWebhookRequest>() {
         add(webhook.min_duration_ms > Some(0), eighth("--min-duration"));
         add(webhook.routing_key.is_some(), eighth("--routing-key"));
+        add(webhook.resolve_after_ms.is_some(), ninth("--resolve-after"));
     } else {
         add(request.is::<v1::SetLimitsRequest>(), eighth("a change of limits"));
         add(request.is::<v1::ExportPoliciesRequest>(), eighth("export"));

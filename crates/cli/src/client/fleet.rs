@@ -250,21 +250,41 @@ pub(super) async fn suspended_hosts(connection: &Connection, name: v1::CircuitNa
 
 /// The replicas with the sessions that an event suspects, as far as the nodes still know them.
 pub(super) async fn suspects(connection: &Connection, event: &v1::Event) -> Vec<String> {
-    let lookups = event.suspects.iter().map(|session| {
-        let request = v1::ListClientsRequest {
-            session_id: session.clone(),
-            ..Default::default()
-        };
-        timeout(LOOKUP_TIMEOUT, connection.call(request))
-    });
+    let stored = |session: &[u8]| {
+        event
+            .suspect_clients
+            .iter()
+            .any(|client| client.session == session)
+    };
+    let lookups = event
+        .suspects
+        .iter()
+        .filter(|session| !stored(session))
+        .map(|session| {
+            let request = v1::ListClientsRequest {
+                session_id: session.clone(),
+                ..Default::default()
+            };
+            timeout(LOOKUP_TIMEOUT, connection.call(request))
+        });
     let responses = futures::future::join_all(lookups)
         .await
         .into_iter()
         .flatten()
         .flatten();
-    responses
-        .filter_map(|response| response.clients.first().map(replica))
+    let named = event.suspect_clients.iter().map(suspect);
+    named
+        .chain(responses.filter_map(|response| response.clients.first().map(replica)))
         .collect()
+}
+
+/// "web-7 (checkout)".
+pub(super) fn suspect(client: &v1::SuspectClient) -> String {
+    replica(&v1::Client {
+        service: client.service().to_owned(),
+        host: client.host().to_owned(),
+        ..Default::default()
+    })
 }
 
 fn replica(client: &v1::Client) -> String {

@@ -77,16 +77,17 @@ pub(crate) async fn history(args: History) -> CommandResult {
     Ok(())
 }
 
-/// Names the clients that were stopped last, as far as the nodes still know them.
+/// Names the clients that were suspended last. Below feature level 9, events have only sessions.
 async fn suspended_hosts(connection: &Connection, events: &[v1::Event]) -> Option<String> {
     let mut known = HashSet::new();
     let newest_first = events.iter().rev().flat_map(|event| &event.suspects);
     let sessions: Vec<_> = newest_first.filter(|session| known.insert(*session)).collect();
+    let last = || sessions.iter().take(MAX_NAMED_HOSTS);
+    let stored = || events.iter().flat_map(|event| &event.suspect_clients);
     let named = v1::Event {
-        suspects: sessions
-            .iter()
-            .take(MAX_NAMED_HOSTS)
-            .map(|id| (*id).clone())
+        suspects: last().map(|id| (*id).clone()).collect(),
+        suspect_clients: last()
+            .filter_map(|id| stored().find(|client| client.session == **id).cloned())
             .collect(),
         ..Default::default()
     };

@@ -66,7 +66,7 @@ pub(crate) enum ClientCommand {
     /// Decide about the calls through a circuit, apart from its state, e.g. during maintenance
     Mode(modes::SetMode),
     /// Set policy options of one circuit, or without NAME the defaults for all circuits
-    Configure(circuits::Configure),
+    Configure(Box<circuits::Configure>),
     /// Show the policy of one circuit, or without NAME the defaults and limits of the cluster
     Policy(circuits::ShowPolicy),
     /// Show and change profiles, which are named policies for many circuits
@@ -140,7 +140,7 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
             ClientCommand::Close(args) => circuits::close(args).await,
             ClientCommand::Reset(args) => circuits::reset(args).await,
             ClientCommand::Mode(args) => modes::set_mode(args).await,
-            ClientCommand::Configure(args) => circuits::configure(args).await,
+            ClientCommand::Configure(args) => circuits::configure(*args).await,
             ClientCommand::Policy(args) => circuits::policy(args).await,
             ClientCommand::Profile(command) => profiles::run(command).await,
             ClientCommand::Export(args) => policy_files::export(args).await,

@@ -16,6 +16,8 @@ use super::output::print_table;
 use super::selector::{parse_selector, visible};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 
+const ROUTING_KEY_CHARACTERS: usize = 32;
+
 /// `brama webhook ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Webhook {
@@ -50,6 +52,10 @@ pub(crate) struct Add {
     /// Report an incident when it has lasted this long, and nothing of shorter ones, e.g. 30s
     #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
     min_duration: Option<u64>,
+    /// Report the end of an incident when the circuit has had none for this long [default: 30s for
+    /// pagerduty and with --min-duration]
+    #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
+    resolve_after: Option<u64>,
     /// Integration key of the PagerDuty service; - reads it from standard input, after the URL
     #[arg(long, value_name = "KEY", required_if_eq("format", "pagerduty"))]
     routing_key: Option<String>,
@@ -136,6 +142,13 @@ pub(crate) async fn run(command: Webhook) -> CommandResult {
             let response = connection
                 .call(v1::RemoveWebhookRequest { name, actor, origin })
                 .await?;
+            if response.open_incidents > 0 {
+                eprint_line(&format!(
+                    "warning: the receiver will not get the end of {}: resolve the alerts by hand, unless another \
+                     webhook sends to it",
+                    format::count(response.open_incidents, "open incident")
+                ));
+            }
             let text = if response.existed {
                 "removed"
             } else {
@@ -167,12 +180,22 @@ async fn add(args: Add) -> CommandResult {
             .map(|key| or_read(key, "routing key"))
             .transpose()?,
         min_duration_ms: args.min_duration,
+        resolve_after_ms: args.resolve_after,
         format: format.into(),
         selector: Some(args.select),
         actor: args.caller.actor(),
         origin: caller::origin(),
     };
+    let is_odd_key = |key: &String| key.chars().count() != ROUTING_KEY_CHARACTERS;
+    let has_odd_key = request.routing_key.as_ref().is_some_and(is_odd_key);
     let response = args.connection.call(request).await?;
+    if has_odd_key {
+        eprint_line(&format!(
+            "warning: the keys of PagerDuty have {ROUTING_KEY_CHARACTERS} characters, and this one has not: \
+             try it with `brama webhook test {}`",
+            args.name
+        ));
+    }
     if !args.connection.json {
         eprint_line("added; its messages are signed with this secret, which is shown only now:");
     }

@@ -226,6 +226,21 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
         "{alone:?}"
     );
     assert!(alone.err.contains("node 3 does not answer"), "{alone:?}");
+    // No node that runs knows that host, but the event does.
+    let suspension = [
+        "events",
+        "--from",
+        "oldest",
+        "--event",
+        "reporter_suspect",
+        "--count",
+        "1",
+    ];
+    assert!(
+        run(&nodes[..1], &suspension)
+            .out
+            .contains("suspect: host-3 (shop)")
+    );
     let traffic = get(
         &nodes[0],
         "/v1/circuits/db/traffic?with_series=true&with_status=true",

@@ -144,6 +144,7 @@ impl Client {
             origin,
             if_revision: None,
             release: false,
+            manual_only: false,
         }
     }
 

@@ -103,6 +103,7 @@ pub(crate) async fn send_register(
         deployment: follows.then(|| v1::Deployment {
             service: circuit.client().info.service.clone(),
             process_age_ms: 0,
+            instance: circuit.client().info.instance.clone(),
         }),
         metadata: metadata_message(&register.metadata),
         if_exists: if_exists.into(),

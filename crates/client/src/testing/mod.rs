@@ -393,6 +393,7 @@ impl FakeCluster {
             session: None,
             items,
             is_deciding: false,
+            client: None,
         }))
     }
 

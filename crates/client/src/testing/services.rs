@@ -180,7 +180,8 @@ impl Circuits for Services {
         // The clients share one process, and the clock stands still. So each counts as a new one.
         let process = request.deployment.clone().map(|mut deployment| {
             deployment.process_age_ms = 0;
-            convert::process(&deployment, "", self.state.now())
+            deployment.instance.clear();
+            convert::process(&deployment, self.state.now())
         });
         let command = convert::register(request);
         let declared = match &command {

@@ -41,6 +41,7 @@ pub(crate) fn bulk_action(action: &BulkAction) -> Result<v1::BulkRequest, Error>
             Action::Configure(v1::BulkConfigure {
                 policy: Some((&**set).into()),
                 clear: first.chain(added).map(str::to_owned).collect(),
+                manual_only: false,
             })
         }
         _ => return Err(Refusal::invalid("action", "is not known to this client").into()),

@@ -194,6 +194,7 @@ impl Fleet {
             session: Some(SessionStamp { id, sequence }),
             items: vec![item],
             is_deciding: true,
+            client: None,
         }));
         self.lead();
     }

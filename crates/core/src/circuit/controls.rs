@@ -8,6 +8,7 @@ use crate::deployment::Declarer;
 use crate::incident::OngoingIncident;
 use crate::mode::ModeSetting;
 use crate::policy::{OptionSet, Policy};
+use crate::webhook::Outage;
 
 /// Most circuits have none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -35,4 +36,7 @@ pub(crate) struct Controls {
     /// Set if the registered policy follows a deployment.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) declarer: Option<Arc<Declarer>>,
+    /// They outlast the incident, until the circuit has been calm for a while.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub(crate) outages: Vec<Outage>,
 }

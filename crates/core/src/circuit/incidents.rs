@@ -1,7 +1,7 @@
 //! Begins and ends the incidents of a circuit.
 //!
-//! An incident is one outage as a person would count it. It begins when a closed circuit opens or
-//! starts to shed calls, and it lasts through failed probes until all calls pass again.
+//! An incident begins when a closed circuit opens or starts to shed calls, and it lasts through
+//! failed probes until all calls pass again.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use super::Circuit;
 use crate::event::{Cause, Event, EventSubkind};
 use crate::incident::{Incident, OngoingIncident, Trigger};
 use crate::state::StateName;
+use crate::webhook::Outage;
 
 impl Circuit {
     /// The incident that lasts, as it is stored.
@@ -27,13 +28,31 @@ impl Circuit {
 
     /// The incident that lasts, with its current counts.
     pub(crate) fn incident(&self) -> Option<Incident> {
-        let ongoing = self.ongoing_incident()?;
+        Some(self.counted(self.ongoing_incident()?))
+    }
+
+    /// An incident, with the calls from its start until now.
+    pub(crate) fn counted(&self, ongoing: &OngoingIncident) -> Incident {
         let failures = self.failed_calls().saturating_sub(ongoing.failures_before);
-        Some(Incident {
+        Incident {
             failures: failures.saturating_add(ongoing.at_start.failures),
             rejected: self.totals.rejected.saturating_sub(ongoing.rejected_before),
             ..ongoing.at_start.clone()
-        })
+        }
+    }
+
+    /// At most one for each webhook.
+    pub(crate) fn outages(&self) -> &[Outage] {
+        self.controls.as_ref().map_or(&[], |controls| &controls.outages)
+    }
+
+    /// The outage for the webhook with this id.
+    pub(crate) fn outage(&self, webhook: u64) -> Option<&Outage> {
+        self.outages().iter().find(|outage| outage.webhook == webhook)
+    }
+
+    pub(crate) fn set_outages(&mut self, outages: Vec<Outage>) {
+        self.change_controls(|controls| controls.outages = outages);
     }
 
     /// The failed calls since the circuit was registered, slow or not.

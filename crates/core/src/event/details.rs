@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::access::TokenInfo;
-use crate::caller::Caller;
+use crate::caller::{Caller, ClientName};
 use crate::ids::Name;
 use crate::incident::Incident;
 use crate::layers::LayerChange;
@@ -71,9 +71,16 @@ pub struct EventDetails {
     /// `SheddingStarted`, `SheddingChanged` and `SheddingEnded`: the shedding after the event.
     #[serde(with = "crate::feature_level::since_8")]
     pub shedding: Option<Box<Shedding>>,
-    /// `Configured`, `ProfileChanged` and `EntryChanged`: what a file or a deployment has changed.
+    /// `Configured`, `ProfileChanged` and `EntryChanged`: what a file or the code has changed. For
+    /// a change by hand, it is set if `policy_change` lacks one of the options.
     #[serde(with = "crate::feature_level::since_8")]
     pub layer_change: Option<Box<LayerChange>>,
+    /// `ReporterSuspect`: those of `suspects` that have stated their service and host.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub suspect_clients: Vec<(u128, Arc<ClientName>)>,
+    /// With `by_registration`: the event is in the audit, because a layer has changed.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub audited: bool,
 }
 
 /// A change of a circuit's mode.
@@ -163,6 +170,9 @@ impl EventDetails {
         let change = self.policy_change.as_deref().map_or(0, PolicyChange::cost_bytes)
             + self.layer_change.as_deref().map_or(0, LayerChange::cost_bytes);
         let incident = self.incident.as_deref().map_or(0, Incident::cost_bytes);
-        192 + incident + change + rule + classes + self.suspects.len() * 16 + caller + profile + token
+        let names = self.suspect_clients.iter();
+        let names = names.map(|(_, client)| 64 + client.service.len() + client.host.len());
+        let suspects = self.suspects.len() * 16 + names.sum::<usize>();
+        192 + incident + change + rule + classes + suspects + caller + profile + token
     }
 }

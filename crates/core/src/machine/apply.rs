@@ -170,6 +170,7 @@ impl Machine {
         if level <= self.state.feature_level {
             return;
         }
+        let begins_outages = level.has_outages() && !self.state.feature_level.has_outages();
         self.set_feature_level(level);
         let event = Event {
             kind: EventKind::Configured,
@@ -178,6 +179,9 @@ impl Machine {
             ..Event::default()
         };
         self.events().record(event, None);
+        if begins_outages {
+            self.begin_outages();
+        }
     }
 
     fn set_feature_level(&mut self, level: FeatureLevel) {

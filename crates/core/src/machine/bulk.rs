@@ -196,7 +196,7 @@ impl Machine {
                 clear,
                 clear_added,
             } => {
-                let Ok(layers) = self.configured_layers(id, set, clear, clear_added) else {
+                let Ok(layers) = self.configured_layers(id, set, clear, clear_added, bulk.manual_only) else {
                     return Effect::Refused;
                 };
                 self.overrides(id) != layers.merged().policy
@@ -247,7 +247,8 @@ impl Machine {
                 clear_added,
             } => {
                 for id in circuits {
-                    if let Ok(layers) = self.configured_layers(id, set, clear, clear_added) {
+                    if let Ok(layers) = self.configured_layers(id, set, clear, clear_added, bulk.manual_only)
+                    {
                         self.set_by_hand(id, &layers, set, reason, caller);
                     }
                 }

@@ -7,7 +7,7 @@ use super::profiles::check_revision;
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::ids::{CircuitId, CircuitName};
-use crate::layers::{LayerChange, Layers, Settings, Target};
+use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::reply::{Answer, Refusal, Reply};
 
@@ -26,7 +26,13 @@ impl Machine {
             .get(id)
             .map_or(0, |circuit| circuit.policy_revision());
         check_revision(configure.if_revision, revision)?;
-        let layers = self.configured_layers(id, &configure.set, &configure.clear, &configure.clear_added)?;
+        let layers = self.configured_layers(
+            id,
+            &configure.set,
+            &configure.clear,
+            &configure.clear_added,
+            configure.manual_only,
+        )?;
         let mut changed = self.set_by_hand(id, &layers, &configure.set, &None, &configure.caller);
         if configure.release {
             changed |= self.release(id, &configure.caller);
@@ -49,6 +55,7 @@ impl Machine {
         set: &Policy,
         clear: &[PolicyOption],
         clear_added: &[AddedOption],
+        manual_only: bool,
     ) -> Result<Layers, Refusal> {
         let mut layers = self.circuit_layers(id);
         let cleared = Settings::from(apply_to(
@@ -58,6 +65,7 @@ impl Machine {
             clear_added,
         ));
         layers.code = match self.state.feature_level.has_layers() {
+            true if manual_only => layers.code,
             // `clear` removes an option of the code only if no other layer sets it.
             true => cleared.with(layers.above_code(), &layers.code),
             false => cleared,
@@ -78,9 +86,24 @@ impl Machine {
     ) -> bool {
         let after = layers.merged().policy;
         let changed = self.overrides(id) != after;
-        let moves_layers = self.state.feature_level.has_layers() && self.circuit_layers(id) != *layers;
+        let (level, before) = (self.state.feature_level, self.circuit_layers(id));
+        let moves_layers = level.has_layers() && before != *layers;
+        let details = EventDetails {
+            layer_change: LayerChange::hidden(LayerKind::Hand, [&before, layers], level),
+            ..self.details_of_change(caller, PolicyChange::of(&self.overrides(id), &after))
+        };
+        if changed || details.layer_change.is_some() {
+            self.change(id, |circuit, events| {
+                let event = Event {
+                    reason: reason.clone(),
+                    details: details.boxed(),
+                    ..circuit.event(EventKind::Configured, Cause::Request)
+                };
+                events.record(event, Some(circuit));
+            });
+        }
         if changed {
-            self.set_overrides(id, &after, reason, caller);
+            self.set_overrides(id, &after);
         }
         self.mark_configured(id, set);
         if moves_layers {
@@ -110,21 +133,12 @@ impl Machine {
         }
     }
 
-    /// Replaces the options that are set on a circuit, and records the event.
-    fn set_overrides(
-        &mut self,
-        id: CircuitId,
-        overrides: &Policy,
-        reason: &Option<Arc<str>>,
-        caller: &Caller,
-    ) {
+    /// Replaces the options that are set on a circuit, after the event for that.
+    fn set_overrides(&mut self, id: CircuitId, overrides: &Policy) {
         let (now, level) = (self.state.time, self.state.feature_level);
         let source = self.policies.intern(overrides);
         let before = self.overrides(id);
-        let details = self
-            .details_of_change(caller, PolicyChange::of(&before, overrides))
-            .boxed();
-        self.change(id, |circuit, events| {
+        self.change(id, |circuit, _| {
             circuit.active_at = now;
             circuit.policy_source = source;
             if level.remembers_controls() {
@@ -134,12 +148,6 @@ impl Machine {
             if before.expiry_differs(overrides) {
                 circuit.follow_policy_again();
             }
-            let event = Event {
-                reason: reason.clone(),
-                details,
-                ..circuit.event(EventKind::Configured, Cause::Request)
-            };
-            events.record(event, Some(circuit));
             if level.has_policy_revisions() {
                 circuit.set_policy_revision(circuit.revision);
             }
@@ -150,7 +158,7 @@ impl Machine {
     fn configure_cluster(&mut self, configure: &Configure) -> Answer {
         check_revision(configure.if_revision, self.state.policy_revision)?;
         let mut layers = self.layers_of(&Target::Cluster);
-        let before = layers.merged();
+        let (earlier, before) = (layers.clone(), layers.merged());
         let hand = &mut layers.hand;
         hand.policy = apply_to(
             &hand.policy,
@@ -174,10 +182,11 @@ impl Machine {
             checked.check_change(&before.policy, &inherited)?;
         }
         let after = layers.merged();
+        let hidden = LayerChange::hidden(LayerKind::Hand, [&earlier, &layers], level);
         self.remember_hand(&Target::Cluster, layers.hand);
         let changed = before != after;
-        if changed {
-            self.set_cluster_settings(after, &configure.caller, None);
+        if changed || hidden.is_some() {
+            self.set_cluster_settings(after, &configure.caller, hidden);
         }
         let policy = self.state.shown_policy(None);
         Ok(Reply::Configured {

@@ -88,6 +88,9 @@ impl Machine {
         if circuit.is_none_or(|circuit| circuit.generation != decision.generation) {
             return;
         }
+        if let Action::FollowRelease(choice) = &decision.action {
+            return self.follow_release(decision.circuit, choice);
+        }
         self.change_by_rules(decision.circuit, |circuit, rules, events| {
             let mut found = None;
             let opened = circuit.decide(&decision.action, rules, &mut found);

@@ -2,7 +2,7 @@
 
 use super::Machine;
 use crate::command::Caller;
-use crate::deployment::{Declare, Declarer, Process, Standing};
+use crate::deployment::{Declare, Declarer, Process, ReleaseChoice, Rollout, Standing};
 use crate::ids::{CircuitId, CircuitName, Name};
 use crate::layers::{Field, LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
@@ -11,17 +11,27 @@ use crate::time::ClusterTime;
 
 impl Machine {
     pub(super) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
-        let now = self.state.time;
+        let (now, lists) = (self.state.time, self.state.feature_level.remembers_releases());
         let Some(id) = self.circuits.id(&register.name) else {
-            let id = self.create_circuit(register, Some(Declarer::new(process, None, now)))?;
+            let mut declarer = Declarer::new(process, None, now);
+            if lists {
+                declarer.list(process, &register.policy, true, now);
+            }
+            let id = self.create_circuit(register, Some(declarer))?;
             return self.registered(id, true);
         };
-        if self.standing(&register.name, process) == Standing::Newest {
-            let last = self.declarer(&register.name).cloned();
+        let standing = self.standing(&register.name, process);
+        let last = self.declarer(&register.name).cloned();
+        if standing == Standing::Newest {
             let service = last.as_ref().map(|last| last.process.service.clone());
             let mut layers = self.circuit_layers(id);
             let is_new = layers.code.policy != register.policy || service.as_ref() != Some(&process.service);
-            let declarer = Declarer::new(process, last.as_ref().filter(|_| !is_new), now);
+            let mut declarer = Declarer::new(process, last.as_ref().filter(|_| !is_new), now);
+            if lists {
+                let own = last.filter(|last| last.process.service == process.service);
+                declarer.releases = own.map_or_else(Vec::new, |own| own.releases_or(&layers.code.policy));
+                declarer.list(process, &register.policy, true, now);
+            }
             self.change(id, |circuit, _| circuit.set_declarer(Some(declarer)));
             if is_new {
                 let change = LayerChange {
@@ -34,9 +44,61 @@ impl Machine {
                 layers.code = register.policy.clone().into();
                 self.set_layers(id, &layers, change, &register.caller);
             }
+        } else if let Some(last) = last.filter(|last| lists && last.is_older_of_service(process)) {
+            let mut declarer = Declarer::new(&last.process, Some(&last), now);
+            declarer.releases = last.releases_or(&self.circuit_layers(id).code.policy);
+            declarer.list(process, &register.policy, false, now);
+            self.change(id, |circuit, _| circuit.set_declarer(Some(declarer)));
         }
         self.change(id, |circuit, _| circuit.active_at = now);
         self.registered(id, false)
+    }
+
+    /// Applies [`Action::FollowRelease`](crate::decision::Action::FollowRelease).
+    pub(super) fn follow_release(&mut self, id: CircuitId, choice: &ReleaseChoice) {
+        let declarer = self.circuits.get(id).and_then(|circuit| circuit.declarer());
+        let judged = declarer.filter(|declarer| declarer.process.started_at == choice.newest_start);
+        let Some(mut declarer) = judged.cloned() else {
+            return;
+        };
+        let policy = declarer.follow(choice.release);
+        declarer.forget(&choice.ended);
+        let service = declarer.process.service.clone();
+        self.change(id, |circuit, _| circuit.set_declarer(Some(declarer)));
+        let mut layers = self.circuit_layers(id);
+        let Some(policy) = policy.filter(|policy| **policy != layers.code.policy) else {
+            return;
+        };
+        let change = LayerChange {
+            kind: LayerKind::Code,
+            owner: service,
+            previous_owner: None,
+            change: PolicyChange::of(&layers.code.policy, &policy),
+            removed: false,
+        };
+        layers.code = Policy::clone(&policy).into();
+        let caller = Caller {
+            actor: Some("the processes that still run".into()),
+            ..Caller::default()
+        };
+        self.set_layers(id, &layers, change, &caller);
+    }
+
+    /// The circuits for which processes have declared several policies. O(n).
+    pub fn rollouts(&self) -> Vec<Rollout> {
+        let rollouts = self.circuits.iter().filter_map(|(id, circuit)| {
+            let declarer = circuit
+                .declarer()
+                .filter(|declarer| declarer.releases.len() > 1)?;
+            Some(Rollout {
+                circuit: id,
+                generation: circuit.generation,
+                name: circuit.name.clone(),
+                newest: declarer.process.clone(),
+                releases: declarer.releases.clone(),
+            })
+        });
+        rollouts.collect()
     }
 
     /// Forgets the service whose deployments a circuit follows. Returns whether there was one.
@@ -83,10 +145,14 @@ impl Machine {
         let Some(declarer) = self.declarer(name) else {
             return true;
         };
-        declarer.standing_of(process) == Standing::Newest
-            && (declarer.takes_confirmation(now)
-                || declarer.process.service != process.service
-                || self.layers_of(&Target::Circuit(name.clone())).code.policy != *policy)
+        let lacks = || self.state.feature_level.remembers_releases() && declarer.lacks(process, policy, now);
+        if declarer.standing_of(process) != Standing::Newest {
+            return declarer.is_older_of_service(process) && lacks();
+        }
+        declarer.takes_confirmation(now)
+            || declarer.process.service != process.service
+            || self.layers_of(&Target::Circuit(name.clone())).code.policy != *policy
+            || lacks()
     }
 
     /// The options in which the registered policy of a circuit differs from `declared`, without

@@ -213,13 +213,30 @@ impl Digest {
             incident,
             code,
             declarer,
+            outages,
         } = controls;
+        for outage in outages {
+            let calm_since = outage.end.as_ref().map(|end| end.time);
+            self.words([
+                outage.webhook,
+                outage.began_at.as_micros(),
+                outage.is_sent.into(),
+                micros(calm_since),
+            ]);
+        }
         // The policy and the texts come from commands.
         if code.is_some() {
             self.words([1]);
         }
         if let Some(declarer) = declarer {
             self.words([declarer.process.started_at, declarer.busy_until].map(ClusterTime::as_micros));
+            for release in &declarer.releases {
+                self.words([
+                    release.id,
+                    release.instances.len() as u64,
+                    release.has_unlisted.into(),
+                ]);
+            }
         }
         if let Some(incident) = incident {
             // The hash has had the rest in its event.

@@ -1,7 +1,10 @@
 //! Appends events to the event log.
 
+use std::sync::Arc;
+
 use super::digest::Digest;
 use crate::apply_counters::ApplyCounters;
+use crate::caller::ClientName;
 use crate::circuit::Circuit;
 use crate::event::{Event, EventSubkind};
 use crate::event_log::EventLog;
@@ -9,6 +12,7 @@ use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
 use crate::metadata::Metadata;
 use crate::tables::cluster_state::ClusterState;
+use crate::tables::session_table::SessionTable;
 use crate::time::ClusterTime;
 use crate::webhook::Webhooks;
 
@@ -17,6 +21,7 @@ use crate::webhook::Webhooks;
 pub(super) struct EventRecorder<'a> {
     log: &'a mut EventLog,
     webhooks: &'a mut Webhooks,
+    sessions: &'a SessionTable,
     level: FeatureLevel,
     limits: Limits,
     time: ClusterTime,
@@ -35,6 +40,7 @@ impl<'a> EventRecorder<'a> {
             time: state.time,
             log: &mut state.events,
             webhooks: &mut state.webhooks,
+            sessions: &state.sessions,
             level: state.feature_level,
             counters,
             digest,
@@ -53,6 +59,7 @@ impl<'a> EventRecorder<'a> {
         {
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
         }
+        self.follow_outages(circuit, &event);
         self.webhooks.notify(&event, circuit, &followers, self.level);
         self.record(event, Some(circuit));
     }
@@ -61,6 +68,29 @@ impl<'a> EventRecorder<'a> {
     pub(super) fn set_metadata(&mut self, circuit: &mut Circuit, metadata: &Metadata) {
         let before = std::mem::replace(&mut circuit.metadata, metadata.clone().into());
         self.webhooks.follow_metadata(circuit, &before, self.level);
+        self.follow_outages(circuit, &self.blank());
+    }
+
+    fn follow_outages(&mut self, circuit: &mut Circuit, event: &Event) {
+        let outages = self.webhooks.follow_outages(circuit, event, self.level);
+        if outages != circuit.outages() {
+            circuit.set_outages(outages);
+        }
+    }
+
+    /// An event that has only the time and the newest revision.
+    pub(super) fn blank(&self) -> Event {
+        Event {
+            revision: self.log.revision(),
+            time: self.time,
+            ..Event::default()
+        }
+    }
+
+    /// The clients with these sessions, as far as they have stated who they are.
+    pub(super) fn clients(&self, sessions: &[u128]) -> Vec<(u128, Arc<ClientName>)> {
+        let named = |id: &u128| Some((*id, self.sessions.get(id)?.client.clone()?));
+        sessions.iter().filter_map(named).collect()
     }
 
     /// Appends an event with the next revision and the time of the log entry. `circuit` is the

@@ -62,8 +62,10 @@ impl Machine {
     ) {
         let (before, after) = (self.overrides(id), layers.merged().policy);
         let source = self.policies.intern(&after);
+        let by_registration = change.kind == LayerKind::Code && !change.removed;
         let details = EventDetails {
-            by_registration: change.kind == LayerKind::Code && !change.removed,
+            by_registration,
+            audited: by_registration && self.state.feature_level.audits_layers(),
             layer_change: Some(Box::new(change)),
             ..self.details_of_change(caller, PolicyChange::of(&before, &after))
         };

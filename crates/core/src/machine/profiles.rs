@@ -10,7 +10,7 @@ use super::Machine;
 use crate::command::{Caller, PutProfile, RemoveProfile};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
 use crate::ids::{CircuitId, Name};
-use crate::layers::{LayerChange, Layers, Settings, Target};
+use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
 use crate::policy::{EffectivePolicy, Policy, PolicyChange};
 use crate::profile::{Profile, ProfileStatus};
@@ -29,10 +29,15 @@ impl Machine {
         let revision = current.map_or(0, |current| current.revision);
         check_revision(*if_revision, revision)?;
         let target = Target::Profile(name.clone());
-        let layers = put_by_hand(self.layers_of(&target), profile.clone().into());
+        let before = self.layers_of(&target);
+        let layers = put_by_hand(before.clone(), profile.clone().into());
+        let hidden = LayerChange::hidden(LayerKind::Hand, [&before, &layers], self.state.feature_level);
         let profile = &Profile::from(layers.merged());
         if current.is_some_and(|current| current.profile == *profile) {
             self.remember_hand(&target, layers.hand);
+            if hidden.is_some() {
+                self.replace_profiles((*self.state.profiles).clone(), name, caller, hidden);
+            }
             return Ok(Reply::ProfilePut {
                 changed: false,
                 revision,
@@ -54,7 +59,7 @@ impl Machine {
         check_bindings(&changed, profile)?;
         self.check_profile_options(&changed, name)?;
         self.remember_hand(&target, layers.hand);
-        self.replace_profiles(changed, name, caller, None);
+        self.replace_profiles(changed, name, caller, hidden);
         Ok(Reply::ProfilePut {
             changed: true,
             revision,

@@ -6,7 +6,7 @@ use crate::command::{IfExists, Register};
 use crate::deployment::Declarer;
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::ids::CircuitId;
-use crate::layers::{Layers, Target};
+use crate::layers::{LayerChange, LayerKind, Layers, Target};
 use crate::policy::{OptionSet, Policy, PolicyChange};
 use crate::reply::{Answer, Kept, Refusal, Reply};
 use crate::report::Totals;
@@ -125,8 +125,9 @@ impl Machine {
             (after.initial_expiry_ms, after.max_expiry_ms) = (before.initial_expiry_ms, before.max_expiry_ms);
         }
         let kept = PolicyChange::of(&requested, &after).after;
+        let earlier = self.circuit_layers(id);
         let layers = level.has_layers().then(|| {
-            let mut layers = self.layers_of(&Target::Circuit(register.name.clone()));
+            let mut layers = earlier.clone();
             let old = std::mem::take(&mut layers.code.policy);
             let code = &mut layers.code.policy;
             *code = match register.knows_added_options {
@@ -143,8 +144,14 @@ impl Machine {
         });
         let after = layers.as_ref().map_or(after, |layers| layers.merged().policy);
         let source = self.policies.intern(&after);
+        let changed = layers
+            .as_ref()
+            .filter(|layers| level.audits_layers() && **layers != earlier);
         let details = EventDetails {
             by_registration: level.records_policy_changes(),
+            audited: changed.is_some(),
+            layer_change: changed
+                .and_then(|layers| LayerChange::hidden(LayerKind::Code, [&earlier, layers], level)),
             ..self.details_of_change(&register.caller, PolicyChange::of(&before, &after))
         };
         let updated = self.change(id, |circuit, events| {
@@ -152,6 +159,8 @@ impl Machine {
             if differs {
                 circuit.policy_source = source;
                 events.set_metadata(circuit, &register.metadata);
+            }
+            if differs || details.audited {
                 let event = Event {
                     details: details.boxed(),
                     ..circuit.event(EventKind::Configured, Cause::Request)

@@ -12,7 +12,7 @@ use super::report_events::{record_outcomes, record_report};
 use super::shared_reports::{SharedReport, can_share};
 use super::{EventRecorder, Machine, PolicyResolver, prefetch};
 use crate::circuit::Reporter;
-use crate::command::{ReportBatch, ReportItem, SessionStamp};
+use crate::command::{ClientName, ReportBatch, ReportItem, SessionStamp};
 use crate::idempotency_key::{NEEDED_LEVEL, is_key};
 use crate::ids::CircuitId;
 use crate::mutants::{self, Mutant};
@@ -62,7 +62,7 @@ impl Machine {
             items: replies,
         };
         if let Some(stamp) = &stored {
-            self.store_reply(stamp, &reply);
+            self.store_reply(stamp, &reply, batch.client.as_ref());
         }
         Ok(Reply::Reported(reply))
     }
@@ -113,12 +113,14 @@ impl Machine {
         }
     }
 
-    fn store_reply(&mut self, stamp: &SessionStamp, reply: &BatchReply) {
+    fn store_reply(&mut self, stamp: &SessionStamp, reply: &BatchReply, client: Option<&Arc<ClientName>>) {
         let (now, level) = (self.state.time, self.state.feature_level);
         if self.state.sessions.is_empty() {
             self.state.sweeps.oldest_session_activity = now;
         }
-        let session = Session::new(level, stamp.sequence, reply, now);
+        let mut session = Session::new(level, stamp.sequence, reply, now);
+        let known = || self.state.sessions.get(&stamp.id)?.client.as_ref();
+        session.client = client.filter(|_| level.has_controller()).or_else(known).cloned();
         self.state.sessions.insert(stamp.id, Arc::new(session));
     }
 
@@ -231,6 +233,7 @@ mod tests {
                 session: None,
                 items: names.iter().map(item).collect(),
                 is_deciding: false,
+                client: None,
             })
         };
         apply(&mut machine, vec![report(&names)]);

@@ -195,6 +195,7 @@ pub(super) fn record_decisions(
     if let Some(pause) = pause.filter(|_| state == StateName::Closed) {
         let details = EventDetails {
             shadow,
+            suspect_clients: events.clients(&pause.met.reporters),
             ..rule_details(&pause.met)
         };
         let event = Event {

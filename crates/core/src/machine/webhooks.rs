@@ -1,10 +1,13 @@
 //! Applies the commands of webhooks.
 
 use super::Machine;
+use crate::circuit::Circuit;
 use crate::command::RecordAction;
+use crate::event::Event;
+use crate::feature_level::FeatureLevel;
 use crate::ids::CircuitName;
 use crate::reply::{Answer, Refusal, Reply};
-use crate::webhook::{Action, Change, MAX_WEBHOOKS, Step, Webhook, WebhookCommand, Webhooks};
+use crate::webhook::{Action, Change, MAX_WEBHOOKS, Outage, Step, Webhook, WebhookCommand, Webhooks};
 
 impl Machine {
     pub(super) fn change_webhook(&mut self, command: &WebhookCommand) -> Answer {
@@ -17,10 +20,12 @@ impl Machine {
         let invalid = |problem: String| Err(Refusal::invalid("name", format!("is {name:?}, and {problem}")));
         let (verb, reply) = match (action, found) {
             (Action::Progress { id, sequence, step }, found) => {
-                if let Some(webhook) =
-                    found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence))
-                {
-                    webhook.advance(step, &self.circuits, now, level);
+                match found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence)) {
+                    Some(webhook) if *step == Step::Release && webhook.follows_outages(level) => {
+                        self.release_outages();
+                    }
+                    Some(webhook) => webhook.advance(step, &self.circuits, now, level),
+                    None => {}
                 }
                 return Ok(Reply::Done);
             }
@@ -34,15 +39,17 @@ impl Machine {
             }
             (Action::Add(settings), None) => {
                 let mut webhook = Webhook::new(name.clone(), revision, settings.clone(), now);
-                if level.webhooks_follow_incidents() {
+                if level.webhooks_follow_incidents() && !webhook.follows_outages(level) {
                     webhook.release(&self.circuits, now, level);
                 }
                 webhooks.add(webhook);
+                self.release_outages();
                 ("add", Reply::Done)
             }
             (Action::Remove, None) => return Ok(Reply::WebhookRemoved { existed: false }),
             (Action::Remove, Some(_)) => {
                 webhooks.remove(name);
+                self.release_outages();
                 ("remove", Reply::WebhookRemoved { existed: true })
             }
             (Action::Pause | Action::Resume { .. }, None) => {
@@ -67,6 +74,46 @@ impl Machine {
         Ok(reply)
     }
 
+    /// Begins, sends and ends the outages of all circuits, as far as the time requires it. O(n).
+    fn release_outages(&mut self) {
+        let (now, level) = (self.state.time, self.state.feature_level);
+        if level.has_outages() {
+            self.state.webhooks.begin_release(now, level);
+            self.replace_outages(Webhooks::follow_outages);
+        }
+    }
+
+    /// Lets pagers get outages, when the cluster reaches the level for that. O(n).
+    pub(super) fn begin_outages(&mut self) {
+        self.replace_outages(Webhooks::sent_outages);
+        self.state.webhooks.iter_mut().for_each(Webhook::drop_held);
+        self.release_outages();
+    }
+
+    fn replace_outages(&mut self, find: fn(&mut Webhooks, &Circuit, &Event, FeatureLevel) -> Vec<Outage>) {
+        let (blank, level) = (self.events().blank(), self.state.feature_level);
+        let mut changed = Vec::new();
+        for (id, circuit) in self.circuits.iter() {
+            let outages = find(&mut self.state.webhooks, circuit, &blank, level);
+            if outages != circuit.outages() {
+                changed.push((id, outages));
+            }
+        }
+        for (id, outages) in changed {
+            self.circuits.change(id, |circuit| circuit.set_outages(outages));
+            self.changed.push(id);
+        }
+    }
+
+    /// The number of incidents that the receiver of a webhook has as open, when it has got the
+    /// backlog. `webhook` is one of this state. O(n).
+    pub fn open_incidents(&self, webhook: &Webhook) -> usize {
+        let circuits = self.circuits.iter();
+        circuits
+            .filter_map(|(_, circuit)| webhook.owed(circuit, self.state.feature_level))
+            .count()
+    }
+
     /// All webhooks. O(1).
     pub fn webhooks(&self) -> &Webhooks {
         &self.state.webhooks
@@ -76,13 +123,13 @@ impl Machine {
     /// incidents in the gap, or after a [notice](crate::webhook::Gap::notice) of all. It leaves
     /// out those in the backlog. `webhook` is one of this state. O(n).
     pub fn starts_after_gap(&self, webhook: &Webhook) -> Vec<Change> {
-        webhook.starts_after_gap(&self.circuits)
+        webhook.starts_after_gap(&self.circuits, self.state.feature_level)
     }
 
     /// The next circuits whose alerts PagerDuty must resolve after a notice, and the step that
     /// records it. They have no incident, but may have had one that the cluster has lost. `None`:
     /// there is nothing to do now. `webhook` is one of this state. Reads a few thousand circuits.
     pub fn next_of_sweep(&self, webhook: &Webhook) -> Option<(Vec<CircuitName>, Step)> {
-        webhook.next_of_sweep(&self.circuits)
+        webhook.next_of_sweep(&self.circuits, self.state.feature_level)
     }
 }

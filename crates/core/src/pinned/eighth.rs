@@ -45,6 +45,7 @@ pub(super) fn batches(level: FeatureLevel) -> Vec<Batch> {
             }),
             items,
             is_deciding: true,
+            client: None,
         })
     };
     let acquire = |circuit, session| Command::Acquire {

@@ -43,6 +43,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             },
             reason: None,
             caller: caller(),
+            manual_only: false,
         })),
         Command::Bulk(Box::new(Bulk {
             id: 300,
@@ -50,6 +51,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             action: BulkAction::Unregister { force: true },
             reason: Some("why".into()),
             caller: caller(),
+            manual_only: false,
         })),
     ]
 }

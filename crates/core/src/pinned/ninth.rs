@@ -1,7 +1,9 @@
 //! Values that set each field which feature level 9 has added.
 
 use super::*;
+use crate::command::ClientName;
 use crate::decision::{Action, Decision, ProbeOrder, Shed};
+use crate::deployment::ReleaseChoice;
 use crate::report::Load;
 use crate::report::Outcome::{Failure, Success};
 use crate::shedding::{RunningLimit, Shedding, SheddingCause};
@@ -67,6 +69,10 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             session: Some(SessionStamp { id, sequence: 1 }),
             items: vec![item("open"), item("wait"), item("wait"), with_load],
             is_deciding: true,
+            client: Some(Arc::new(ClientName {
+                service: "shop".into(),
+                host: "web-1".into(),
+            })),
         })
     };
     let rule = DecidingRule {
@@ -123,6 +129,14 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
                 reason: Some("why".into()),
             },
         ),
+        decision(
+            1,
+            Action::FollowRelease(ReleaseChoice {
+                newest_start: TIME,
+                release: 1,
+                ended: vec![300],
+            }),
+        ),
         decision(1, Action::Resume { client: 301 }),
         decision(
             1,
@@ -149,6 +163,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         if_revision: None,
         clear_configured_inactive_threshold: false,
         release: false,
+        manual_only: true,
     };
     Batch {
         time: TIME,
@@ -202,7 +217,7 @@ fn the_pinned_state_has_every_part() {
 
 /// Nodes of 0.8.0 can be in such a cluster.
 #[test]
-fn a_report_at_level_8_loses_its_load_and_is_not_refused() {
+fn a_report_at_level_8_loses_its_load_and_its_client_and_is_not_refused() {
     let mut commands = batch(FeatureLevel::NINTH).commands.into_iter();
     let Some(Command::Report(mut report)) = commands.find(|command| matches!(command, Command::Report(_)))
     else {
@@ -211,7 +226,7 @@ fn a_report_at_level_8_loses_its_load_and_is_not_refused() {
     let with_load = Command::Report(report.clone());
     assert_eq!(with_load.check_level(FeatureLevel::EIGHTH), Ok(()));
     let details = report.items.last_mut().unwrap().details.as_mut();
-    assert!(details.unwrap().load.take().is_some());
+    assert!(details.unwrap().load.take().is_some() && report.client.take().is_some());
     assert_eq!(
         encode_command(FeatureLevel::EIGHTH, &with_load),
         encode_command(FeatureLevel::EIGHTH, &Command::Report(report))

@@ -52,6 +52,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             session: None,
             items: vec![item],
             is_deciding: false,
+            client: None,
         })
     };
     let set_mode = |mode, duration_ms| {
@@ -87,6 +88,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             format,
             selector: Selector::default(),
             min_duration_ms: 0,
+            resolve_after_ms: None,
         })
     };
     // The second event adds this webhook.

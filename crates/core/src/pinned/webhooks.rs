@@ -24,6 +24,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
                 ..Selector::default()
             },
             min_duration_ms,
+            resolve_after_ms: (level.has_outages() && min_duration_ms > 0).then_some(400),
         })
     };
     // The second event adds this webhook.

@@ -83,11 +83,11 @@ impl Event {
     #[inline]
     pub fn is_audited(&self) -> bool {
         match (self.kind, self.subkind) {
-            // Services cause these, at any rate.
+            // Services can change metadata at any rate.
             (EventKind::Configured, None) => !self
                 .details
                 .as_ref()
-                .is_some_and(|details| details.by_registration),
+                .is_some_and(|details| details.by_registration && !details.audited),
             (_, Some(EventSubkind::ModeChanged | EventSubkind::EntryChanged)) => true,
             _ => self.cause == Cause::Manual || self.name.is_none(),
         }

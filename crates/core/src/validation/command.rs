@@ -2,6 +2,7 @@
 
 use crate::command::{Caller, Command, Configure, Register, SetLimits};
 use crate::decision::{Action, Decision, MAX_CLIENTS};
+use crate::deployment::MAX_RELEASES;
 use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE};
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use crate::reply::Refusal;
@@ -22,7 +23,13 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
         }
         Command::Register(register) => validate_register(register),
         Command::Configure(configure) => validate_configure(configure),
-        Command::Report(batch) => batch.validate(),
+        Command::Report(batch) => {
+            if let Some(client) = &batch.client {
+                check_length("client.service", &client.service)?;
+                check_length("client.host", &client.host)?;
+            }
+            batch.validate()
+        }
         Command::Acquire { name, .. } => name.validate(),
         Command::Open {
             name,
@@ -179,6 +186,7 @@ fn validate_decisions(decisions: &[Decision]) -> Result<(), Refusal> {
     validate_length("decisions", decisions.len(), MAX_FIRE)?;
     decisions.iter().try_for_each(|decision| match &decision.action {
         Action::OrderProbes(order) => validate_length("delays_ms", order.delays_ms.len(), MAX_CLIENTS),
+        Action::FollowRelease(choice) => validate_length("ended", choice.ended.len(), MAX_RELEASES),
         _ => Ok(()),
     })
 }

@@ -44,6 +44,8 @@ impl Command {
         match self {
             _ if self.needs_to_clear() == needed => "clear".to_owned(),
             Self::Bootstrap(first) if first.global_defaults.needs() < needed => "first_token".to_owned(),
+            Self::Configure(configure) if configure.manual_only => "manual_only".to_owned(),
+            Self::Bulk(bulk) if bulk.manual_only => "configure.manual_only".to_owned(),
             Self::Configure(configure) if configure.release => "release".to_owned(),
             Self::Declare(_) => "deployment".to_owned(),
             Self::Apply(_) => "apply".to_owned(),

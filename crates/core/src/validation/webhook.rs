@@ -40,6 +40,9 @@ impl Settings {
         if self.min_duration_ms > MAX_MIN_DURATION_MS {
             return Err(Refusal::invalid("min_duration_ms", "must be at most 24 hours"));
         }
+        if self.resolve_after_ms > Some(MAX_MIN_DURATION_MS) {
+            return Err(Refusal::invalid("resolve_after_ms", "must be at most 24 hours"));
+        }
         if !self.selector.states.is_empty() || !self.selector.modes.is_empty() {
             let problem =
                 "cannot have states or modes: a webhook gets both the start and the end of an incident";

@@ -7,6 +7,7 @@ use imbl::Vector;
 use serde::{Deserialize, Serialize};
 
 use super::follow::{Held, Sweep};
+use super::outage::Schedule;
 use super::{Change, Format, Gap, MAX_MESSAGE_CHANGES, Message, Settings, Step};
 use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
@@ -55,6 +56,8 @@ pub struct Webhook {
     pub(super) held: Held,
     #[serde(with = "crate::feature_level::since_8")]
     pub(super) sweep: Option<Sweep>,
+    #[serde(with = "crate::feature_level::since_9")]
+    pub(super) schedule: Schedule,
 }
 
 /// Changes in their order, and their cost.
@@ -95,6 +98,7 @@ impl Webhook {
             kept_ends: Queue::default(),
             held: Held::default(),
             sweep: None,
+            schedule: Schedule::default(),
         }
     }
 

@@ -4,6 +4,8 @@
 //! A webhook stores no set of incidents. A receiver must get the incident of a circuit if two
 //! things are true: the incident has lasted for the minimum duration, and the circuit matches the
 //! webhook or has matched it since then.
+//!
+//! From level 9 on, pagers get [outages](super::outage) instead, and no incident waits here.
 
 use std::sync::Arc;
 
@@ -19,7 +21,7 @@ use crate::tables::circuit_table::Circuits;
 use crate::time::ClusterTime;
 
 /// The shortest time between two releases of a webhook: each reads all circuits.
-const RELEASE_INTERVAL_MS: u64 = 500;
+pub(super) const RELEASE_INTERVAL_MS: u64 = 500;
 /// Clients register the circuits of a lost time again. A sweep waits this long for them.
 const SWEEP_MS: u64 = 3_600_000;
 /// The most circuits that a step of a sweep reads, and that it names.
@@ -54,9 +56,14 @@ impl Sweep {
 }
 
 impl Webhook {
-    /// When the leader must propose [`Step::Release`]. `None`: it is paused, or no incident waits.
+    /// When the leader must propose [`Step::Release`]. `None`: it is paused, or nothing waits.
     pub fn release_at(&self) -> Option<ClusterTime> {
-        let oldest = self.held.oldest.filter(|_| !self.is_paused)?;
+        if self.is_paused {
+            return None;
+        }
+        let Some(oldest) = self.held.oldest else {
+            return self.schedule.release_at();
+        };
         let earliest = self.held.released_until.unwrap_or_default();
         let start = oldest.max(earliest.plus_ms(RELEASE_INTERVAL_MS));
         Some(start.plus_ms(self.settings.min_duration_ms))
@@ -70,8 +77,21 @@ impl Webhook {
         self.held.oldest = Some(self.held.oldest.unwrap_or(started_at).min(started_at));
     }
 
-    /// Whether the circuit has an incident that the receiver must have as open.
-    fn is_owed(&self, circuit: &Circuit) -> bool {
+    /// The start of the incident or the outage of a circuit that the receiver must have as open.
+    pub(crate) fn owed(&self, circuit: &Circuit, level: FeatureLevel) -> Option<Change> {
+        if self.follows_outages(level) {
+            let outage = circuit.outage(self.id).filter(|outage| outage.is_sent)?;
+            return Some(outage.start(circuit));
+        }
+        self.has_incident_of(circuit).then(|| Change::start_of(circuit))?
+    }
+
+    /// Forgets the incidents that wait, when outages take their place.
+    pub(crate) fn drop_held(&mut self) {
+        self.held = Held::default();
+    }
+
+    pub(super) fn has_incident_of(&self, circuit: &Circuit) -> bool {
         circuit.ongoing_incident().is_some_and(|ongoing| {
             self.is_released(ongoing.at_start.started_at)
                 && (circuit.matches(&self.settings.selector) || ongoing.webhooks.contains(&self.id))
@@ -129,6 +149,7 @@ impl Webhook {
     fn notify(&mut self, change: &Arc<Change>, circuit: &Circuit, level: FeatureLevel) {
         match change.incident() {
             None if self.settings.format == Format::PagerDuty => return,
+            Some(_) if self.follows_outages(level) => return,
             Some(incident) if !self.is_released(incident.started_at) => match incident.ended_at {
                 None => return self.hold(incident.started_at),
                 Some(end) if end < incident.started_at.plus_ms(self.settings.min_duration_ms) => return,
@@ -141,7 +162,7 @@ impl Webhook {
     }
 
     /// See [`Machine::starts_after_gap`](crate::Machine::starts_after_gap).
-    pub(crate) fn starts_after_gap(&self, circuits: &Circuits) -> Vec<Change> {
+    pub(crate) fn starts_after_gap(&self, circuits: &Circuits, level: FeatureLevel) -> Vec<Change> {
         let Some((message, gap)) = self
             .message
             .as_ref()
@@ -154,9 +175,9 @@ impl Webhook {
             None => gap.from..=gap.to,
         };
         let pending = self.pending_starts();
-        let owed = circuits.iter().filter(|(_, circuit)| self.is_owed(circuit));
-        let mut starts: Vec<_> = owed
-            .filter_map(|(_, circuit)| Change::start_of(circuit))
+        let mut starts: Vec<_> = circuits
+            .iter()
+            .filter_map(|(_, circuit)| self.owed(circuit, level))
             .filter(|start| period.contains(&start.time) && !pending.contains(&start.revision))
             .collect();
         starts.sort_by_key(|start| start.revision);
@@ -164,7 +185,11 @@ impl Webhook {
     }
 
     /// See [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).
-    pub(crate) fn next_of_sweep(&self, circuits: &Circuits) -> Option<(Vec<CircuitName>, Step)> {
+    pub(crate) fn next_of_sweep(
+        &self,
+        circuits: &Circuits,
+        level: FeatureLevel,
+    ) -> Option<(Vec<CircuitName>, Step)> {
         let sweep = self.sweep.filter(|_| !self.is_paused)?;
         let (mut names, mut next) = (Vec::new(), sweep.next);
         for (id, circuit) in circuits.iter_from(sweep.next).take(MAX_SWEEP_READS) {
@@ -172,7 +197,7 @@ impl Webhook {
                 return Some((names, Step::Swept { next: None }));
             }
             next = CircuitId(id.0.saturating_add(1));
-            if circuit.matches(&self.settings.selector) && !self.is_owed(circuit) {
+            if circuit.matches(&self.settings.selector) && self.owed(circuit, level).is_none() {
                 names.push(circuit.name.clone());
             }
             if names.len() == MAX_SWEEP_NAMES {
@@ -232,7 +257,7 @@ impl Webhooks {
             return;
         };
         let mut followers = Vec::new();
-        for webhook in self.iter_mut() {
+        for webhook in self.iter_mut().filter(|webhook| !webhook.follows_outages(level)) {
             let selector = &webhook.settings.selector;
             let matched = selector.matches_name(&circuit.name) && selector.matches_metadata(before);
             let has_start = webhook.is_released(ongoing.at_start.started_at)

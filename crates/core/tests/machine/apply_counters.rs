@@ -149,6 +149,7 @@ fn snapshots_contain_no_counters() {
             session: None,
             items: vec![item("a", "S")],
             is_deciding: false,
+            client: None,
         })],
         random: 0,
     };

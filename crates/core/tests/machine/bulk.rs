@@ -52,6 +52,7 @@ fn force_open(id: u128) -> Bulk {
         },
         reason: Some("maintenance".into()),
         caller: Default::default(),
+        manual_only: false,
     }
 }
 

@@ -206,7 +206,8 @@ proptest! {
             action,
             reason: None,
             caller: Default::default(),
-        };
+        manual_only: false,
+};
         let mut preview = Vec::new();
         let mut part = bulk.machine.preview(&command, None, limit);
         preview.append(&mut part.circuits);

@@ -151,6 +151,7 @@ fn commands_of_operators() -> Vec<Command> {
             action,
             reason: None,
             caller: caller(),
+            manual_only: false,
         }))
     };
     let profile = Profile {
@@ -230,6 +231,7 @@ fn commands_of_a_fleet() -> Vec<Command> {
             session: Some(SessionStamp { id, sequence }),
             items,
             is_deciding: true,
+            client: None,
         })
     };
     let acquire = |client| Command::Acquire {
@@ -373,8 +375,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::NINTH,
             10,
-            6_617_540_888_897_337_548,
-            1_356_271_516_997_759_296,
+            16_911_902_855_173_792_453,
+            17_164_335_346_717_961_250,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

@@ -1,5 +1,6 @@
 //! Incidents, and the backlogs of webhooks.
 
+mod outages;
 mod receivers;
 
 use crate::support::{Driver, close, item, name, open, register, unregister};
@@ -65,6 +66,7 @@ fn add(name: &str, scope: Option<&str>) -> Command {
         },
         format: Format::Json,
         min_duration_ms: 0,
+        resolve_after_ms: None,
         selector: Selector {
             scope: scope.map(Pattern::new),
             ..Selector::default()

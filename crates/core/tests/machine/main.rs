@@ -17,6 +17,7 @@ mod incidents;
 mod model;
 mod peer_bugs;
 mod profiles;
+mod releases;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;

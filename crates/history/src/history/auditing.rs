@@ -12,7 +12,7 @@ use brama_core::event::Event;
 use brama_proto::v1;
 
 use super::{History, StoredHistory};
-use crate::audit::{AuditPage, AuditQuery, Source, ends_incident};
+use crate::audit::{AuditPage, AuditQuery, ends_incident, is_audited};
 use crate::day_store::DayStore;
 use crate::minute::{CircuitMinute, circuit_key, circuit_name};
 use crate::store::StoreError;
@@ -128,7 +128,7 @@ fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Re
 fn add_stored(page: &mut AuditPage, query: &AuditQuery, name: Option<&CircuitName>, bytes: &[u8]) {
     let is_wanted = match query.incidents {
         Some(_) => ends_incident(bytes),
-        None => name.is_none() || Source::of(bytes) == Source::Operator,
+        None => name.is_none() || is_audited(bytes),
     };
     if is_wanted && let Ok(event) = v1::Event::decode(bytes) {
         let name = name.map(Into::into);

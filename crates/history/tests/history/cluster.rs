@@ -127,6 +127,7 @@ impl Cluster {
                 details: None,
             }],
             is_deciding: false,
+            client: None,
         }));
     }
 

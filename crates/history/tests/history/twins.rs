@@ -261,6 +261,7 @@ fn run(cluster: &mut Cluster, circuits: &[(String, Policy)], has_picks: bool, ra
                     session: None,
                     items,
                     is_deciding: false,
+                    client: None,
                 }));
             }
         }

@@ -295,6 +295,7 @@ mod tests {
                 session: None,
                 items: Vec::new(),
                 is_deciding: false,
+                client: None,
             },
             options: BatchOptions {
                 can_wait: true,

@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use brama_core::access::Rights;
 use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
+use brama_core::deployment::instance_hash;
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::cut;
 use brama_core::{CircuitName, ClusterTime};
@@ -32,6 +33,8 @@ const MAX_REASON_BYTES: usize = 200;
 const MAX_UNNAMED_ITEMS: usize = 64;
 /// A client without a stream counts as connected for this long after a request.
 pub(super) const CONNECTED_MS: u64 = 60_000;
+/// And as a running process for this long.
+const RUNNING_MS: u64 = 30_000;
 /// How long clients and their circuits are remembered, unless the memory is almost full.
 const KEEP_MS: u64 = 15 * 60_000;
 
@@ -51,6 +54,8 @@ struct Shard {
 }
 
 struct Client {
+    /// See [`instance_hash`].
+    instance: Option<u64>,
     service: Box<str>,
     host: Box<str>,
     version: Box<str>,
@@ -102,6 +107,7 @@ pub(crate) struct ClientQuery {
     pub(crate) session: Option<u128>,
     pub(crate) name: Option<CircuitName>,
     pub(crate) by_circuit: bool,
+    pub(crate) by_instance: bool,
 }
 
 /// The client has a stream until this is dropped.
@@ -244,10 +250,14 @@ impl Clients {
                         .extend(message.map(|message| v1::Client { node_id, ..message }));
                     continue;
                 }
+                let instance = client.instance.filter(|_| query.by_instance);
+                response
+                    .instances
+                    .extend(instance.filter(|_| query.rights.is_empty()));
                 for (name, used) in client.circuits().filter(|(name, _)| query.includes(name)) {
                     response.incomplete |= client.full_at.is_some();
                     let entry = uses.entry(name.clone()).or_default();
-                    entry.clients.push(*id);
+                    entry.clients.push(instance.unwrap_or(*id));
                     add_calls(&mut entry.recent, Some(used.recent(now)));
                 }
             }
@@ -286,6 +296,10 @@ impl ClientQuery {
         // A replica that has failed and left still explains the failures of a circuit.
         let is_listed = match self.session {
             Some(id) => client.sessions.iter().any(|session| session.id == id),
+            None if self.by_instance => {
+                client.instance.is_some()
+                    && (!client.streams.is_empty() || client.contact_at.ms_until(now) < RUNNING_MS)
+            }
             None => {
                 self.name.is_some()
                     || !client.streams.is_empty()
@@ -318,6 +332,7 @@ impl Shard {
                 cut(info.map_or("", |info| text(info)), MAX_CALLER_BYTES).into()
             };
             Client {
+                instance: info.and_then(|info| instance_hash(cut(&info.instance, MAX_CALLER_BYTES))),
                 service: stated(|info| &info.service),
                 host: stated(|info| &info.host),
                 version: stated(|info| &info.version),
@@ -551,6 +566,7 @@ mod tests {
                 details: None,
             }],
             is_deciding: false,
+            client: None,
         }
     }
 

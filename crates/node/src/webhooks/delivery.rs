@@ -32,6 +32,8 @@ const MAX_THROTTLED_PAUSE: Duration = Duration::from_secs(60);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(600);
 /// Slack takes one message a second.
 const SLACK_INTERVAL: Duration = Duration::from_secs(1);
+/// PagerDuty takes 120 events a minute. A sweep leaves at least half of them to real pages.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Delivery<'a> {
     sender: &'a Sender,
@@ -41,7 +43,9 @@ pub(super) struct Delivery<'a> {
     outbox: Option<Outbox>,
     /// The circuits that the current step of a sweep has resolved.
     resolved: HashSet<CircuitName>,
-    /// The pause after the last attempt. Zero: it has succeeded.
+    /// The pause of the sweep after the last attempt. It delays no change.
+    sweep_pause: Duration,
+    /// The pause after the last attempt with a message. Zero: it has succeeded.
     pause: Duration,
     /// The end of the last attempt. At first, that of the former leader may have been just now.
     attempted_at: Instant,
@@ -54,6 +58,7 @@ impl<'a> Delivery<'a> {
             id,
             outbox: None,
             resolved: HashSet::new(),
+            sweep_pause: SWEEP_INTERVAL,
             pause: Duration::ZERO,
             attempted_at: Instant::now(),
         }
@@ -69,6 +74,7 @@ impl<'a> Delivery<'a> {
                 return self.id;
             };
             let release_in = webhook.release_at().map(|at| replica.until(at));
+            let sweep_in = self.sweep_pause.saturating_sub(self.attempted_at.elapsed());
             if release_in == Some(Duration::ZERO) {
                 self.record(&webhook, Step::Release).await;
             } else if webhook.is_due() && webhook.message.is_none() {
@@ -76,10 +82,11 @@ impl<'a> Delivery<'a> {
                 self.record(&webhook, Step::Seal).await;
             } else if webhook.is_due() {
                 self.send_next().await;
-            } else if replica.read(|machine| self.sweep(machine).is_some()) {
+            } else if sweep_in.is_zero() && replica.read(|machine| self.sweep(machine).is_some()) {
                 self.resolve_next().await;
             } else {
-                let wait = release_in.unwrap_or(MAX_PAUSE);
+                let sweep_in = Some(sweep_in).filter(|wait| !wait.is_zero());
+                let wait = release_in.into_iter().chain(sweep_in).min().unwrap_or(MAX_PAUSE);
                 // Both the change and the time are reasons to look again.
                 let _ = timeout(wait, next_change(&mut applied)).await;
             }
@@ -216,9 +223,14 @@ impl<'a> Delivery<'a> {
         let body = payload::resolve(&self.sender.source(&webhook), &name);
         match self.attempt(&webhook, &id, body).await {
             Err(failure) if !failure.problem.is_final_for_pagerduty() => {
-                self.back_off(&webhook, failure).await
+                self.note_failure(&webhook, failure.problem).await;
+                let asked = failure.retry_after.unwrap_or_default().min(MAX_RETRY_AFTER);
+                self.sweep_pause = next_pause(self.sweep_pause, failure.problem).max(asked);
             }
-            _ => drop(self.resolved.insert(name)),
+            _ => {
+                self.sweep_pause = SWEEP_INTERVAL;
+                self.resolved.insert(name);
+            }
         }
     }
 
@@ -232,18 +244,14 @@ impl<'a> Delivery<'a> {
         sent
     }
 
-    /// Records a failure, and waits for the next attempt. An administrator ends the wait if they
-    /// pause the webhook or drop its message.
-    async fn back_off(&mut self, webhook: &Webhook, failure: Failure) {
-        let (name, problem) = (
-            webhook.name.as_str(),
-            Arc::<str>::from(failure.problem.to_string()),
-        );
-        if webhook.failing.as_ref().is_none_or(|(_, last)| *last != problem) {
-            tracing::warn!(webhook = name, "the webhook cannot deliver: {problem}");
-            self.record(webhook, Step::Failed(problem)).await;
+    /// Records a failure. The status 410 pauses the webhook.
+    async fn note_failure(&self, webhook: &Webhook, problem: Problem) {
+        let (name, text) = (webhook.name.as_str(), Arc::<str>::from(problem.to_string()));
+        if webhook.failing.as_ref().is_none_or(|(_, last)| *last != text) {
+            tracing::warn!(webhook = name, "the webhook cannot deliver: {text}");
+            self.record(webhook, Step::Failed(text)).await;
         }
-        if failure.problem == Problem::Gone {
+        if problem == Problem::Gone {
             tracing::warn!(
                 webhook = name,
                 "pausing the webhook until `brama webhook resume {name}`"
@@ -252,7 +260,16 @@ impl<'a> Delivery<'a> {
                 actor: Some("the receiver (status 410)".into()),
                 ..Caller::default()
             };
-            return self.propose(webhook, Action::Pause, caller).await;
+            self.propose(webhook, Action::Pause, caller).await;
+        }
+    }
+
+    /// Records a failure, and waits for the next attempt. An administrator ends the wait if they
+    /// pause the webhook or drop its message.
+    async fn back_off(&mut self, webhook: &Webhook, failure: Failure) {
+        self.note_failure(webhook, failure.problem).await;
+        if failure.problem == Problem::Gone {
+            return;
         }
         self.pause = next_pause(self.pause, failure.problem);
         let wait = match failure.retry_after {
@@ -260,7 +277,7 @@ impl<'a> Delivery<'a> {
             None => self.pause,
         };
         let end = self.attempted_at + wait;
-        let is_same = |now: Webhook| !now.is_paused && now.message.is_some() == webhook.message.is_some();
+        let is_same = |now: Webhook| !now.is_paused && now.message.is_some();
         while Instant::now() < end {
             if !self.webhook().is_some_and(is_same) {
                 return;

@@ -314,6 +314,7 @@ async fn bulk_commands_configure_open_close_and_reset() {
             ..Default::default()
         }),
         clear: Vec::new(),
+        manual_only: false,
     };
     assert_eq!(bulk(Action::Configure(short)).await, [4, 3, 1]);
     let open = v1::BulkOpen {
@@ -599,6 +600,7 @@ async fn invalid_control_requests_name_the_field() {
     let and_back = Action::Configure(v1::BulkConfigure {
         policy: Some(fragile(never())),
         clear: vec!["max_attempts".into()],
+        manual_only: false,
     });
     for (command, field) in [
         (v1::BulkRequest::default(), "action"),

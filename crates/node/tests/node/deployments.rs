@@ -131,3 +131,68 @@ async fn a_rollout_with_an_unchanged_policy_has_no_events_and_few_writes() {
     assert_eq!(max_attempts(&cluster).await, 7);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_change_of_a_layer_is_in_the_audit_and_only_manual_values_are_cleared() {
+    const POLICY: &str = "/v1/circuits/pay/policy";
+    let cluster = TestCluster::three(&[]).await;
+    start(&cluster, 0, "shop", Some(2 * HOUR_MS), 50).await;
+    let pinned = configure(&cluster, POLICY, json!({"policy": {"max_attempts": 50}})).await;
+    assert_eq!(pinned["changed"], false);
+    let notes = start(&cluster, 1, "shop", Some(HOUR_MS), 40).await;
+    assert!(
+        notes[0]["text"]
+            .as_str()
+            .unwrap()
+            .contains("--clear-manual max_attempts"),
+        "{notes}"
+    );
+    for _ in 0..2 {
+        configure(
+            &cluster,
+            POLICY,
+            json!({"clear": ["max_attempts"], "manual_only": true}),
+        )
+        .await;
+        assert_eq!(max_attempts(&cluster).await, 40);
+    }
+    let audit = get(cluster.address(0), "/v1/audit").await.json();
+    let of_circuit = audit["events"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|event| !event["name"].is_null());
+    let changes = of_circuit.map(|event| {
+        json!([
+            event["layer_change"]["layer"],
+            event["policy_change"]["after"]["max_attempts"]
+        ])
+    });
+    assert_eq!(
+        changes.collect::<Value>(),
+        json!([["hand", null], ["code", null], [null, 40]])
+    );
+    cluster.stop().await;
+}
+
+/// It waits for about a minute.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_policy_of_the_running_processes_returns_when_a_job_has_ended() {
+    let cluster = TestCluster::three(&[]).await;
+    let sync = async |node, circuit: Value| {
+        let request = json!({"client": {"instance": "web", "service": "shop"}, "circuits": [circuit]});
+        send_json(cluster.address(node), "POST", "/v1/client/sync", &request).await
+    };
+    let register = json!({"policy": {"max_attempts": 50}, "follow": true, "process_age_ms": HOUR_MS});
+    sync(1, json!({"name": {"identifier": "pay"}, "register": register})).await;
+    start(&cluster, 0, "shop", Some(0), 3).await;
+    assert_eq!(max_attempts(&cluster).await, 3);
+    let began = tokio::time::Instant::now();
+    while max_attempts(&cluster).await != 50 {
+        assert!(began.elapsed().as_secs() < 120);
+        // This node has not seen the registration.
+        sync(2, json!({"name": {"identifier": "pay"}})).await;
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    }
+    cluster.stop().await;
+}

@@ -56,6 +56,7 @@ pub fn set_mode(message: v1::SetModeRequest) -> Result<Command, Refusal> {
 /// [`Refusal::InvalidArgument`].
 pub fn bulk(message: v1::BulkRequest, new_id: u128) -> Result<Bulk, Refusal> {
     Ok(Bulk {
+        manual_only: matches!(&message.action, Some(Action::Configure(configure)) if configure.manual_only),
         id: id_of_bytes(&message.command_id, "command_id")?.unwrap_or(new_id),
         selector: selector(message.selector.unwrap_or_default()).map_err(within("selector"))?,
         action: match (message.unregister, message.action) {

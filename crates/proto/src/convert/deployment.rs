@@ -12,12 +12,12 @@ use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Name};
 use super::{clear_command, escaped, field_text, origin};
 use crate::v1;
 
-/// The process that has sent a request at `now`. `instance`: that of `ClientInfo`, or empty.
-pub fn process(deployment: &v1::Deployment, instance: &str, now: ClusterTime) -> Process {
+/// The process that has sent a request at `now`.
+pub fn process(deployment: &v1::Deployment, now: ClusterTime) -> Process {
     let age = deployment.process_age_ms.saturating_mul(1000);
     Process {
         service: Name::new(cut(&deployment.service, MAX_CALLER_BYTES)),
-        instance: Name::new(cut(instance, MAX_CALLER_BYTES)),
+        instance: Name::new(cut(&deployment.instance, MAX_CALLER_BYTES)),
         started_at: ClusterTime::from_micros(now.as_micros().saturating_sub(age)),
     }
 }
@@ -97,7 +97,12 @@ pub fn policy_note(
         values.join("; ")
     )];
     if !by_hand.is_empty() {
-        let command = clear_command(&Target::Circuit(name.clone()), &by_hand.join(","));
+        let options = by_hand.join(",");
+        // A second `--clear` would remove the value of this program.
+        let command = match kind.is_none() && machine.feature_level().audits_layers() {
+            true => format!("`brama configure NAME --clear-manual {options}`"),
+            false => clear_command(&Target::Circuit(name.clone()), &options),
+        };
         sentences.push(format!("What is set by hand comes first, until {command}"));
     }
     sentences.extend(

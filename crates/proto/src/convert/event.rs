@@ -5,6 +5,7 @@ use std::sync::Arc;
 use brama_core::Name;
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
+use brama_core::command::ClientName;
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
@@ -106,6 +107,17 @@ impl From<&Event> for v1::Event {
     }
 }
 
+fn suspect_client(message: &v1::SuspectClient) -> Option<(u128, Arc<ClientName>)> {
+    let name = ClientName {
+        service: message.service().into(),
+        host: message.host().into(),
+    };
+    Some((
+        u128::from_be_bytes(message.session.as_slice().try_into().ok()?),
+        Arc::new(name),
+    ))
+}
+
 fn add_details(details: &EventDetails, message: &mut v1::Event) {
     let EventDetails {
         rule,
@@ -125,6 +137,8 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
         incident,
         shedding,
         layer_change,
+        suspect_clients,
+        audited,
     } = details;
     message.rule = rule.as_deref().map(Into::into);
     message.summary = summary.as_ref().map(Into::into);
@@ -148,6 +162,14 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
     message.late = *late;
     message.reporters = *reporters;
     message.suspects = suspects.iter().map(|id| id.to_be_bytes().to_vec()).collect();
+    let stated = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let named = suspect_clients.iter().map(|(id, client)| v1::SuspectClient {
+        session: id.to_be_bytes().to_vec(),
+        service: stated(&client.service),
+        host: stated(&client.host),
+    });
+    message.suspect_clients = named.collect();
+    message.audited = *audited;
     message.ramp_ends_at = ramp_ends_at.map(timestamp);
     message.actor = caller.actor.as_deref().map(str::to_owned);
     message.origin = caller.origin.as_deref().map(str::to_owned);
@@ -203,6 +225,12 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
             .and_then(policy_change)
             .map(Box::new),
         by_registration: message.by_registration,
+        audited: message.audited,
+        suspect_clients: message
+            .suspect_clients
+            .iter()
+            .filter_map(suspect_client)
+            .collect(),
         incident: message.incident.as_deref().map(super::incident).map(Box::new),
         shedding: message
             .shedding

@@ -137,6 +137,7 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         if_revision: message.if_revision,
         clear_configured_inactive_threshold: !threshold.is_empty(),
         release: message.release,
+        manual_only: message.manual_only,
     })))
 }
 

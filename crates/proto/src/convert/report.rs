@@ -30,6 +30,7 @@ pub fn report(message: v1::ReportRequest) -> Result<Command, Refusal> {
         session: session(message.session)?,
         items,
         is_deciding: false,
+        client: None,
     }))
 }
 
@@ -222,6 +223,7 @@ pub fn success(message: v1::SuccessRequest) -> Result<Command, Refusal> {
         session: session(message.session)?,
         items: vec![if message.slow { as_slow(item) } else { item }],
         is_deciding: false,
+        client: None,
     }))
 }
 
@@ -249,6 +251,7 @@ pub fn failure(message: v1::FailureRequest) -> Result<Command, Refusal> {
         session: session(message.session)?,
         items: vec![if message.slow { as_slow(item) } else { item }],
         is_deciding: false,
+        client: None,
     }))
 }
 

@@ -39,6 +39,7 @@ impl From<&Webhook> for v1::Webhook {
             failing_since: failing.map(|(since, _)| timestamp(*since)),
             problem: failing.map(|(_, problem)| problem.to_string()),
             min_duration_ms: Some(webhook.settings.min_duration_ms).filter(|ms| *ms > 0),
+            resolve_after_ms: webhook.settings.resolve_after_ms,
         }
     }
 }

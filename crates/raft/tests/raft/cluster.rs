@@ -28,6 +28,7 @@ fn failure(identifier: &str, session: u128, sequence: u64) -> Command {
             details: None,
         }],
         is_deciding: false,
+        client: None,
     })
 }
 
@@ -508,6 +509,7 @@ async fn a_large_log_triggers_a_snapshot_even_with_few_entries() {
         session: None,
         items: vec![item; 1000],
         is_deciding: false,
+        client: None,
     });
     // 16 MiB are about 60 of these entries.
     for _ in 0..70 {

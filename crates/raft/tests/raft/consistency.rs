@@ -37,6 +37,7 @@ fn failure(identifier: &str) -> Command {
             details: None,
         }],
         is_deciding: false,
+        client: None,
     })
 }
 

@@ -160,6 +160,7 @@ fn controls() -> [Command; 5] {
             action: BulkAction::Reset,
             reason: None,
             caller: Default::default(),
+            manual_only: false,
         })),
         Command::PutProfile(Box::new(PutProfile {
             name: "slow".into(),

@@ -49,7 +49,10 @@ impl<'a> BulkEvents<'a> {
             // Later events of a circuit can repeat the reason, but no request causes them.
             let is_caused = match seen.event.cause() {
                 Cause::Manual => true,
-                Cause::Request => seen.event.r#type() == EventType::Configured,
+                Cause::Request => {
+                    seen.event.r#type() == EventType::Configured
+                        && !super::policies::moves_only_layers(&seen.event)
+                }
                 _ => false,
             };
             let reason = seen.event.reason.as_deref().filter(|_| is_caused);

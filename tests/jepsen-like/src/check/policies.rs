@@ -366,7 +366,11 @@ fn configured_events(evidence: &Evidence, bulk: &BulkEvents<'_>) -> BTreeMap<Tar
     for seen in evidence.events.values() {
         let event = &*seen.event;
         let is_update = label(event).and_then(|label| labels.get(label)) == Some(&event.revision);
-        if event.r#type() == EventType::Configured && !is_update && !bulk.caused(event.revision) {
+        if event.r#type() == EventType::Configured
+            && !is_update
+            && !moves_only_layers(event)
+            && !bulk.caused(event.revision)
+        {
             let target = evidence.circuit_of(event);
             // `effects` reports events of unknown circuits.
             if target.is_some() || event.name.is_none() {
@@ -375,6 +379,11 @@ fn configured_events(evidence: &Evidence, bulk: &BulkEvents<'_>) -> BTreeMap<Tar
         }
     }
     events
+}
+
+/// Whether the event only says that a value has moved between layers, which no answer calls a change.
+pub(super) fn moves_only_layers(event: &brama_proto::v1::Event) -> bool {
+    event.policy_change.is_none() && (event.layer_change.is_some() || event.audited)
 }
 
 /// The revision at which each label first appears.

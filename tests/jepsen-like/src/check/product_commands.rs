@@ -51,6 +51,7 @@ pub(super) fn bulk(id: u128, selection: &Selection, change: &BulkChange, reason:
         action,
         reason: Some(reason.into()),
         caller: Caller::default(),
+        manual_only: false,
     }))
 }
 

@@ -158,6 +158,7 @@ impl Clients {
         let batch = ReportBatch {
             session: Some(session),
             is_deciding: items.iter().any(is_decided),
+            client: None,
             items,
         };
         let what = format!("report {reason}");

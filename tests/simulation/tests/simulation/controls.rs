@@ -126,6 +126,7 @@ impl Clients {
             action,
             reason: Some(Arc::from(reason.as_str())),
             caller: Default::default(),
+            manual_only: false,
         };
         let invoked = self.sim.now();
         let at = {

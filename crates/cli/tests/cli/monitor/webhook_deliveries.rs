@@ -8,7 +8,7 @@ use brama_harness::size::size;
 use serde_json::{Value, json};
 
 use crate::monitor::receiver::{Behaviour, Receiver, status};
-use crate::support::{eventually, http, one_node, run};
+use crate::support::{eventually, http, one_node, run, three_nodes_with_elections, try_run};
 
 const ROUTING_KEY: &str = "0123456789abcdef0123456789secret";
 
@@ -226,14 +226,18 @@ fn pagerduty_gets_long_incidents_and_no_refused_event_twice() {
     let cluster = Cluster::start(&one_node("[log]\nlevel = \"debug\"\n"));
     let nodes = cluster.endpoints();
     let receiver = Receiver::start(Behaviour::Refuse("400 Bad Request", "invalid"));
-    add_pagerduty(&nodes, &receiver, &["--min-duration", "500ms"]);
+    add_pagerduty(
+        &nodes,
+        &receiver,
+        &["--min-duration", "500ms", "--resolve-after", "0s"],
+    );
     run(&nodes, &["webhook", "test", "pager"]);
     assert_eq!((receiver.accepted().len(), open_alerts(&receiver).len()), (2, 0));
 
     open(&nodes, "invalid");
     let failing = eventually(|| Some(listed(&nodes, "pager")).filter(|webhook| webhook["missed"] == 1));
     assert!(failing["problem"].as_str().unwrap().contains("400"));
-    let (long, began) = ("é".repeat(127), std::time::Instant::now());
+    let long = "é".repeat(127);
     run(
         &nodes,
         &["register", &long, "--scope", &long, "--expiry", "never"],
@@ -243,6 +247,9 @@ fn pagerduty_gets_long_incidents_and_no_refused_event_twice() {
         &nodes,
         &["open", &long, "--scope", &long, "--reason", &"r".repeat(1000)],
     );
+    // The minimum counts from the end of the mode.
+    let began = std::time::Instant::now();
+    run(&nodes, &["mode", &long, "--scope", &long, "normal"]);
     let trigger = receiver.wait_for(|request| request.body.contains(&long));
     assert!(trigger.at - began >= Duration::from_millis(490));
     let (event, payload) = (trigger.json(), trigger.json()["payload"].clone());
@@ -250,7 +257,7 @@ fn pagerduty_gets_long_incidents_and_no_refused_event_twice() {
     assert!(payload["summary"].as_str().unwrap().chars().count() <= 1024);
     assert_eq!(
         (&event["event_action"], &payload["severity"]),
-        (&json!("trigger"), &json!("warning"))
+        (&json!("trigger"), &json!("critical"))
     );
     let link = event["links"][0]["href"].as_str().unwrap();
     assert!(
@@ -272,6 +279,96 @@ fn pagerduty_gets_long_incidents_and_no_refused_event_twice() {
 }
 
 #[test]
+fn a_flapping_circuit_pages_once_also_with_a_new_leader() {
+    let cluster = Cluster::start(&three_nodes_with_elections(""));
+    let nodes = cluster.endpoints();
+    let [pager, patient, program] = [(); 3].map(|()| Receiver::start(status("202 Accepted")));
+    add_pagerduty(&nodes, &pager, &[]);
+    run(
+        &nodes,
+        &[
+            "webhook",
+            "add",
+            "patient",
+            &patient.url(),
+            "--min-duration",
+            "1s",
+        ],
+    );
+    run(&nodes, &["webhook", "add", "program", &program.url()]);
+    assert_eq!(listed(&nodes, "pager")["resolve_after_ms"], 30_000);
+    let flap = |nodes: &[String]| {
+        for verb in ["open", "close"] {
+            eventually(|| (try_run(nodes, &[verb, "db"]).code == 0).then_some(()));
+        }
+    };
+    run(&nodes, &["register", "db"]);
+    eventually(|| {
+        flap(&nodes);
+        (!changes(&patient).is_empty() && changes(&program).len() > 4).then_some(())
+    });
+    for (name, receiver) in [("pager", &pager), ("patient", &patient)] {
+        drain(&nodes, name, receiver);
+    }
+    let leader = run(&nodes[..1], &["cluster", "status", "--json"]).json()["leader_id"].as_u64();
+    cluster.kill_node(leader.unwrap() as usize - 1);
+    flap(&nodes);
+    // A removal needs no calm time.
+    eventually(|| (try_run(&nodes, &["unregister", "db"]).code == 0).then_some(()));
+    eventually(|| (open_alerts(&pager).is_empty() && open_incidents(&patient).is_empty()).then_some(()));
+    // A leader that an election replaces can repeat its last request.
+    let mut actions: Vec<_> = pager
+        .accepted()
+        .iter()
+        .map(|event| event["event_action"].clone())
+        .collect();
+    let mut kinds: Vec<_> = changes(&patient)
+        .iter()
+        .map(|change| change["type"].clone())
+        .collect();
+    actions.dedup();
+    kinds.dedup();
+    assert_eq!(actions, ["trigger", "resolve"]);
+    assert_eq!(kinds, ["incident_started", "incident_ended"]);
+}
+
+#[test]
+fn a_page_does_not_wait_behind_a_sweep() {
+    let cluster = Cluster::start(&one_node(""));
+    let nodes = cluster.endpoints();
+    let pager = Receiver::start(status("202 Accepted"));
+    add_pagerduty(&nodes, &pager, &["--resolve-after", "0s"]);
+    for number in 0..8 {
+        run(&nodes, &["register", &format!("healthy-{number}")]);
+    }
+    open(&nodes, "lost");
+    drain(&nodes, "pager", &pager);
+    // The second drop loses the end, which begins a sweep.
+    pager.set(status("503 Busy"));
+    run(&nodes, &["close", "lost"]);
+    for _ in 0..2 {
+        run(&nodes, &["webhook", "resume", "pager", "--drop-backlog"]);
+    }
+    pager.set(status("202 Accepted"));
+    eventually(|| (pager.accepted().len() >= 3).then_some(()));
+    let mut accepted = pager.received();
+    accepted.retain(|request| request.is_accepted);
+    assert!(accepted[2].at - accepted[1].at >= Duration::from_secs(1));
+
+    pager.set(Behaviour::Refuse("429 Too Many\r\nRetry-After: 300", "resolve"));
+    eventually(|| {
+        listed(&nodes, "pager")["problem"]
+            .as_str()?
+            .contains("429")
+            .then_some(())
+    });
+    open(&nodes, "real");
+    pager.wait_for(|request| request.is_accepted && request.body.contains("real"));
+    let removed = run(&nodes, &["webhook", "remove", "pager"]);
+    assert!(removed.err.contains("the end of 1 open incident"), "{removed:?}");
+}
+
+#[test]
 fn after_a_restore_receivers_have_the_incidents_that_last() {
     let cluster = Cluster::start(&one_node(""));
     let (nodes, node) = (cluster.endpoints(), cluster.node(0));
@@ -281,7 +378,7 @@ fn after_a_restore_receivers_have_the_incidents_that_last() {
         &nodes,
         &["webhook", "add", "chat", &chat.url(), "--format", "slack"],
     );
-    add_pagerduty(&nodes, &pager, &[]);
+    add_pagerduty(&nodes, &pager, &["--resolve-after", "0s"]);
     let agree = |expected: &[&str]| {
         eventually(|| {
             (open_incidents(&program) == expected && open_alerts(&pager) == expected).then_some(())

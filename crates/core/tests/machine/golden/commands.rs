@@ -252,6 +252,7 @@ pub(crate) fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Comm
                 if_revision: arguments.number("if_revision")?,
                 clear_configured_inactive_threshold: false,
                 release: arguments.number("release")?.unwrap_or(false),
+                manual_only: arguments.number("manual_only")?.unwrap_or(false),
             }))
         }
         "batch" => batch(arguments)?,
@@ -343,6 +344,7 @@ fn report(command: &str, arguments: &mut Arguments<'_>) -> Result<ReportBatch> {
         session: session(arguments)?,
         items: vec![item],
         is_deciding: false,
+        client: None,
     })
 }
 
@@ -365,6 +367,7 @@ fn batch(arguments: &mut Arguments<'_>) -> Result<Command> {
         session,
         items,
         is_deciding: false,
+        client: None,
     }))
 }
 

@@ -155,6 +155,7 @@ fn bulk(arguments: &mut Arguments<'_>) -> Result<Bulk> {
         action,
         reason: arguments.reason(),
         caller: arguments.caller(),
+        manual_only: false,
     })
 }
 

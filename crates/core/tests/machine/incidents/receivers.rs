@@ -45,6 +45,9 @@ impl World {
                 ..Selector::default()
             },
             min_duration_ms,
+            resolve_after_ms: (self.driver.machine.feature_level().has_outages()
+                && (min_duration_ms > 0 || format == Format::PagerDuty))
+                .then_some(1200),
         };
         self.driver.ok(command("w", Action::Add(settings)));
     }
@@ -133,14 +136,15 @@ proptest! {
     #[test]
     fn a_receiver_ends_up_with_the_incidents_of_the_cluster(
         is_level_7: bool,
+        level in prop::sample::select(vec![FeatureLevel::EIGHTH, FeatureLevel::NEWEST]),
         min_duration_ms in prop::sample::select(vec![0, 1000]),
         is_pagerduty: bool,
         steps in prop::collection::vec((0..15, "[abc]"), 0..80),
     ) {
         let mut world = match (is_level_7, is_pagerduty) {
             (true, _) => World::new(FeatureLevel::SEVENTH, 0, Format::Json),
-            (false, false) => World::new(FeatureLevel::NEWEST, min_duration_ms, Format::Json),
-            (false, true) => World::new(FeatureLevel::NEWEST, min_duration_ms, Format::PagerDuty),
+            (false, false) => World::new(level, min_duration_ms, Format::Json),
+            (false, true) => World::new(level, min_duration_ms, Format::PagerDuty),
         };
         // A sweep finds only circuits that match, and level 7 does not follow metadata.
         let other_team = if is_level_7 || is_pagerduty { "pay" } else { "mail" };
@@ -168,8 +172,11 @@ proptest! {
         }
         world.send_all();
         let (all, selected) = (world.lasting(false), world.lasting(true));
-        prop_assert!(selected.iter().all(|(name, id)| world.open.get(name) == Some(id)), "{:?}", world.open);
-        prop_assert!(world.open.iter().all(|(name, id)| all.get(name) == Some(id)), "{:?}", world.open);
+        // An outage has the id of its first incident.
+        let joins = webhook(&world.driver).settings.resolve_after_ms.is_some();
+        let fits = |open: Option<&u64>, id: Option<&u64>| open.zip(id).is_some_and(|(open, id)| open == id || (joins && open < id));
+        prop_assert!(selected.iter().all(|(name, id)| fits(world.open.get(name), Some(id))), "{:?}", world.open);
+        prop_assert!(world.open.iter().all(|(name, id)| fits(Some(id), all.get(name))), "{:?}", world.open);
     }
 }
 
@@ -203,8 +210,8 @@ fn a_new_webhook_gets_the_incidents_that_last() {
 }
 
 #[test]
-fn only_incidents_with_the_minimum_duration_are_sent() {
-    let mut world = World::new(FeatureLevel::NEWEST, 1000, Format::Json);
+fn at_level_8_only_incidents_with_the_minimum_duration_are_sent() {
+    let mut world = World::new(FeatureLevel::EIGHTH, 1000, Format::Json);
     for circuit in ["short", "unreleased", "long"] {
         world.register(circuit, "pay");
         world.driver.ok(open(circuit));

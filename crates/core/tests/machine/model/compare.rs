@@ -188,6 +188,7 @@ impl Pair {
             session: stamp,
             items: items.iter().map(|(report, _)| report.clone()).collect(),
             is_deciding,
+            client: None,
         });
         let expected = self.reported(stamp, is_deciding, &items);
         self.check(command, expected)

@@ -18,6 +18,7 @@ use brama_core::bulk::BulkStatus;
 use brama_core::circuit::StateName;
 use brama_core::command::{CircuitId, Due, IfExists, PermitId};
 use brama_core::event::{Cause, Event, EventDetails, EventKind};
+use brama_core::layers::{LayerChange, LayerKind};
 use brama_core::name::Name;
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, Policy, Window};
 use brama_core::profile::ProfileStatus;
@@ -339,16 +340,23 @@ impl ReferenceModel {
         {
             return false;
         }
+        let before = &self.circuits[at];
+        let code = updated(&before.code);
         let details = EventDetails {
             by_registration: self.has_level_7,
+            audited: self.has_level_9
+                && if_exists == IfExists::Update
+                && (code != before.code || *own != before.own),
+            layer_change: self.hidden(LayerKind::Code, [&before.code, &code], [&before.own, own]),
             ..self.changed([&self.circuits[at].own, own], Default::default())
         };
         let circuit = &mut self.circuits[at];
         circuit.active_at = self.now;
         if if_exists == IfExists::Update {
-            circuit.code = updated(&circuit.code);
+            circuit.code = code;
         }
-        if if_exists == IfExists::Update && (circuit.own != *own || *circuit.status.metadata != *metadata) {
+        let differs = circuit.own != *own || *circuit.status.metadata != *metadata;
+        if if_exists == IfExists::Update && (differs || details.audited) {
             let sets_options = circuit.own != *own;
             circuit.own = own.clone();
             circuit.status.metadata = metadata.clone().into();
@@ -362,7 +370,9 @@ impl ReferenceModel {
             if sets_options {
                 self.circuits[at].policy_revision = self.events.len() as u64;
             }
-            self.update_expiry(at);
+            if differs {
+                self.update_expiry(at);
+            }
         }
         true
     }
@@ -373,8 +383,12 @@ impl ReferenceModel {
         set: &Policy,
         own: Policy,
         reason: Option<Arc<str>>,
+        layer_change: Option<Box<LayerChange>>,
     ) -> bool {
-        let details = self.changed([&self.circuits[at].own, &own], Default::default());
+        let details = EventDetails {
+            layer_change,
+            ..self.changed([&self.circuits[at].own, &own], Default::default())
+        };
         let circuit = &mut self.circuits[at];
         let changed = circuit.own != own;
         if self.has_level_7 && (changed || !set.is_empty()) {
@@ -383,11 +397,13 @@ impl ReferenceModel {
             configured.retain(|option| each_option(&own).contains(option));
         }
         circuit.own = own;
-        if changed {
+        if changed || details.layer_change.is_some() {
             self.record(at, EventKind::Configured, Cause::Request, |event| {
                 event.reason = reason;
                 event.details = boxed(details);
             });
+        }
+        if changed {
             self.set_active(at);
             self.circuits[at].policy_revision = self.events.len() as u64;
             self.update_expiry(at);

@@ -105,6 +105,7 @@ impl Driver {
             session: None,
             items: vec![item],
             is_deciding: false,
+            client: None,
         })) {
             Reply::Reported(BatchReply { items, .. }) => items[0],
             other => panic!("a report was answered with {other:?}"),
@@ -181,6 +182,7 @@ pub(crate) fn configure(circuit: Option<&str>, set: Policy) -> Command {
         if_revision: None,
         clear_configured_inactive_threshold: false,
         release: false,
+        manual_only: false,
     }))
 }
 
@@ -195,6 +197,7 @@ pub(crate) fn configure_global(global: GlobalOptions) -> Command {
         if_revision: None,
         clear_configured_inactive_threshold: false,
         release: false,
+        manual_only: false,
     }))
 }
 
@@ -244,6 +247,7 @@ pub(crate) fn session_report(id: u128, sequence: u64, items: Vec<ReportItem>) ->
         session: Some(SessionStamp { id, sequence }),
         items,
         is_deciding: false,
+        client: None,
     })
 }
 

@@ -33,7 +33,7 @@ impl Circuits for Api {
     ) -> Result<Response<v1::RegisterResponse>, Status> {
         let (message, deadline) = open(request)?;
         let process = message.deployment.as_ref();
-        let process = process.map(|deployment| convert::process(deployment, "", self.replica.now()));
+        let process = process.map(|deployment| convert::process(deployment, self.replica.now()));
         let has_policy = message.policy.is_some();
         let mut command = convert::register(message).map_err(errors::refusal)?;
         let mut declared = None;

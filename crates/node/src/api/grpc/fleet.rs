@@ -1,5 +1,6 @@
 //! The service `brama.v1.Fleet`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -9,7 +10,7 @@ use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use brama_core::command::{ReportBatch, ReportItem};
+use brama_core::command::{ClientName, ReportBatch, ReportItem};
 use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES, MAX_REPORT_ITEMS};
 use brama_core::name::cut;
 use brama_core::reply::Reply;
@@ -317,10 +318,12 @@ impl Api {
         let count = items.len();
         let instance = request.client.as_ref().map_or("", |client| &client.instance);
         let session = convert::session(request.session.take()).map_err(errors::refusal)?;
+        let client = info.filter(|_| items.iter().any(ReportItem::has_failures));
         let batch = ReportBatch {
             session,
             items,
             is_deciding: info.is_some() || reads_views,
+            client: client.map(|info| Arc::new(client_name(info, &origin))),
         };
         self.monitor.clients.record(&origin, info, Some(&batch), now);
         let failing = self.fleet.control.failing_circuits(&batch);
@@ -376,6 +379,17 @@ impl Api {
             error: answer.as_ref().err().map(|status| error_response(self, status)),
             answer: answer.ok(),
         }
+    }
+}
+
+fn client_name(info: &v1::ClientInfo, origin: &Origin) -> ClientName {
+    let host = match origin.address.filter(|_| info.host.is_empty()) {
+        Some(address) => address.to_string().into(),
+        None => cut(&info.host, MAX_CALLER_BYTES).into(),
+    };
+    ClientName {
+        service: cut(&info.service, MAX_CALLER_BYTES).into(),
+        host,
     }
 }
 

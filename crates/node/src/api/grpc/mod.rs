@@ -17,6 +17,7 @@ mod pagination;
 mod policies;
 mod registrations;
 mod report_stream;
+mod rollouts;
 mod webhooks;
 
 use std::time::Duration;
@@ -55,8 +56,8 @@ use super::http::guard::{Guard, check_host_of_http1};
 use super::http::json;
 use crate::DESCRIPTORS;
 use crate::errors;
-use crate::server::Services;
 use crate::server::messages::check_size;
+use crate::server::{Services, blocking};
 
 /// The timeout of a call whose client sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -143,7 +144,7 @@ async fn read_frozen<T: Send + 'static>(
     frozen: Frozen,
     read: impl FnOnce(&Machine) -> T + Send + 'static,
 ) -> Result<T, Status> {
-    let reading = tokio::task::spawn_blocking(move || read(&frozen.reader()));
+    let reading = blocking::run(move || read(&frozen.reader()));
     reading
         .await
         .map_err(|error| Status::internal(format!("cannot read the circuits: {error}")))

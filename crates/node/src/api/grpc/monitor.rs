@@ -300,7 +300,7 @@ impl Api {
     }
 
     /// What all members know of the clients that the caller may see. A client can occur repeatedly.
-    async fn ask_all_nodes(
+    pub(super) async fn ask_all_nodes(
         &self,
         mut question: v1::NodeClientsRequest,
         deadline: Instant,
@@ -325,6 +325,7 @@ impl Api {
                 Some(mut answer) => {
                     all.clients.append(&mut answer.clients);
                     all.uses.append(&mut answer.uses);
+                    all.instances.append(&mut answer.instances);
                     all.incomplete |= answer.incomplete;
                 }
                 None => coverage.unreachable_nodes.push(member.node_id),
@@ -384,6 +385,7 @@ fn client_query(question: &v1::NodeClientsRequest) -> Result<ClientQuery, Status
             .map(|name| allowed_name(Some(name)))
             .transpose()?,
         by_circuit: question.by_circuit,
+        by_instance: question.by_instance,
     })
 }
 

@@ -42,6 +42,7 @@ impl Registration {
         let deployment = v1::Deployment {
             service: client.service.clone(),
             process_age_ms: register.process_age_ms,
+            instance: client.instance.clone(),
         };
         let mut command = convert::register(v1::RegisterRequest {
             name: Some((&wanted.name).into()),
@@ -61,8 +62,7 @@ impl Registration {
                 }
                 _ => None,
             },
-            process: (register.follow && has_policy)
-                .then(|| convert::process(&deployment, &client.instance, sent_at)),
+            process: (register.follow && has_policy).then(|| convert::process(&deployment, sent_at)),
             command,
         }
     }

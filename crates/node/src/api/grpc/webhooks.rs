@@ -13,7 +13,7 @@ use brama_core::{Command, Machine, Name};
 use brama_proto::v1::webhooks_server::Webhooks;
 use brama_proto::{convert, v1};
 
-use super::{open, selector};
+use super::{open, read_frozen, selector};
 use crate::api::Api;
 use crate::errors;
 use crate::webhooks::Target;
@@ -36,6 +36,7 @@ impl Webhooks for Api {
             format: convert::webhook_format(message.format).map_err(errors::refusal)?,
             selector: selector(message.selector)?,
             min_duration_ms: message.min_duration_ms.unwrap_or_default(),
+            resolve_after_ms: message.resolve_after_ms,
         };
         let caller = convert::caller(message.actor, message.origin);
         let (_, header) = self
@@ -54,12 +55,20 @@ impl Webhooks for Api {
         let (message, deadline) = open(request)?;
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
-        let (webhooks, revision) = self
-            .replica
-            .read(|machine| (machine.webhooks().clone(), machine.revision()));
+        let (webhooks, revision, level) = self.replica.read(|machine| {
+            (
+                machine.webhooks().clone(),
+                machine.revision(),
+                machine.feature_level(),
+            )
+        });
+        let listed = webhooks.iter().map(|webhook| v1::Webhook {
+            resolve_after_ms: webhook.settings.resolves_after_ms(level),
+            ..webhook.into()
+        });
         Ok(Response::new(v1::ListWebhooksResponse {
             header: self.header(revision),
-            webhooks: webhooks.iter().map(Into::into).collect(),
+            webhooks: listed.collect(),
         }))
     }
 
@@ -69,11 +78,20 @@ impl Webhooks for Api {
     ) -> Result<Response<v1::RemoveWebhookResponse>, Status> {
         let (message, deadline) = open(request)?;
         let caller = convert::caller(message.actor, message.origin);
+        let (before, name) = (self.replica.read(Machine::freeze), message.name.clone());
         let (reply, header) = self
             .change_webhook(&message.name, Action::Remove, caller, deadline)
             .await?;
         let existed = reply == Reply::WebhookRemoved { existed: true };
-        Ok(Response::new(v1::RemoveWebhookResponse { header, existed }))
+        let count = move |machine: &Machine| {
+            let webhook = machine.webhooks().get(&name).filter(|_| existed);
+            webhook.map_or(0, |webhook| machine.open_incidents(webhook) as u64)
+        };
+        Ok(Response::new(v1::RemoveWebhookResponse {
+            header,
+            existed,
+            open_incidents: read_frozen(before, count).await?,
+        }))
     }
 
     async fn pause_webhook(

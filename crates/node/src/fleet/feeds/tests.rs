@@ -105,6 +105,7 @@ fn success(client: u128, load: Option<v1::Load>) -> ReportBatch {
         }),
         items: vec![convert::report_item(item).unwrap()],
         is_deciding: true,
+        client: None,
     }
 }
 

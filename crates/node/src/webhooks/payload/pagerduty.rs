@@ -24,7 +24,7 @@ pub(super) fn event(source: &Source, change: &Change) -> String {
     let mut payload = json!({
         "summary": cut(&text, MAX_SUMMARY),
         "source": change.name.identifier,
-        // Underneath a mode, somebody has decided about the calls already.
+        // From feature level 9 on, no alert begins underneath a mode.
         "severity": if change.mode == Mode::Normal { "critical" } else { "warning" },
         "timestamp": time(change.time),
         "class": incident.trigger.name(),

@@ -140,6 +140,7 @@ fn bulk_commands_are_converted_with_all_fields() {
             ..Default::default()
         }),
         clear: vec!["expiry".into(), "window".into()],
+        manual_only: false,
     };
     for (action, expected) in [
         (
@@ -187,6 +188,7 @@ fn invalid_bulk_commands_are_rejected() {
     let clear = v1::BulkConfigure {
         policy: None,
         clear: vec!["max_attempt".into()],
+        manual_only: false,
     };
     let set = v1::BulkConfigure {
         policy: Some(v1::Policy {
@@ -194,6 +196,7 @@ fn invalid_bulk_commands_are_rejected() {
             ..Default::default()
         }),
         clear: Vec::new(),
+        manual_only: false,
     };
     for (action, expected) in [
         (Action::Open(v1::BulkOpen { expiry: ms(0) }), "open.expiry"),

@@ -354,6 +354,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         origin: Some("deploy".into()),
         if_revision: Some(9),
         release: false,
+        manual_only: false,
     };
     let Ok(Command::Configure(all)) = configure(request) else {
         panic!("a configuration");

@@ -121,6 +121,8 @@ fn events_are_converted_with_all_fields() {
         policy_change: None,
         results: None,
         layer_change: None,
+        suspect_clients: Vec::new(),
+        audited: false,
     };
     assert_eq!(v1::Event::from(&event), expected);
     assert_eq!(event_details(&expected).as_deref(), Some(&details()));
@@ -205,6 +207,8 @@ fn details() -> EventDetails {
         shedding: None,
         policy_change: None,
         layer_change: None,
+        suspect_clients: Vec::new(),
+        audited: false,
     }
 }
 

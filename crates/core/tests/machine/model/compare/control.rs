@@ -47,6 +47,7 @@ impl Pair {
                     action: action.clone(),
                     reason,
                     caller: caller(),
+                    manual_only: false,
                 };
                 let expected = self.bulk(&bulk);
                 (Command::Bulk(Box::new(bulk)), expected)

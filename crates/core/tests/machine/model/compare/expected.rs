@@ -198,6 +198,7 @@ impl Pair {
             if_revision,
             clear_configured_inactive_threshold: false,
             release: false,
+            manual_only: false,
         }));
         let badly_set = matches!((set.initial_expiry_ms, set.max_expiry_ms), (Some(i), Some(m)) if i > m);
         let expected = if badly_set {
@@ -242,7 +243,7 @@ impl Pair {
         let own = merged(&circuit.own, set, clear, clear_added);
         let profiles = model.profiles_for(&circuit.status.name, &circuit.status.metadata);
         let fits = model.fits(&profiles, &circuit.own, &own);
-        fits.then(|| model.configure(at, set, own, reason))
+        fits.then(|| model.configure(at, set, own, reason, None))
     }
 
     fn configure_all(

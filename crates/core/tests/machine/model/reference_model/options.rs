@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use brama_core::event::EventDetails;
+use brama_core::layers::{LayerChange, LayerKind};
 use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyChange, PolicyOption};
 
 use super::ReferenceModel;
@@ -66,13 +67,42 @@ impl ReferenceModel {
         if !self.fits(&profiles, &circuit.own, &own) {
             return None;
         }
-        let changed = self.configure(at, set, own, reason);
+        let hidden = self.hidden(LayerKind::Hand, [&old_hand, &hand], [&circuit.own, &own]);
+        let changed = self.configure(at, set, own, reason, hidden);
         let circuit = &mut self.circuits[at];
         circuit.code = code;
         if let Some(configured) = &mut circuit.configured {
             *configured = each_option(&hand);
         }
         Some(changed)
+    }
+
+    /// The change of a layer, if the circuit's own values do not show all of its options.
+    pub(super) fn hidden(
+        &self,
+        kind: LayerKind,
+        layer: [&Policy; 2],
+        own: [&Policy; 2],
+    ) -> Option<Box<LayerChange>> {
+        let [change, shown] =
+            [layer, own].map(|policies| self.changed(policies, Default::default()).policy_change);
+        let names = |change: &PolicyChange| {
+            let both = change.before.overlaid(&change.after);
+            (both.options(), both.added_options())
+        };
+        let (change, shown) = (*change?, names(&shown.unwrap_or_default()));
+        let (first, added) = names(&change);
+        let is_shown =
+            first.iter().all(|one| shown.0.contains(one)) && added.iter().all(|one| shown.1.contains(one));
+        (self.has_level_9 && !is_shown).then(|| {
+            Box::new(LayerChange {
+                kind,
+                owner: Default::default(),
+                previous_owner: None,
+                change,
+                removed: false,
+            })
+        })
     }
 
     /// What an event says about changed options. Tests change only one global option.
