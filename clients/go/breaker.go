@@ -1,6 +1,6 @@
 package brama
 
-// A breaker decides for a gate without the cluster: "Offline" in docs/reference/protocol.md.
+// A breaker decides for a gate without the cluster: "Offline" in docs/internals/protocol.md.
 type breaker struct {
 	state  State
 	reason string

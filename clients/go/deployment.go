@@ -8,7 +8,7 @@ import (
 )
 
 // Policies that follow a deployment, and the notes about policies: "Register" in
-// docs/reference/protocol.md.
+// docs/internals/protocol.md.
 
 // setProcessAge prepares one attempt of a Sync.
 func setProcessAge(entries []wantedCircuit) {

@@ -8,7 +8,7 @@
 // All types but [Call] are safe for use by several goroutines.
 package brama
 
-// The parts of the client follow the sections of docs/reference/protocol.md:
+// The parts of the client follow the sections of docs/internals/protocol.md:
 //
 //	gate       decides about the calls of one circuit, and counts their outcomes
 //	breaker    decides for a gate without the cluster

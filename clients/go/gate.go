@@ -11,7 +11,7 @@ import (
 const retrySoon = 100 * time.Millisecond
 
 // A gate decides about the calls of one circuit in one process: "Decide" in
-// docs/reference/protocol.md. admit.go has the waits of the calls, gate_count.go their ends, and
+// docs/internals/protocol.md. admit.go has the waits of the calls, gate_count.go their ends, and
 // gate_sync.go what concerns the cluster.
 //
 // The first methods of each file take the lock. The others need it held.

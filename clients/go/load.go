@@ -21,7 +21,7 @@ type cohort struct {
 	ended int64
 }
 
-// A load counts and limits the running calls of a gate: "Limit" in docs/reference/protocol.md.
+// A load counts and limits the running calls of a gate: "Limit" in docs/internals/protocol.md.
 // All but begin need the lock of the gate.
 type load struct {
 	young              atomic.Pointer[cohort] // nil without report.load.

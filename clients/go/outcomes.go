@@ -124,7 +124,7 @@ type outcome struct {
 	cancelled, rejectedInside bool
 }
 
-// An item has outcomes that wait for their report: "Items" in docs/reference/protocol.md.
+// An item has outcomes that wait for their report: "Items" in docs/internals/protocol.md.
 type item struct {
 	generation int64
 	began      instant

@@ -8,7 +8,7 @@ import (
 const pollInterval = time.Second
 
 // poll takes the place of a stream for one interval: "Without a stream" in
-// docs/reference/protocol.md.
+// docs/internals/protocol.md.
 func (w *watcher) poll(ctx context.Context) *ClusterError {
 	at, gates, began := w.route.node(ctx), w.watched(), clock()
 	w.notePause(began)

@@ -14,7 +14,7 @@ const (
 	permitPatience = time.Second
 )
 
-// acquire asks for one permit: "Probes" in docs/reference/protocol.md. It has a goroutine of its
+// acquire asks for one permit: "Probes" in docs/internals/protocol.md. It has a goroutine of its
 // own, since the answer is needed also if the caller has left.
 func (g *gate) acquire(life context.Context) {
 	c, id := g.client, randomID()

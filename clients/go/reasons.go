@@ -8,7 +8,7 @@ import (
 	"unicode"
 )
 
-// This file follows "Reasons" in docs/reference/protocol.md.
+// This file follows "Reasons" in docs/internals/protocol.md.
 
 const (
 	maxReasonBytes = 1024

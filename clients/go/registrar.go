@@ -9,7 +9,7 @@ import (
 // A registration with all its metadata can have 200 KiB in JSON.
 const registrationBytes = 128 << 10
 
-// The registrar registers circuits: "Register" in docs/reference/protocol.md.
+// The registrar registers circuits: "Register" in docs/internals/protocol.md.
 type registrar struct {
 	client *Client
 	wake   signal

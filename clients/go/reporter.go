@@ -27,7 +27,7 @@ const (
 	regular                     // The report ends a period of the rates.
 )
 
-// The reporter sends outcomes exactly once: "Report" in docs/reference/protocol.md.
+// The reporter sends outcomes exactly once: "Report" in docs/internals/protocol.md.
 type reporter struct {
 	client *Client
 	wake   signal
@@ -236,7 +236,7 @@ func (r *reporter) take(gates []*gate, due map[*gate]urgency) (b batch, every ti
 }
 
 // deliver repeats the batch until it is answered or given up: "Sessions" in
-// docs/reference/protocol.md.
+// docs/internals/protocol.md.
 func (r *reporter) deliver(ctx context.Context, b *batch) {
 	c, giveUpAt, stamp := r.client, never, r.session
 	b.request.Session = &stamp

@@ -10,7 +10,7 @@ import (
 const (
 	firstPause   = 20 * time.Millisecond
 	longestPause = 500 * time.Millisecond
-	// From this spread_ms on, "Fleets of thousands" in docs/reference/protocol.md applies.
+	// From this spread_ms on, "Fleets of thousands" in docs/internals/protocol.md applies.
 	crowdedSpread = 100 * time.Millisecond
 )
 

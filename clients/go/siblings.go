@@ -13,7 +13,7 @@ const (
 )
 
 // ownProbes are the probes of this process in one half-open period: "Probes" in
-// docs/reference/protocol.md. Its methods need the gate's lock.
+// docs/internals/protocol.md. Its methods need the gate's lock.
 type ownProbes struct {
 	// Those that run, or whose report has no answer yet.
 	pending []ownProbe

@@ -16,7 +16,7 @@ const (
 	noQuorumLimit   = 500 * time.Millisecond
 )
 
-// A watcher keeps the views of some circuits current: "Watch" in docs/reference/protocol.md.
+// A watcher keeps the views of some circuits current: "Watch" in docs/internals/protocol.md.
 // watch.go opens its streams, and poll.go works without them.
 type watcher struct {
 	client *Client

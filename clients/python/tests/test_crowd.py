@@ -1,4 +1,4 @@
-"""The measures of "Fleets of thousands" in docs/reference/protocol.md."""
+"""The measures of "Fleets of thousands" in docs/internals/protocol.md."""
 
 from contextlib import ExitStack, closing
 from time import monotonic

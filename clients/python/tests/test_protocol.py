@@ -1,4 +1,4 @@
-"""The vectors for reports, and the optional features of docs/reference/protocol.md."""
+"""The vectors for reports, and the optional features of docs/internals/protocol.md."""
 
 import json
 import re
@@ -62,7 +62,7 @@ def test_calls_give_their_items(vector: Json) -> None:
 def test_the_protocol_and_the_suite_have_the_same_optional_features() -> None:
     optional = json.loads((SUITE / "optional.json").read_bytes())
     section = (
-        (ROOT / "docs/reference/protocol.md")
+        (ROOT / "docs/internals/protocol.md")
         .read_text()
         .split("\n## Optional features\n")[1]
         .split("\n## ")[0]

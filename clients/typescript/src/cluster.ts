@@ -12,7 +12,7 @@ import { awaited, now as clock } from "./time.js";
 import * as wire from "./wire.js";
 
 export const VERSION = "0.9.0";
-/** From this `spread_ms` on, "Fleets of thousands" in docs/reference/protocol.md applies. */
+/** From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies. */
 const CROWDED_SPREAD = 100;
 
 /** A node before 0.8.0 ignores what needs feature level 8, and says nothing. */

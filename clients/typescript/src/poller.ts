@@ -1,4 +1,4 @@
-/** Gets views when calls need them: "Without a stream" in docs/reference/protocol.md. */
+/** Gets views when calls need them: "Without a stream" in docs/internals/protocol.md. */
 
 import { Connection } from "./connection.js";
 import { asClusterError } from "./errors.js";

@@ -1,4 +1,4 @@
-/** Makes a text fit for the whole fleet to read: "Reasons" in docs/reference/protocol.md. */
+/** Makes a text fit for the whole fleet to read: "Reasons" in docs/internals/protocol.md. */
 
 import { Buffer } from "node:buffer";
 import { TextEncoder } from "node:util";

@@ -1,4 +1,4 @@
-/** Reports outcomes exactly once: "Report" in docs/reference/protocol.md. */
+/** Reports outcomes exactly once: "Report" in docs/internals/protocol.md. */
 
 import type { Cluster } from "./cluster.js";
 import type { Connection } from "./connection.js";

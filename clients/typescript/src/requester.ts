@@ -1,4 +1,4 @@
-/** Asks for what calls wait for: "Probes" and "Register" in docs/reference/protocol.md. */
+/** Asks for what calls wait for: "Probes" and "Register" in docs/internals/protocol.md. */
 
 import type { Cluster } from "./cluster.js";
 import type { Connection } from "./connection.js";

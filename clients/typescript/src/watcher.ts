@@ -1,4 +1,4 @@
-/** Gets views from a stream: "Watch" in docs/reference/protocol.md. */
+/** Gets views from a stream: "Watch" in docs/internals/protocol.md. */
 
 import { Connection } from "./connection.js";
 import { asClusterError, ClusterError } from "./errors.js";

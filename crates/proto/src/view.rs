@@ -1,4 +1,4 @@
-//! Turns a circuit and its policy into what a client must do. See `docs/reference/protocol.md`.
+//! Turns a circuit and its policy into what a client must do. See `docs/internals/protocol.md`.
 //!
 //! Nodes send these views. The Rust client makes them for its fake cluster, and from the statuses
 //! of nodes that send none.

@@ -1,4 +1,4 @@
-"""The smallest correct client of docs/reference/protocol.md, without any optional feature.
+"""The smallest correct client of docs/internals/protocol.md, without any optional feature.
 
 It shows that the first section of that page is enough. Programs use clients/python.
 """

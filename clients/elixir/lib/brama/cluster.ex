@@ -13,7 +13,7 @@ defmodule Brama.Cluster do
   @type source :: :sync | :watch | :poll
 
   @attempt_timeout 2_000
-  # From this `spread_ms` on, "Fleets of thousands" in docs/reference/protocol.md applies.
+  # From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
   @crowded_spread 100
   @quiet_failures 6
   @sync "/v1/client/sync"

@@ -19,7 +19,7 @@ defmodule Brama.Permit do
   def admitted_at(permit), do: :erlang.convert_time_unit(permit.started, :native, :millisecond)
 
   # Whether waits for the client and stalls of the VM have used up the time of the call:
-  # "Lost time" in docs/reference/protocol.md.
+  # "Lost time" in docs/internals/protocol.md.
   @doc false
   @spec delayed?(t()) :: boolean()
   def delayed?(%{started: nil}), do: false

@@ -1,6 +1,6 @@
 defmodule Brama.Secrets do
   @moduledoc false
-  # Removes secrets from one line, by steps 2 and 3 of "Reasons" in docs/reference/protocol.md.
+  # Removes secrets from one line, by steps 2 and 3 of "Reasons" in docs/internals/protocol.md.
 
   @decodings 4
   @punctuation ~c")]}>.,;:!?#'\"`\\"

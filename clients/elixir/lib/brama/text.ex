@@ -50,7 +50,7 @@ defmodule Brama.Text do
     end
   end
 
-  @doc "The first line without secrets: see \"Reasons\" in docs/reference/protocol.md."
+  @doc "The first line without secrets: see \"Reasons\" in docs/internals/protocol.md."
   @spec redacted(term()) :: String.t()
   def redacted(term) do
     [line | _] =

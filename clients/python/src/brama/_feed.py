@@ -58,7 +58,7 @@ class Feed(ABC):
 
 
 class Poller(Feed):
-    """Asks for the views once a second: "Without a stream" in docs/reference/protocol.md."""
+    """Asks for the views once a second: "Without a stream" in docs/internals/protocol.md."""
 
     def step(self, connection: Connection) -> None:
         with self._shared.lock:

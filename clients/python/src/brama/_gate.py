@@ -1,4 +1,4 @@
-"""Decides about the calls of one circuit in one process: "Decide" in docs/reference/protocol.md.
+"""Decides about the calls of one circuit in one process: "Decide" in docs/internals/protocol.md.
 
 `decide`, `end`, `fail_quietly` and `succeed` take the lock of the client. All else needs it held.
 """

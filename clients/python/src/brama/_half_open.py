@@ -1,4 +1,4 @@
-"""The probes of this process in one half-open period: "Probes" in docs/reference/protocol.md.
+"""The probes of this process in one half-open period: "Probes" in docs/internals/protocol.md.
 
 All methods need the lock of the client.
 """

@@ -19,7 +19,7 @@ from ._transport import Connection
 from ._view import seconds
 
 _ATTEMPT_SECONDS = 2
-# From this `spread_ms` on, "Fleets of thousands" in docs/reference/protocol.md applies.
+# From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
 _CROWDED_SPREAD = 0.1
 _OLD_NODE = (
     "the circuit %s works without %s, because the node is older than Brama 0.8.0. "

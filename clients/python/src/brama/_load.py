@@ -1,4 +1,4 @@
-"""Counts and limits the running calls of one circuit: "Limit" in docs/reference/protocol.md."""
+"""Counts and limits the running calls of one circuit: "Limit" in docs/internals/protocol.md."""
 
 from collections import deque
 

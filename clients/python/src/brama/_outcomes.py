@@ -1,4 +1,4 @@
-"""The outcomes of one circuit that wait for their report: "Items" in docs/reference/protocol.md."""
+"""The outcomes of one circuit that wait for their report: "Items" in docs/internals/protocol.md."""
 
 import re
 from collections import Counter

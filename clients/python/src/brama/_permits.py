@@ -1,4 +1,4 @@
-"""The permit of one circuit between the node and a call: "Probes" in docs/reference/protocol.md.
+"""The permit of one circuit between the node and a call: "Probes" in docs/internals/protocol.md.
 
 All methods need the lock of the client.
 """

@@ -1,4 +1,4 @@
-"""Makes a reason without secrets from a text: "Reasons" in docs/reference/protocol.md."""
+"""Makes a reason without secrets from a text: "Reasons" in docs/internals/protocol.md."""
 
 import re
 from functools import cache

@@ -1,6 +1,6 @@
 """Counts the calls of one circuit, and says when to report them.
 
-See "Report" in docs/reference/protocol.md.
+See "Report" in docs/internals/protocol.md.
 
 All methods need the lock of the client.
 """

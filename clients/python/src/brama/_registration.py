@@ -1,4 +1,4 @@
-"""When a circuit asks for its view and its registration: "Register" in docs/reference/protocol.md.
+"""When a circuit asks for its view and its registration: "Register" in docs/internals/protocol.md.
 
 All methods need the lock of the client.
 """

@@ -157,7 +157,7 @@ class Runtime:
                 self._feeds_changed.notify_all()
 
     def _on_pause(self) -> None:
-        """See "Lost time" in docs/reference/protocol.md."""
+        """See "Lost time" in docs/internals/protocol.md."""
         for feed in self._feeds:
             feed.on_pause()
             for gate in feed.gates:

@@ -1,4 +1,4 @@
-"""The feed that follows a stream: "Watch" in docs/reference/protocol.md.
+"""The feed that follows a stream: "Watch" in docs/internals/protocol.md.
 
 Its own thread opens streams. Each stream that works gets a reader, and only then the old one ends.
 """

@@ -1,4 +1,4 @@
-/** Admits or rejects the calls of one circuit: "Decide" in docs/reference/protocol.md. */
+/** Admits or rejects the calls of one circuit: "Decide" in docs/internals/protocol.md. */
 
 import type { Context } from "../context.js";
 import { RejectedError, type State } from "../errors.js";

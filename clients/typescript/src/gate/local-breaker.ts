@@ -1,4 +1,4 @@
-/** The breaker that decides while the cluster cannot: "Offline" in docs/reference/protocol.md. */
+/** The breaker that decides while the cluster cannot: "Offline" in docs/internals/protocol.md. */
 
 import type { State } from "../errors.js";
 import { Probes } from "./probes.js";

@@ -1,5 +1,5 @@
 /**
- * The outcomes of one circuit that wait for their report: "Items" in docs/reference/protocol.md.
+ * The outcomes of one circuit that wait for their report: "Items" in docs/internals/protocol.md.
  */
 
 import type { Failure } from "../failure.js";

@@ -1,4 +1,4 @@
-/** Hands the permits of the cluster to calls: "Probes" in docs/reference/protocol.md. */
+/** Hands the permits of the cluster to calls: "Probes" in docs/internals/protocol.md. */
 
 import { cancel, later } from "../time.js";
 import type { Ticket } from "./ticket.js";

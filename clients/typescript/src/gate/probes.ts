@@ -1,4 +1,4 @@
-/** The probes of this process in one half-open period: "Probes" in docs/reference/protocol.md. */
+/** The probes of this process in one half-open period: "Probes" in docs/internals/protocol.md. */
 
 /** A call that begins before a probe is this old is its sibling. */
 const SIBLING_AGE = 100;

@@ -1,5 +1,5 @@
 /**
- * Counts the outcomes of one circuit, and asks for reports: "Report" in docs/reference/protocol.md.
+ * Counts the outcomes of one circuit, and asks for reports: "Report" in docs/internals/protocol.md.
  */
 
 import type { Context } from "../context.js";

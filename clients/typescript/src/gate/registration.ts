@@ -1,4 +1,4 @@
-/** When a circuit is registered: "Register" in docs/reference/protocol.md. */
+/** When a circuit is registered: "Register" in docs/internals/protocol.md. */
 
 import type { State } from "../errors.js";
 import { now as clock } from "../time.js";

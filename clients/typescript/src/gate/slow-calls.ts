@@ -1,4 +1,4 @@
-/** Notices when running calls become slow: "Slow calls" in docs/reference/protocol.md. */
+/** Notices when running calls become slow: "Slow calls" in docs/internals/protocol.md. */
 
 import type { Clock } from "../clock.js";
 import type { Ticket } from "./ticket.js";

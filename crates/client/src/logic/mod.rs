@@ -1,4 +1,4 @@
-//! What a client decides, as docs/reference/protocol.md describes it. This module has no I/O, task,
+//! What a client decides, as docs/internals/protocol.md describes it. This module has no I/O, task,
 //! lock, clock or source of randomness: each method gets the time, and each constructor a seed.
 //!
 //! It is public only for the simulator in `bench/outages`, and can change in any release.

@@ -1,4 +1,4 @@
-//! Makes the reason that the fleet may read from a text, as "Reasons" in docs/reference/protocol.md
+//! Makes the reason that the fleet may read from a text, as "Reasons" in docs/internals/protocol.md
 //! says.
 
 use std::borrow::Cow;

@@ -1,6 +1,6 @@
 //! Removes what can be a secret from the URLs in a text: `user:password@`, the query, the fragment
 //! and parameters such as `;jsessionid=..`. This is step 2 of "Reasons" in
-//! docs/reference/protocol.md.
+//! docs/internals/protocol.md.
 //!
 //! Error texts have URLs in quotes and brackets, several of them without a space, percent-encoded
 //! in other URLs, or as a path alone. In doubt, more is removed.

@@ -1,7 +1,7 @@
 //! Metrics for the facade `metrics`. They are updated when outcomes are put into a report and when
 //! a state changes, never by a call of a closed circuit.
 //!
-//! docs/reference/rust-client.md lists them.
+//! crates/client/REFERENCE.md lists them.
 
 use brama_core::CircuitName;
 use brama_core::command::ReportItem;

@@ -1,4 +1,4 @@
-//! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/reference/protocol.md.
+//! Keeps the cache up to date with the views of `brama.v1.Fleet`, see docs/internals/protocol.md.
 //!
 //! The circuits of a stream are fixed, so a new circuit needs a new stream. The old streams stay
 //! until the new ones have sent their first views. Replacing a stream of many circuits is

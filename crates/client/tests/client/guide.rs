@@ -10,7 +10,7 @@ use brama_client::{
 
 const GUIDE: &str = concat!(
     include_str!("../../../../docs/service/rust.md"),
-    include_str!("../../../../docs/reference/rust-client.md")
+    include_str!("../../REFERENCE.md")
 );
 const PROGRAMS: [&str; 4] = [
     include_str!("../../examples/quickstart.rs"),

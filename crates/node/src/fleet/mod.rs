@@ -1,4 +1,4 @@
-//! Serves the clients that decide locally, see docs/reference/protocol.md.
+//! Serves the clients that decide locally, see docs/internals/protocol.md.
 //!
 //! ```text
 //!  Sync ──► report queue ──► Raft ──► events ──► feeds ──► views ──► Watch

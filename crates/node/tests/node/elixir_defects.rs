@@ -1,5 +1,5 @@
 //! Tests for defects of the Elixir library of the same name that are visible on a running node.
-//! Each test fails with the behaviour of that library. `docs/service/migrating-from-elixir.md`
+//! Each test fails with the behaviour of that library. `clients/elixir/MIGRATING.md`
 //! lists the defects by number.
 
 use std::time::Duration;

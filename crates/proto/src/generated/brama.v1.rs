@@ -594,7 +594,7 @@ pub struct Circuit {
     #[prost(message, optional, tag = "30")]
     pub limit: ::core::option::Option<RunningLimit>,
 }
-/// What each client of a shedding circuit admits. See docs/reference/protocol.md.
+/// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
 pub struct RunningLimit {
     /// The calls that one client may run at a time. A fraction is the probability of one more.
@@ -960,7 +960,7 @@ pub struct RegisterRequest {
     pub deployment: ::core::option::Option<Deployment>,
 }
 /// The process that declares a policy. Its policy replaces the registered one, unless a newer
-/// process or another service has declared that. See docs/reference/protocol.md.
+/// process or another service has declared that. See docs/internals/protocol.md.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Deployment {
     /// The program, e.g. "checkout". Cut to 255 bytes.
@@ -1318,7 +1318,7 @@ pub struct ReportItem {
     #[prost(message, optional, boxed, tag = "12")]
     pub results: ::core::option::Option<::prost::alloc::boxed::Box<CallResults>>,
     /// The calls that count for the consecutive failures of a closed circuit. Absent: all calls. The
-    /// clients of a large fleet pick them at random: see docs/reference/protocol.md. From feature
+    /// clients of a large fleet pick them at random: see docs/internals/protocol.md. From feature
     /// level 7 on.
     #[prost(message, optional, tag = "13")]
     pub consecutive: ::core::option::Option<Summary>,

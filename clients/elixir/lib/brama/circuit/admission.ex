@@ -9,7 +9,7 @@ defmodule Brama.Circuit.Admission do
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
   # `{epoch, until}`.
   #
-  # The other fields are for siblings: see "Probes" in docs/reference/protocol.md. `crowded` has the
+  # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. `crowded` has the
   # monitors of the probes of which one was rejected. Such a probe was cancelled in the epoch
   # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered.
   defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended, crowded: [], siblings: %{}]

@@ -1,7 +1,7 @@
 defmodule Brama.Circuit.Declaration do
   @moduledoc false
   # What this VM has told the cluster about the policy of a circuit, and what it has logged of the
-  # answers: "Register" in docs/reference/protocol.md.
+  # answers: "Register" in docs/internals/protocol.md.
 
   require Logger
 

@@ -1,6 +1,6 @@
 defmodule Brama.Circuit.Load do
   @moduledoc false
-  # Counts and limits the running calls of a circuit: "Limit" in docs/reference/protocol.md.
+  # Counts and limits the running calls of a circuit: "Limit" in docs/internals/protocol.md.
   #
   # `young` and `old` count the calls that began in this turn and in the last one. Older ones are
   # forgotten. Callers change these atomics and `last` themselves, through a place.
