@@ -20,8 +20,13 @@ def check(packages: Path, base: Path, page: Page) -> None:
     with step("the archive"):
         machine.sh(*page.take("Archive"))
         machine.sh("test -s /usr/local/share/man/man1/brama-serve.1; rm /usr/local/bin/brama")
-    install, init, start_node, look = page.take("Debian package")
-    client = look.partition("\n")[0]
+    deploy = Page("operate/deploy.md")
+    [init] = deploy.take("1. Write the files of the cluster")
+    _, start_node = deploy.take("3. Start the nodes")
+    [install] = re.findall(r"^apt-get .*", start_node, flags=re.M)
+    [look] = deploy.take("4. Check the cluster")
+    look = re.sub(r",db\d\.internal:7401", "", look)
+    client = "\n".join(re.findall(r"^export .*", look, flags=re.M))
     with step("install the package; systemd-analyze"):
         machine.sh(install)
         expect(not (problems := machine.sh(f"systemd-analyze verify --man=no {UNIT} 2>&1")), problems)
@@ -32,7 +37,8 @@ def check(packages: Path, base: Path, page: Page) -> None:
         machine.sh("echo 127.0.0.1 db1.internal >> /etc/hosts")
         machine.sh(re.sub(r"db\d", "db1", init))
         for node in NODES:
-            machine.sh(start_node.replace("node=node1", f"node={node}"))
+            machine.sh(f"cp cluster/ca.crt cluster/{node}.{{crt,key,toml}} .")
+            machine.sh(start_node.replace(install, "").replace("node=node1", f"node={node}"))
             if node == NODES[0]:
                 wait_for("a waiting node", lambda: "waiting for a majority" in machine.show("StatusText"))
                 wait_for("the end of its start", lambda: machine.show("ActiveState") == "active")

@@ -1,4 +1,4 @@
-"""Checks the packages with the commands of docs/start/install.md. See `run`."""
+"""Checks the packages with the commands of docs/start/install.md and docs/operate/deploy.md. See `run`."""
 
 import os
 import shutil
