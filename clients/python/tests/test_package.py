@@ -56,7 +56,7 @@ def test_the_readme_works_after_an_installation(source: str, tmp_path: Path, clu
     assert len(EXAMPLES[0].splitlines()) <= 5
     # With -S, there are no other packages.
     assert run(sys.executable, "-S", "-c", EXAMPLES[0]) == "charged 100\n"
-    expected = {"circuit": {"totals": {"successes": 1}, "policy": {"max_attempts": 3}}}
+    expected = {"circuit": {"totals": {"successes": 1}, "policy": {"adaptive": True}}}
     until(lambda: cluster.request("GET", "/v1/circuits/payments"), expected)
 
     (tmp_path / "test_readme.py").write_text("\n".join([*EXAMPLES, METRICS]))

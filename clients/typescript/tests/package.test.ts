@@ -43,7 +43,7 @@ test("the first example protects a call, and reports it when it ends", async () 
     assert.equal(await runProgram("first.mjs", first), "charged 100\n");
     return !!(await cluster.circuit("payments"))?.totals.successes;
   });
-  assert.equal((await cluster.circuit("payments"))?.policy.max_attempts, 3);
+  assert.equal((await cluster.circuit("payments"))?.policy.adaptive, true);
 });
 
 test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe", async () => {

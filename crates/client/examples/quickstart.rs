@@ -84,7 +84,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .await?;
     let payments = client.circuit("payment_api").scope("quickstart");
 
-    // Every replica does this when it starts. The newest one sets the policy.
+    // Every replica does this when it starts. The newest one sets the policy. This one lets the
+    // example open and recover quickly. A real service uses `Policy::new().adaptive(true)`.
     let policy = Policy::new().max_attempts(2).expiry(Duration::from_millis(500));
     let registered = payments.follow_deployment().register(policy).await?;
     println!(

@@ -8,7 +8,7 @@
 //! let endpoints = ["10.0.0.1:7401", "10.0.0.2:7401", "10.0.0.3:7401"];
 //! let client = Client::builder().endpoints(endpoints).connect().await?;
 //! let payments = client.circuit("payment_api");
-//! payments.register(Policy { max_attempts: Some(3), ..Policy::default() }).await?;
+//! payments.register(Policy::new().adaptive(true)).await?;
 //!
 //! match payments.call(charge()).await {
 //!     Ok(receipt) => println!("paid: {receipt}"),
@@ -32,6 +32,7 @@
 //! - [`Circuit::set_mode`], [`Client::bulk`] and [`Client::put_profile`] are for operators.
 //! - [`blocking`] is for programs without tokio. Everything else needs a tokio runtime.
 //! - The feature `testing` has a cluster for the tests of your program.
+//! - `REFERENCE.md`, beside this crate's `Cargo.toml`, has the settings, errors and limits.
 //!
 //! # How it works
 //! - The client caches the state of the circuits in use, and the cluster sends changes. So a call

@@ -60,6 +60,19 @@ async fn payments_stop_while_the_bank_is_down() {
     assert!(with_client(client, pay(10)).await.is_ok());
 }
 
+async fn register(payments: &Circuit) -> Result<bool, Error> {
+    let policy = Policy::new().adaptive(true);
+    let registered = payments.follow_deployment().register(policy).await?;
+    Ok(registered.created)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_registers_the_recommended_policy() {
+    let cluster = FakeCluster::start().await.unwrap();
+    let client = cluster.client().unwrap();
+    assert!(register(&client.circuit("payment_api")).await.unwrap());
+}
+
 async fn connect_with_security(endpoints: [&str; 1]) -> Result<Client, Error> {
     // The cluster has `[security]`: BRAMA_CA and BRAMA_TOKEN_FILE say where the files are.
     let client = Client::builder()
