@@ -15,7 +15,7 @@
 //! everything else that is wrong is damage, and is reported.
 //!
 //! [`journal`] is a single file, [`rotation`] selects the current one, [`index`] locates entries,
-//! and [`operations`] are the content of a group. docs/concepts/durability.md explains why no
+//! and [`operations`] are the content of a group. docs/internals/storage.md explains why no
 //! embedded database is used.
 
 mod index;
