@@ -27,7 +27,7 @@ const SHORT_FAULT: f64 = 60.0;
 const QUICK_RECOVERY: f64 = 10.0;
 /// How long a fleet may fail without an incident.
 const UNTOLD_TIME: f64 = 30.0;
-/// The shortest run of failures that stops an adaptive fleet. See docs/concepts/adaptive.md.
+/// The shortest run of failures that stops an adaptive fleet. See docs/internals/rules.md.
 const ADAPTIVE_RUN: u32 = 10;
 
 /// What must hold in a case.
