@@ -10,7 +10,7 @@ use brama_client::{
 
 const GUIDE: &str = concat!(
     include_str!("../../../../docs/service/rust.md"),
-    include_str!("../../../../docs/reference/rust-client.md")
+    include_str!("../../REFERENCE.md")
 );
 const PROGRAMS: [&str; 4] = [
     include_str!("../../examples/quickstart.rs"),
@@ -58,6 +58,19 @@ async fn payments_stop_while_the_bank_is_down() {
     assert!(with_client(client.clone(), pay(10)).await.is_err());
     cluster.simulate_recovery(&payments).await.unwrap();
     assert!(with_client(client, pay(10)).await.is_ok());
+}
+
+async fn register(payments: &Circuit) -> Result<bool, Error> {
+    let policy = Policy::new().adaptive(true);
+    let registered = payments.follow_deployment().register(policy).await?;
+    Ok(registered.created)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_registers_the_recommended_policy() {
+    let cluster = FakeCluster::start().await.unwrap();
+    let client = cluster.client().unwrap();
+    assert!(register(&client.circuit("payment_api")).await.unwrap());
 }
 
 async fn connect_with_security(endpoints: [&str; 1]) -> Result<Client, Error> {
