@@ -100,6 +100,9 @@ impl FeatureLevel {
     /// - The [decisions](crate::decision) of a controller replace the rules for fleets.
     /// - The controller also runs `adaptive`, which can limit the running calls.
     /// - The option `window_per_client`.
+    /// - Pagers get outages, and events of suspensions have service and host.
+    /// - A circuit remembers its [releases](crate::deployment::Release).
+    /// - Each change of a layer is audited, and `Configure` can clear only values set by hand.
     pub const NINTH: Self = Self(9);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::NINTH;

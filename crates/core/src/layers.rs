@@ -108,7 +108,7 @@ pub struct LayerChange {
 }
 
 impl LayerChange {
-    /// The change of a layer without an owner, if it has options that the merged values do not show.
+    /// The change of a layer without an owner, if the merged values do not show all of it.
     pub(crate) fn hidden(
         kind: LayerKind,
         [before, after]: [&Layers; 2],

@@ -381,7 +381,7 @@ fn configured_events(evidence: &Evidence, bulk: &BulkEvents<'_>) -> BTreeMap<Tar
     events
 }
 
-/// Whether the event only says that a value has moved between layers, which no answer calls a change.
+/// Whether a value has only moved between layers, which no answer calls a change.
 pub(super) fn moves_only_layers(event: &brama_proto::v1::Event) -> bool {
     event.policy_change.is_none() && (event.layer_change.is_some() || event.audited)
 }
