@@ -81,7 +81,7 @@ fn a_dead_dependency_gets_few_calls_and_the_fleet_returns_at_once() {
         let (score, decisions) = run(&named(name).with(|s| s.parameters.expiry = 60.0), &adaptive());
         assert!(score.wasted <= wasted, "{name}: {score:?}");
         assert!(
-            score.stop.unwrap() <= stop && score.recover.unwrap() <= 4.0,
+            score.stop.unwrap() <= stop && score.recover.unwrap() <= 2.0,
             "{name}: {score:?}"
         );
         assert!(
