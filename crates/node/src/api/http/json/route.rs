@@ -414,7 +414,11 @@ mod tests {
         assert_eq!(parts("GetConfig", "/v1/policy"), expected("", "consistency", ""));
         assert_eq!(
             parts("Configure", "/v1/policy"),
-            expected("", "", "policy clear global actor origin if_revision release")
+            expected(
+                "",
+                "",
+                "policy clear global actor origin if_revision release manual_only"
+            )
         );
         let selector = "selector.scope selector.identifier selector.metadata selector.states selector.modes";
         let subscribe = parts("Subscribe", "/v1/events");
