@@ -1,4 +1,4 @@
-"""Checks the packages with the commands of docs/start/install.md and docs/operate/deploy.md. See `run`."""
+"""Checks the packages with the commands of install.md and deploy.md in the manual. See `run`."""
 
 import os
 import shutil
