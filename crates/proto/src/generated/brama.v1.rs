@@ -4141,10 +4141,11 @@ pub struct ClusterStatusResponse {
 /// Something that an operator relies on in an outage, and that does not work now.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// "webhook_failing", "webhook_paused" or "backup_failing". Later versions can have more.
+    /// "webhook_failing", "webhook_paused", "backup_failing" or "token_expiring". Later versions can
+    /// have more.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
-    /// The name of the webhook. Empty for a backup.
+    /// The name of the webhook or of the token. Empty for a backup.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
     /// For people.
