@@ -206,8 +206,8 @@ proptest! {
             action,
             reason: None,
             caller: Default::default(),
-        manual_only: false,
-};
+            manual_only: false,
+        };
         let mut preview = Vec::new();
         let mut part = bulk.machine.preview(&command, None, limit);
         preview.append(&mut part.circuits);
@@ -216,12 +216,24 @@ proptest! {
             preview.append(&mut part.circuits);
         }
         let before = statuses(&bulk);
+        // Values that stay count as set by hand afterwards, which has an event.
+        let mut unchanged = bulk.machine.list(&ListQuery {
+            selector: command.selector.clone(),
+            limit: usize::MAX,
+            ..ListQuery::default()
+        });
+        let configures = matches!(command.action, BulkAction::Configure { .. });
+        unchanged.retain(|circuit| configures && !preview.contains(circuit));
         bulk.ok(Command::Bulk(Box::new(command.clone())));
-        for circuit in &preview {
+        for circuit in preview.iter().chain(&unchanged) {
             single.ok(one(&command.action, circuit));
         }
         prop_assert_eq!(statuses(&bulk), statuses(&single));
-        let changed = statuses(&bulk).into_iter().zip(before).filter(|(after, before)| after != before);
+        let differs = |(after, before): &(CircuitStatus, CircuitStatus)| match unchanged.contains(before) {
+            true => CircuitStatus { revision: before.revision, ..after.clone() } != *before,
+            false => after != before,
+        };
+        let changed = statuses(&bulk).into_iter().zip(before).filter(differs);
         let changed: Vec<_> = changed.map(|(after, _)| after.name).collect();
         prop_assert_eq!(changed, preview.into_iter().map(|circuit| circuit.name).collect::<Vec<_>>());
     }

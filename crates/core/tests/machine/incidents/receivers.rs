@@ -174,7 +174,9 @@ proptest! {
         let (all, selected) = (world.lasting(false), world.lasting(true));
         // An outage has the id of its first incident.
         let joins = webhook(&world.driver).settings.resolve_after_ms.is_some();
-        let fits = |open: Option<&u64>, id: Option<&u64>| open.zip(id).is_some_and(|(open, id)| open == id || (joins && open < id));
+        let fits = |open: Option<&u64>, id: Option<&u64>| {
+            open.zip(id).is_some_and(|(open, id)| open == id || (joins && open < id))
+        };
         prop_assert!(selected.iter().all(|(name, id)| fits(world.open.get(name), Some(id))), "{:?}", world.open);
         prop_assert!(world.open.iter().all(|(name, id)| fits(Some(id), all.get(name))), "{:?}", world.open);
     }
