@@ -53,7 +53,8 @@ impl Release {
     /// Keeps the newest instances. Returns whether it had more.
     fn truncate(&mut self, max: usize) -> bool {
         let surplus = self.instances.len().saturating_sub(max);
-        self.instances.drain(..surplus).count() > 0
+        self.instances.drain(..surplus);
+        surplus > 0
     }
 }
 

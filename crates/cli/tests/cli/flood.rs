@@ -21,6 +21,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use self::shapes::{GRPC, Request, TOML};
+use crate::support::wire::framed;
 use crate::support::{OneNode, http};
 
 const AT_ONCE: usize = 200;
@@ -195,8 +196,8 @@ fn stalled_senders_delay_only_large_requests_and_not_for_long() {
     let file = Request::post("", DIFF, TOML, shapes::largest_file().into());
     let small = Request::post("", DIFF, TOML, shapes::circuits(100).into());
     let report = POOL.get_message_by_name("brama.v1.ReportRequest").unwrap();
-    let batch = Request::post("", STREAM, GRPC, shapes::framed(&shapes::fullest(&report, None)));
-    let most_of_a_message = shapes::framed(&vec![0; 1 << 20]).slice(..1_000_000);
+    let batch = Request::post("", STREAM, GRPC, framed(&shapes::fullest(&report, None)));
+    let most_of_a_message = framed(&vec![0; 1 << 20]).slice(..1_000_000);
     Runtime::new().unwrap().block_on(async {
         assert_eq!(
             Connection::to(endpoint).await.send(&file).await,
@@ -227,7 +228,7 @@ fn stalled_senders_delay_only_large_requests_and_not_for_long() {
         let mut refusals = 0;
         for (_connection, (response, mut body)) in stalled.into_iter().skip(1).step_by(2) {
             let rest = vec![0; (1 << 20) + 5 - most_of_a_message.len()];
-            body.send_data([rest, shapes::framed(&[]).to_vec()].concat().into(), true)
+            body.send_data([rest, framed(&[]).to_vec()].concat().into(), true)
                 .unwrap();
             let mut responses = within("a response", response).await.unwrap().into_body();
             let mut text = String::new();

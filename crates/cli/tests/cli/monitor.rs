@@ -193,6 +193,15 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
             json!([["db", "closed", 2], ["mail", "closed", 1]]),
         );
     }
+    let suspension = [
+        "events",
+        "--from",
+        "oldest",
+        "--event",
+        "reporter_suspect",
+        "--count",
+        "1",
+    ];
     for (args, text) in [
         (
             &["status", "db"][..],
@@ -200,18 +209,7 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
         ),
         (&["clients", "--circuit", "db"], "host-3 (suspect)"),
         (&["clients", "--service", "shop"], "mail"),
-        (
-            &[
-                "events",
-                "--from",
-                "oldest",
-                "--event",
-                "reporter_suspect",
-                "--count",
-                "1",
-            ],
-            "suspect: host-3 (shop)",
-        ),
+        (&suspension, "suspect: host-3 (shop)"),
     ] {
         println!("waiting for {args:?} to say {text}");
         eventually(|| run(&nodes, args).out.contains(text).then_some(()));
@@ -227,15 +225,6 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
     );
     assert!(alone.err.contains("node 3 does not answer"), "{alone:?}");
     // No node that runs knows that host, but the event does.
-    let suspension = [
-        "events",
-        "--from",
-        "oldest",
-        "--event",
-        "reporter_suspect",
-        "--count",
-        "1",
-    ];
     assert!(
         run(&nodes[..1], &suspension)
             .out

@@ -135,7 +135,7 @@ impl Reservation {
         self.processing
     }
 
-    /// Whether arriving requests hold so much that the largest one would be refused.
+    /// Whether the budget has no room to receive a request of the maximum size.
     pub(super) fn is_receiving_scarce(&self) -> bool {
         self.part.0.receiving.load(Relaxed) > RECEIVING_BYTES / 2
     }

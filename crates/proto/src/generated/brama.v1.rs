@@ -3183,14 +3183,16 @@ pub struct Event {
     /// The shedding after such an event.
     #[prost(message, optional, boxed, tag = "37")]
     pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
-    /// configured, profile_changed and entry_changed: what has changed in one layer. `policy_change`
-    /// lacks the values that stay as they are. A change by hand has it only if there are such values.
+    /// configured, profile_changed and entry_changed: what has changed in one layer.
+    /// `policy_change` lacks the options whose effective values stay.
+    /// A change by hand has this field only if it includes such an option.
     #[prost(message, optional, boxed, tag = "40")]
     pub layer_change: ::core::option::Option<::prost::alloc::boxed::Box<LayerChange>>,
-    /// reporter_suspect: those of `suspects` that have stated who they are. From feature level 9 on.
+    /// reporter_suspect: those of `suspects` that have stated who they are.
+    /// From feature level 9 on.
     #[prost(message, repeated, tag = "41")]
     pub suspect_clients: ::prost::alloc::vec::Vec<SuspectClient>,
-    /// With `by_registration`: the event is in the audit, because a layer of the policy has changed.
+    /// With `by_registration`: the event is in the audit, because a layer has changed.
     /// From feature level 9 on.
     #[prost(bool, tag = "42")]
     pub audited: bool,
@@ -4141,8 +4143,8 @@ pub struct ClusterStatusResponse {
 /// Something that an operator relies on in an outage, and that does not work now.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// "webhook_failing", "webhook_paused", "backup_failing" or "token_expiring". Later versions can
-    /// have more.
+    /// "webhook_failing", "webhook_paused", "backup_failing" or "token_expiring".
+    /// Later versions can have more.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// The name of the webhook or of the token. Empty for a backup.

@@ -4,9 +4,10 @@ use brama_core::limits::{MAX_APPLY_BYTES, MAX_REQUEST_BYTES};
 use brama_harness::size::size;
 use brama_proto::json::POOL;
 use bytes::Bytes;
-use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor, MethodDescriptor};
 use serde_json::Value;
+
+use crate::support::wire::{field, framed};
 
 pub(super) const GRPC: &str = "application/grpc";
 pub(super) const JSON: &str = "application/json";
@@ -159,18 +160,4 @@ pub(super) fn fullest(message: &MessageDescriptor, entry: Option<usize>) -> Vec<
         _ => Vec::new(),
     };
     message.fields().flat_map(of_field).collect()
-}
-
-pub(super) fn framed(message: &[u8]) -> Bytes {
-    [&[0], (message.len() as u32).to_be_bytes().as_slice(), message]
-        .concat()
-        .into()
-}
-
-fn field(number: u32, content: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_key(number, WireType::LengthDelimited, &mut bytes);
-    encode_varint(content.len() as u64, &mut bytes);
-    bytes.extend_from_slice(content);
-    bytes
 }

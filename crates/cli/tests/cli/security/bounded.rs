@@ -10,11 +10,11 @@ use bytes::Bytes;
 use futures::future::join_all;
 use h2::client::SendRequest;
 use prost::Message as _;
-use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::Value;
 
 use crate::security::site::Site;
+use crate::support::wire::{field, framed};
 
 /// Just within the size of a request.
 const BYTES: usize = 1_040_000;
@@ -54,20 +54,6 @@ async fn send(mut client: SendRequest<Bytes>, head: http::Request<()>, body: Byt
         text += &String::from_utf8_lossy(&data);
     }
     text
-}
-
-fn framed(message: &[u8]) -> Bytes {
-    [&[0], (message.len() as u32).to_be_bytes().as_slice(), message]
-        .concat()
-        .into()
-}
-
-fn field(number: u32, content: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    encode_key(number, WireType::LengthDelimited, &mut bytes);
-    encode_varint(content.len() as u64, &mut bytes);
-    bytes.extend(content);
-    bytes
 }
 
 /// For each list and map within a message, a message that consists of its smallest entries.

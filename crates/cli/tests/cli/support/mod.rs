@@ -2,6 +2,7 @@
 
 pub(crate) mod compare;
 pub(crate) mod http;
+pub(crate) mod wire;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek};

@@ -19,8 +19,8 @@ pub(super) struct RequestJson {
 }
 
 impl RequestJson {
-    /// Parses a body. An empty one is an empty object. `reserve` runs after the checks that need no
-    /// memory, so that nobody is told to repeat a request that fails them.
+    /// Parses a body. An empty one is an empty object. The checks that need no memory come before
+    /// `reserve`, so a request that fails them gets its error, and no advice to retry.
     pub(super) fn from_body(
         route: &Route,
         body: &[u8],
