@@ -248,7 +248,9 @@ impl CachedCircuit {
                 runtime_stalled,
             } = state.take(key);
             let stalled = || {
-                let stalled = self.client.stalls.of_process(tick.instant());
+                // Not the clock of the logic, which a test can pause.
+                let now = Instant::now();
+                let stalled = self.client.stalls.of_process(tick.instant(now), now);
                 // A stall of the process is one of the runtime, too.
                 Stalled {
                     total: stalled.total.max(runtime_stalled),
@@ -268,7 +270,7 @@ impl CachedCircuit {
         let stalled = |age| {
             let (stalls, now) = (&self.client.stalls, Instant::now());
             let start = now.checked_sub(age).unwrap_or(now);
-            stalls.of_process(start).total.max(stalls.of_runtime(start))
+            stalls.of_process(start, now).total.max(stalls.of_runtime(start))
         };
         self.locked(true, |state, now| {
             // Otherwise an earlier timer has replaced this one.

@@ -7,9 +7,11 @@
 
 use std::cell::Cell;
 
+use crate::outcome::search::causes;
+
 /// How the errors of reqwest, http and hyper describe a request that the caller has made wrong.
 /// The last one is that of a semaphore of tokio, with which a process limits its own calls.
-const MISTAKES: [&str; 5] = [
+pub(super) const MISTAKES: [&str; 5] = [
     "builder error",
     "failed to parse header value",
     "invalid HTTP header name",
@@ -31,7 +33,7 @@ pub(crate) fn on_not_made_displayed(is_half_open: bool) {
 pub(crate) fn text_if_blamed(display: impl FnOnce() -> String) -> Option<String> {
     NOT_MADE.set(None);
     let text = display();
-    (NOT_MADE.get().is_none() && !text.split(": ").any(is_by_caller)).then_some(text)
+    (NOT_MADE.get().is_none() && !causes(&text).any(is_by_caller)).then_some(text)
 }
 
 /// Whether the error that this thread has just classified is the rejection by a half-open circuit.
@@ -41,10 +43,11 @@ pub(crate) fn take_half_open_rejection() -> bool {
 
 /// `part`: the text of one error in a chain of causes.
 fn is_by_caller(part: &str) -> bool {
-    let without_url = part.split_once(" for url (").map_or(part, |(text, _)| text);
+    let mut rests = MISTAKES.iter().filter_map(|mistake| part.strip_prefix(mistake));
     // The `JoinError` of a task that was aborted.
     let task = part
         .strip_prefix("task ")
         .and_then(|rest| rest.strip_suffix(" was cancelled"));
-    MISTAKES.contains(&without_url) || task.is_some_and(|id| id.parse::<u64>().is_ok())
+    rests.any(|rest| rest.is_empty() || rest.starts_with(" for url ("))
+        || task.is_some_and(|id| id.parse::<u64>().is_ok())
 }

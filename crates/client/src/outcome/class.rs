@@ -8,6 +8,8 @@
 use brama_core::Name;
 use tonic::Code;
 
+use crate::outcome::search::{around, causes};
+
 /// Calls without a result in time.
 pub(crate) const TIMEOUT: Name = Name::new_static("timeout");
 
@@ -65,26 +67,27 @@ pub(crate) fn of_reason(reason: &str) -> Option<Name> {
 
 /// Whether a failure without a class can be a timeout nevertheless.
 pub(crate) fn may_be_timeout(reason: &str) -> bool {
-    let last_cause = reason.rsplit(": ").next().unwrap_or_default();
+    let last_cause = causes(reason).last().unwrap_or_default();
     REQWEST_TRANSPORT
         .iter()
         .any(|start| last_cause.starts_with(start))
-        || ["timed out", "Timed out", "timeout", "Timeout"]
-            .iter()
-            .any(|word| reason.contains(word))
+        || around(reason, "ime", b'm').any(|(before, after)| {
+            before.ends_with(['t', 'T']) && (after.starts_with("d out") || after.starts_with("out"))
+        })
 }
 
 fn is_timeout(reason: &str) -> bool {
     // Errors of the operating system end with their number.
-    let text = reason.split_once(" (os error ").map_or(reason, |(text, _)| text);
+    let numbered = around(reason, " (os error ", b'(').next();
+    let text = numbered.map_or(reason, |(text, _)| text);
     reason.starts_with(ELAPSED)
-        || reason.contains(TONIC_TIMEOUT)
+        || around(reason, TONIC_TIMEOUT, b'T').next().is_some()
         || TIMEOUT_ENDS.iter().any(|end| text.ends_with(end))
 }
 
 /// The number of an HTTP status, such as `503`.
 fn http_status(reason: &str) -> Option<Name> {
-    let after = |start: &&str| reason.split_once(*start).map(|(_, rest)| rest);
+    let after = |start: &&str| around(reason, start, b'(').next().map(|(_, rest)| rest);
     let number = match REQWEST_STATUS.iter().find_map(after) {
         Some(rest) => rest.get(..3)?,
         None => {
@@ -103,9 +106,9 @@ fn http_status(reason: &str) -> Option<Name> {
 
 /// The code in the text of a gRPC status, of tonic or of [`GrpcStatus`](crate::GrpcStatus).
 fn grpc_code(reason: &str) -> Option<Name> {
-    let described = reason.split_once("code: '").map(|(_, rest)| rest);
-    let named = reason.split_once(": ").map(|(name, _)| name);
-    let (code, _, name) = GRPC_CODES.into_iter().find(|(code, in_rust, _)| {
+    let described = around(reason, "code: '", b'\'').next().map(|(_, rest)| rest);
+    let named = around(reason, ": ", b':').next().map(|(name, _)| name);
+    let &(code, _, name) = GRPC_CODES.iter().find(|(code, in_rust, _)| {
         named == Some(*in_rust) || described.is_some_and(|text| text.starts_with(code.description()))
     })?;
     Some(if code == Code::DeadlineExceeded {
@@ -120,7 +123,73 @@ mod tests {
     use std::io;
     use std::time::Duration;
 
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::outcome::blame;
+
+    /// The class, by the searches of the standard library.
+    fn naive_class(reason: &str) -> Option<&str> {
+        let after = |word: &str| reason.split_once(word).map(|(_, rest)| rest);
+        let text = reason.split(" (os error ").next()?;
+        let ends_late = TIMEOUT_ENDS.iter().any(|end| text.ends_with(end));
+        if reason.starts_with(ELAPSED) || reason.contains(TONIC_TIMEOUT) || ends_late {
+            return Some("timeout");
+        }
+        let is_status = |number: &&str| {
+            let status = number.parse::<http::StatusCode>();
+            status.is_ok_and(|status| status.to_string() == reason)
+        };
+        let number = match REQWEST_STATUS.into_iter().find_map(after) {
+            Some(rest) => rest.get(..3),
+            None => reason.get(..3).filter(is_status),
+        };
+        let code = GRPC_CODES.into_iter().find(|(code, in_rust, _)| {
+            reason.starts_with(&format!("{in_rust}: "))
+                || after("code: '").is_some_and(|text| text.starts_with(code.description()))
+        });
+        number
+            .filter(|number| number.bytes().all(|digit| digit.is_ascii_digit()))
+            .or(code.map(|(_, _, name)| name.strip_prefix("DEADLINE").map_or(name, |_| "timeout")))
+    }
+
+    /// Texts of known words, parts of them, and characters of several bytes.
+    fn texts() -> impl Strategy<Value = String> {
+        let others = "|:|: |: |: | |(|'|ż|503|50|503 Service Unavailable| (os error |code: '|Internal|\
+            DeadlineExceeded|Internal error|Unknown error|t|T|ime|out|d out|\
+            timeout| for url (|task |7| was cancelled";
+        let mut words: Vec<_> = others.split('|').chain([ELAPSED, TONIC_TIMEOUT]).collect();
+        words.extend(
+            [
+                &TIMEOUT_ENDS[..],
+                &REQWEST_TRANSPORT,
+                &REQWEST_STATUS,
+                &blame::MISTAKES,
+            ]
+            .concat(),
+        );
+        prop::collection::vec(prop::sample::select(words), 0..7).prop_map(|words| words.concat())
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(20_000))]
+        #[test]
+        fn the_searches_find_what_naive_ones_find(text in texts()) {
+            let class = of_reason(&text);
+            prop_assert_eq!(class.as_deref(), naive_class(&text));
+            prop_assert!(causes(&text).eq(text.split(": ")));
+            let last = text.rsplit(": ").next().unwrap();
+            let is_possible = REQWEST_TRANSPORT.iter().any(|start| last.starts_with(start))
+                || ["timed out", "Timed out", "timeout", "Timeout"].iter().any(|word| text.contains(word));
+            prop_assert_eq!(may_be_timeout(&text), is_possible);
+            let is_by_caller = text.split(": ").any(|part| {
+                let id = part.strip_prefix("task ").and_then(|id| id.strip_suffix(" was cancelled"));
+                blame::MISTAKES.contains(&part.split(" for url (").next().unwrap())
+                    || id.is_some_and(|id| id.parse::<u64>().is_ok())
+            });
+            prop_assert_eq!(blame::text_if_blamed(|| text.clone()).is_none(), is_by_caller);
+        }
+    }
 
     #[track_caller]
     fn check(reason: impl ToString, expected: &str) {

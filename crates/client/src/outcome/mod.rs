@@ -10,5 +10,6 @@ pub(crate) mod macro_reason;
 pub(crate) mod reason;
 #[cfg(feature = "tower")]
 pub(crate) mod retry_after;
+mod search;
 pub(crate) mod secrets;
 pub(crate) mod url_secrets;

@@ -41,12 +41,13 @@ impl Tick {
     }
 
     /// Rounded up, so that a tick is not in the stall that it ends.
-    fn units_until_now() -> u64 {
-        FIRST_USE.elapsed().as_nanos().div_ceil(Self::UNIT.as_nanos()) as u64
+    fn units_until(now: Instant) -> u64 {
+        let nanos = now.saturating_duration_since(*FIRST_USE).as_nanos() as u64;
+        nanos / Self::UNIT.as_nanos() as u64 + 1
     }
 
-    pub(crate) fn instant(self) -> Instant {
-        let now = Self::units_until_now();
+    pub(crate) fn instant(self, now: Instant) -> Instant {
+        let now = Self::units_until(now);
         let age = (now as u32).wrapping_sub(self.0) & Self::MASK;
         *FIRST_USE + Duration::from_millis(now.saturating_sub(age.into()) * Self::UNIT.as_millis() as u64)
     }
@@ -142,8 +143,9 @@ impl Ticker {
     }
 
     fn tick() {
-        PROCESS.tick(Instant::now());
-        LAST_TICK.store(Tick::units_until_now() as u32 & Tick::MASK, Ordering::Relaxed);
+        let now = Instant::now();
+        PROCESS.tick(now);
+        LAST_TICK.store(Tick::units_until(now) as u32 & Tick::MASK, Ordering::Relaxed);
     }
 }
 
@@ -179,16 +181,15 @@ impl Stalls {
             let before = Instant::now();
             self.of_runtime.tick(before);
             tokio::time::sleep(self.of_runtime.interval).await;
-            if self.of_process(before).longest >= MIN_PAUSE {
+            if self.of_process(before, Instant::now()).longest >= MIN_PAUSE {
                 self.resumed.notify_one();
             }
         }
         std::future::pending().await
     }
 
-    /// How long the process has stalled since `start`.
-    pub(crate) fn of_process(&self, start: Instant) -> Stalled {
-        let now = Instant::now();
+    /// How long the process has stalled between `start` and `now`.
+    pub(crate) fn of_process(&self, start: Instant, now: Instant) -> Stalled {
         let stalled = match self.started.get() {
             Some((Some(_), _)) => PROCESS.between(start, now),
             _ => Stalled::default(),
