@@ -16,6 +16,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use parking_lot::Mutex;
 use prost::Message as _;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 use tonic::{Status, Streaming};
 
@@ -55,6 +56,7 @@ struct State {
     bypassed: VecDeque<(u64, Bypassed)>,
     /// Set while the stream waits for responses.
     waker: Option<Waker>,
+    _watch: AbortOnDropHandle<()>,
 }
 
 enum Bypassed {
@@ -66,15 +68,17 @@ impl Intake {
     /// Returns the request that the service of a stream gets.
     pub(super) fn begin(request: Request<Messages>) -> (Request<Body>, Self) {
         let (mut head, messages) = request.into_parts();
-        let intake = Self(Arc::new(Mutex::new(State {
-            messages,
-            read: 0,
-            answered: 0,
-            costs: VecDeque::new(),
-            bypassed: VecDeque::new(),
-            waker: None,
-        })));
-        tokio::spawn(watch(Arc::downgrade(&intake.0)));
+        let intake = Self(Arc::new_cyclic(|state| {
+            Mutex::new(State {
+                messages,
+                read: 0,
+                answered: 0,
+                costs: VecDeque::new(),
+                bypassed: VecDeque::new(),
+                waker: None,
+                _watch: AbortOnDropHandle::new(tokio::spawn(watch(state.clone()))),
+            })
+        }));
         head.extensions.insert(intake.clone());
         let state = intake.0.clone();
         let frames = futures::stream::poll_fn(move |cx| state.lock().poll_frame(cx));

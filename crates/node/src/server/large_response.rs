@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use http::Response;
 use http_body_util::{BodyExt as _, Full};
-use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -19,7 +19,7 @@ const COPIES: usize = 4;
 /// A message that counts until it is dropped.
 struct Counted {
     message: Bytes,
-    _while_kept: oneshot::Sender<()>,
+    _holder: AbortOnDropHandle<()>,
 }
 
 impl AsRef<[u8]> for Counted {
@@ -45,15 +45,14 @@ pub(super) async fn within_budget(response: Response<Body>, part: &Part) -> Resp
         if let Err(refusal) = reservation.process(COPIES * message.len()) {
             return Status::from(refusal).into_http();
         }
-        let (kept, dropped) = oneshot::channel();
         // A client that does not read must not hold the budget for ever.
-        tokio::spawn(async move {
-            let _ = tokio::time::timeout(BODY_TIMEOUT, dropped).await;
+        let holder = tokio::spawn(async move {
+            tokio::time::sleep(BODY_TIMEOUT).await;
             drop(reservation);
         });
         message = Bytes::from_owner(Counted {
             message,
-            _while_kept: kept,
+            _holder: AbortOnDropHandle::new(holder),
         });
     }
     let body = Full::new(message).map_err(|never| -> Status { match never {} });

@@ -8,6 +8,8 @@ use axum::body::{Body, Bytes};
 use axum::http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tonic::Status;
 
 use brama_core::limits::MAX_REQUEST_BYTES;
@@ -24,11 +26,12 @@ use crate::server::upload::Upload;
 /// only after they have sent everything.
 const MAX_SKIPPED_BYTES: usize = 8 * MAX_REQUEST_BYTES;
 
-/// The whole body of a request with this type.
+/// The whole body of a request with this type. `skipping` gets a task that outlives a refusal.
 pub(super) async fn read(
     mut body: Body,
     input: &MessageType,
     reservation: &mut Reservation,
+    skipping: &Mutex<JoinSet<()>>,
 ) -> Result<Bytes, Failure> {
     let max_bytes = input.max_body_bytes();
     let max_skipped = MAX_SKIPPED_BYTES.max(2 * max_bytes);
@@ -59,7 +62,9 @@ pub(super) async fn read(
         }
         Err(Failure::OverBudget) => {
             // The refusal does not wait for the rest.
-            tokio::spawn(skip(body, max_skipped));
+            let mut skipping = skipping.lock();
+            while skipping.try_join_next().is_some() {}
+            skipping.spawn(skip(body, max_skipped));
             Err(Failure::OverBudget)
         }
         Err(failure) => Err(failure),

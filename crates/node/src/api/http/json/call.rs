@@ -11,6 +11,8 @@ use axum::{RequestPartsExt as _, Router};
 use bytes::{BufMut as _, BytesMut};
 use futures::FutureExt as _;
 use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::codegen::Service as _;
 
@@ -43,6 +45,8 @@ pub(super) struct Calls {
     stats: Arc<RequestStats>,
     guard: Guard,
     access: Option<Arc<AccessControl>>,
+    /// The tasks that skip the bodies of refused requests.
+    skipping: Arc<Mutex<JoinSet<()>>>,
 }
 
 impl Calls {
@@ -59,6 +63,7 @@ impl Calls {
             stats,
             guard,
             access,
+            skipping: Arc::default(),
         }
     }
 
@@ -88,7 +93,7 @@ impl Calls {
             let (parts, body) = request.into_parts();
             self.guard.check_origin(&parts.uri, &parts.headers)?;
             let query = parts.uri.query().unwrap_or_default();
-            let body = body::read(body, route.input, &mut reservation).await?;
+            let body = body::read(body, route.input, &mut reservation, &self.skipping).await?;
             let response =
                 policy_files::send(&self.replica, route, query, body, &mut reservation, call).await?;
             return Ok(as_json(route.output, response).await?);
@@ -125,7 +130,7 @@ impl Calls {
         }
         let body = match route.verb {
             Method::GET => Bytes::new(),
-            _ => body::read(body, route.input, reservation).await?,
+            _ => body::read(body, route.input, reservation, &self.skipping).await?,
         };
         let mut json =
             RequestJson::from_body(route, &body, || reservation.process(cost::of_text(body.len())))?;
