@@ -65,12 +65,17 @@ impl Control {
 
     /// Keeps the controller of a follower current, and drops its decisions. Never returns.
     pub(crate) async fn follow(&self) {
+        let mut applied = self.replica.applied();
         loop {
+            applied.mark_unchanged();
             for circuit in self.with(Controller::due) {
                 self.decide(circuit);
                 tokio::task::consume_budget().await;
             }
             tokio::time::sleep(FOLLOW_INTERVAL).await;
+            if self.next_due().is_none() {
+                let _ = applied.changed().await;
+            }
         }
     }
 

@@ -326,7 +326,8 @@ impl Api {
             client: client.map(|info| Arc::new(client_name(info, &origin))),
         };
         self.monitor.clients.record(&origin, info, Some(&batch), now);
-        let failing = self.fleet.control.failing_circuits(&batch);
+        let settles = session.filter(|_| reads_views && !request.can_wait);
+        let failing = settles.map_or_else(Vec::new, |_| self.fleet.control.failing_circuits(&batch));
         let (reply, applied) = self
             .fleet
             .report(instance, batch, options)
@@ -352,7 +353,7 @@ impl Api {
                     MAX_CATCH_UP.min(deadline.saturating_duration_since(Instant::now())),
                 )
                 .await;
-            if let Some(session) = session.filter(|_| !request.can_wait && !failing.is_empty()) {
+            if let Some(session) = settles.filter(|_| !failing.is_empty()) {
                 Box::pin(self.fleet.control.settle(failing, session.id, deadline)).await;
             }
         }

@@ -40,21 +40,27 @@ type Choices = HashMap<CircuitId, (ReleaseChoice, Instant)>;
 impl Api {
     /// Never ends.
     pub(crate) async fn follow_rollouts(self) {
-        let mut choices = Choices::new();
+        let (mut choices, mut applied) = (Choices::new(), self.replica.applied());
         loop {
             sleep(INTERVAL).await;
             let term = self.replica.leadership().borrow().term;
-            choices = match term.filter(|_| self.replica.has_quorum()) {
-                Some(term) => self.review_rollouts(term, &choices).await,
-                None => Choices::new(),
+            let earlier = std::mem::take(&mut choices);
+            let Some(term) = term.filter(|_| self.replica.has_quorum()) else {
+                continue;
             };
+            applied.mark_unchanged();
+            match read_frozen(self.replica.read(Machine::freeze), Machine::rollouts).await {
+                Ok(all) if !all.is_empty() => choices = self.review_rollouts(term, all, &earlier).await,
+                // The search reads all circuits, and only a log entry can begin a rollout.
+                Ok(_) => _ = applied.changed().await,
+                Err(_) => {}
+            }
         }
     }
 
-    async fn review_rollouts(&self, term: u64, earlier: &Choices) -> Choices {
-        let rollouts = read_frozen(self.replica.read(Machine::freeze), Machine::rollouts).await;
+    async fn review_rollouts(&self, term: u64, rollouts: Vec<Rollout>, earlier: &Choices) -> Choices {
         let mut by_service: BTreeMap<Name, Vec<Rollout>> = BTreeMap::new();
-        for rollout in rollouts.unwrap_or_default() {
+        for rollout in rollouts {
             by_service
                 .entry(rollout.newest.service.clone())
                 .or_default()
