@@ -1,6 +1,6 @@
 //! What happened in a minute, as it is stored and exchanged between nodes.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use brama_core::CircuitName;
@@ -41,9 +41,15 @@ pub struct CircuitRecord {
     /// See [`circuit_key`].
     pub key: String,
     /// A [`CircuitMinute`]. Empty if there is nothing but events.
+    #[serde(serialize_with = "at_once")]
     pub cell: Vec<u8>,
     /// The events by revision, each a `brama.v1.Event` without its name.
     pub events: Vec<(u64, Vec<u8>)>,
+}
+
+/// As postcard encodes a list of bytes, but faster.
+fn at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// The key of a circuit. The empty key stands for events of the whole cluster.
@@ -182,6 +188,13 @@ impl CircuitRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cell_is_stored_as_a_list_of_bytes() {
+        let (key, cell, events) = ("a".to_owned(), vec![200_u8; 300], vec![(7, vec![1])]);
+        let expected = encoded(&(&key, &cell, &events));
+        assert_eq!(encoded(&CircuitRecord { key, cell, events }), expected);
+    }
 
     #[test]
     fn names_have_different_keys() {
