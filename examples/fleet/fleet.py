@@ -79,13 +79,18 @@ class Service:
             return connection.getresponse().read().decode().strip()
 
 
-def start_cluster(owner: ExitStack) -> str:
+def start_cluster(owner: ExitStack, is_tour: bool) -> str:
     command = [os.environ["BRAMA_BIN"], "dev", "--json", "--log-level=error"]
     process = owner.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
     owner.callback(process.terminate)
     if not (process.stdout and (line := process.stdout.readline())):
         raise SystemExit("`brama dev` does not start")
-    return str(json.loads(line)["endpoints"])
+    endpoints = str(json.loads(line)["endpoints"])
+    if is_tour:
+        # The circuit is too new for the short open periods of a fleet, and would open for a minute.
+        configure = [os.environ["BRAMA_BIN"], "configure", "--expiry=5s", f"--endpoints={endpoints}"]
+        subprocess.run(configure, stdout=subprocess.DEVNULL, check=True)
+    return endpoints
 
 
 def free_ports(count: int) -> list[int]:
@@ -113,7 +118,7 @@ def tour(services: list[Service], bank: Bank) -> None:
     show("The bank works.", "paid")
     bank.failing = True
     show("The bank fails. Three failures in the fleet open the circuit for all.", "rejected")
-    show("After 5 s, one service sends the probe of the whole fleet.", "rejected")
+    show("After the open period, one service sends the probe of the whole fleet.", "rejected")
     bank.failing = False
     show("The bank works again. The next probe closes the circuit for all.", "paid")
 
@@ -125,7 +130,7 @@ def main() -> None:
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with suppress(KeyboardInterrupt), ExitStack() as owner:
-        endpoints = os.environ.get("BRAMA_ENDPOINTS") or start_cluster(owner)
+        endpoints = os.environ.get("BRAMA_ENDPOINTS") or start_cluster(owner, options.tour)
         environment = {**os.environ, "BRAMA_ENDPOINTS": endpoints}
         bank, launchers = Bank(owner), sorted(options.launchers.iterdir())
         ports = zip(launchers, free_ports(len(launchers)), strict=True)

@@ -48,7 +48,7 @@ end
 
 Application.put_all_env(brama: [service: "checkout-elixir", unreachable_after: 30_000])
 {:ok, _} = Application.ensure_all_started([:inets, :ssl, :brama])
-{:ok, _} = Brama.register("payments", max_attempts: 3, expiry: 5_000, follow_deployment: true)
+{:ok, _} = Brama.register("payments", max_attempts: 3, follow_deployment: true)
 
 port = String.to_integer(System.fetch_env!("PORT"))
 options = [ip: {127, 0, 0, 1}, packet: :http, active: false, reuseaddr: true, backlog: 128]

@@ -35,7 +35,7 @@ func main() {
 	}
 	payments := client.MustCircuit(brama.Settings{
 		Name:             "payments",
-		Policy:           brama.Policy{MaxAttempts: 3, Expiry: 5 * time.Second},
+		Policy:           brama.Policy{MaxAttempts: 3},
 		FollowDeployment: true,
 	})
 	if err := payments.Register(context.Background()); err != nil {

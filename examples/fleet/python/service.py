@@ -7,7 +7,7 @@ from urllib.request import urlopen
 import brama
 
 client = brama.Client(service="checkout-python", unreachable_after=30)
-payments = client.circuit("payments", brama.Policy(max_attempts=3, expiry=5), follow_deployment=True)
+payments = client.circuit("payments", brama.Policy(max_attempts=3), follow_deployment=True)
 
 
 @payments

@@ -17,7 +17,7 @@ const payments = CircuitBreaker.withSignal(charge, {
   client: new Client({ service: "checkout-typescript", unreachableAfter: 30_000 }),
   name: "payments",
   timeout: 10_000,
-  policy: { maxAttempts: 3, expiry: 5000 },
+  policy: { maxAttempts: 3 },
   followDeployment: true,
 });
 payments.fallback((error) => (error instanceof RejectedError ? [503, "rejected\n"] : [502, "failed\n"]));

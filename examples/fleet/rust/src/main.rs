@@ -39,7 +39,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .connect()
         .await?;
     let payments = client.circuit("payments");
-    let policy = Policy::new().max_attempts(3).expiry(Duration::from_secs(5));
+    let policy = Policy::new().max_attempts(3);
     payments.follow_deployment().register(policy).await?;
 
     let bank: Uri = env::var("PAYMENTS_URL")?.parse()?;

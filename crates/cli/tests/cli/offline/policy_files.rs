@@ -187,8 +187,9 @@ fn the_errors_of_all_files_come_at_once() {
 
 #[test]
 fn a_refusal_of_the_cluster_gets_its_place() {
-    let files = PolicyFiles::read([("a.toml", SAMPLE.as_bytes())]).unwrap();
-    let line_of = |start: &str| SAMPLE.lines().position(|line| line.starts_with(start)).unwrap() + 1;
+    let sample = SAMPLE.replace("adaptive = true", "expiry = '30s'");
+    let files = PolicyFiles::read([("a.toml", sample.as_bytes())]).unwrap();
+    let line_of = |start: &str| sample.lines().position(|line| line.starts_with(start)).unwrap() + 1;
     for (field, skipped, start, text) in [
         (
             "circuits[1].policy.initial_expiry_ms",

@@ -22,7 +22,7 @@ fn a_pipeline_checks_and_applies_the_files_of_one_scope() {
         printf 'owner = \"shop\"\\n[[circuit]]\\nscope = \"bank\"\\nname = \"ledger\"' | tee bank.toml | brama apply -");
     site.sh(&with("merge", &start));
     site.sh(
-        "brama register payment_api --scope shop --follow-deployment checkout --expiry 1m
+        "brama register payment_api --scope shop --follow-deployment checkout --probe-timeout 1m
         brama open payment_api --scope shop --expiry never",
     );
 

@@ -27,7 +27,7 @@ public class Checkout {
   /** The YAML of Resilience4j has no rule for failures in a row, which the other services use. */
   @Bean
   Circuit payments(BramaClient client) {
-    Policy policy = Policy.empty().maxAttempts(3).expiry(Duration.ofSeconds(5));
+    Policy policy = Policy.empty().maxAttempts(3);
     return client.circuitBuilder("payments").policy(policy).build();
   }
 
