@@ -1,9 +1,11 @@
 //! Decodes the content of log entries: commands, batches of commands, and answers. Batches are also
 //! applied to two state machines, which must stay equal.
 
+mod scenarios;
+
 use brama_core::codec::{self, BatchBuilder, CodecError};
 use brama_core::snapshot::Frozen;
-use brama_core::{ClusterTime, FeatureLevel, Machine};
+use brama_core::{ClusterTime, Command, FeatureLevel, Machine};
 
 use crate::{Input, Target, assert_readable, input, part, pinned, split};
 
@@ -18,6 +20,8 @@ const ANSWER: u8 = 1;
 const BATCHES: u8 = 2;
 /// The term of all entries in this target, and of the commands in the recorded bytes.
 const TERM: u64 = 7;
+/// The time of the first entry of each seed.
+const START: ClusterTime = ClusterTime::from_micros(1_700_000_000_000_000);
 
 fn run(bytes: &[u8]) {
     let Some(input) = Input::read(bytes) else { return };
@@ -85,19 +89,37 @@ fn restored(machine: &Machine) -> Frozen {
 
 fn seeds() -> Vec<Vec<u8>> {
     let commands = pinned("command");
-    let entry = |command: &Vec<u8>| {
-        let mut batch = BatchBuilder::new(FeatureLevel::FIRST);
-        batch.push(command).expect("a command");
-        part(&batch.finish(ClusterTime::from_micros(1_700_000_000_000_000), 0))
-    };
-    let entries: Vec<_> = commands.iter().map(entry).collect();
-    let some = entries.chunks(6).map(<[_]>::concat);
-    let after_registration = entries.iter().map(|entry| [&*entries[1], entry].concat());
+    let some = commands.chunks(6).map(|some| {
+        let entries = some.iter().flat_map(|command| entry(&[command]));
+        entries.collect::<Vec<u8>>()
+    });
+    let after_registration = commands.iter().map(|command| {
+        // The first byte is the level of the encoding. A lower level could refuse the command.
+        let level = FeatureLevel::from_number(command[0].into());
+        let raise = codec::encode_command(level, &Command::RaiseFeatureLevel { level });
+        [entry(&[&raise, &commands[1]]), entry(&[command])].concat()
+    });
+    // The long ones begin with an empty cluster, and set its level.
+    let recorded = pinned("batch").into_iter().filter(|batch| {
+        u32::from(batch[0]) == FeatureLevel::NEWEST.number()
+            && codec::decode_batch(batch).is_ok_and(|batch| batch.commands.len() > 1)
+    });
     let batches = some
         .chain(after_registration)
+        .chain(recorded.map(|batch| part(&batch)))
+        .chain(scenarios::all())
         .map(|bytes| input(BATCHES, false, &bytes));
     let commands = commands.iter().map(|bytes| input(COMMAND, false, bytes));
     let answers = pinned("answer");
     let answers = answers.iter().map(|bytes| input(ANSWER, false, bytes));
     batches.chain(commands).chain(answers).collect()
+}
+
+/// The part of an input that has one log entry with these encoded commands.
+fn entry(commands: &[&Vec<u8>]) -> Vec<u8> {
+    let mut batch = BatchBuilder::new(FeatureLevel::FIRST);
+    for command in commands {
+        batch.push(command).expect("a command");
+    }
+    part(&batch.finish(START, 0))
 }

@@ -1,4 +1,4 @@
-//! Reads a policy file, and writes its entries again.
+//! Reads and checks policy files, and writes their entries again.
 
 use brama_node::policy_file::{PolicyFiles, write};
 use brama_proto::v1;
@@ -11,13 +11,29 @@ pub(crate) const TARGET: Target = Target {
     run,
 };
 
+/// Separates the files of an input. TOML does not allow this character.
+const FORM_FEED: u8 = 0x0c;
+
 fn run(bytes: &[u8]) {
+    check(bytes);
     match entries(bytes) {
         Ok(export) => {
             let file = write(&v1::ExportPoliciesRequest::default(), &export).expect("entries are valid");
             assert_eq!(entries(file.as_bytes()), Ok(export), "{file}");
         }
         Err(errors) => errors.iter().for_each(|error| assert_readable(error)),
+    }
+}
+
+/// Does what `brama apply --check` does with the files of a folder.
+fn check(bytes: &[u8]) {
+    let files = bytes.split(|byte| *byte == FORM_FEED);
+    let errors = match PolicyFiles::read(["a", "b", "c"].into_iter().zip(files)) {
+        Ok(files) => files.check().err().into_iter().collect(),
+        Err(found) => found.errors,
+    };
+    for error in errors {
+        assert_readable(&error.to_string());
     }
 }
 
@@ -38,5 +54,6 @@ fn seeds() -> Vec<Vec<u8>> {
     let inline = "owner = 'a'\ncircuit = [{ name = 'b', owner = 'c', classes = ['x=1'] }]\n\
         profile.p.bind = [{ scope = '', metadata.'k=' = 'v*' }, 'all']\ndefaults.cleanup_interval = '1h 5s'\n";
     let utf16 = inline.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    vec![sample.into(), inline.into(), utf16]
+    let two_files = "owner = 'a'\n[profile.a]\nbase = 'b'\n\x0cowner = 'b'\n[profile.b]\nbase = 'a'\n";
+    vec![sample.into(), inline.into(), utf16, two_files.into()]
 }
