@@ -182,11 +182,6 @@ impl LossyDisk {
         state.is_on = true;
     }
 
-    /// Makes the next sync with data to write fail, once.
-    pub fn fail_next_fsync(&self) {
-        self.fail_fsync("", 1, Failing::Unwritten);
-    }
-
     /// Makes the n-th sync with data to write fail, once. Only names with this prefix count.
     pub fn fail_fsync(&self, prefix: &'static str, nth: u32, failing: Failing) {
         let faults = &mut self.lock().faults;
