@@ -63,7 +63,6 @@ final class Client implements BramaClient {
               || options.followDeployment != null
               || !options.metadata.isEmpty()) {
             gate.change(() -> gate.registration.declare(options, Clock.read()));
-            gate.declared = true;
           }
           var judge = new Judge(context, options);
           judge.use = use;

@@ -53,6 +53,7 @@ final class Registration {
   void declare(CircuitBuilder options, long now) {
     Context context = gate.context;
     Policy declared = options.policy;
+    gate.declared = true;
     boolean follow =
         requireNonNullElse(
             options.followDeployment, declared != null && context.settings.followDeployment);
@@ -121,7 +122,8 @@ final class Registration {
       gate.context.requester.register(gate);
     }
     wasMissing = missing;
-    if (missing && seen == 0) {
+    // A view can come before the first handle, whose policy the registration must have.
+    if (missing && seen == 0 && gate.declared) {
       request(Clock.read());
     }
   }

@@ -228,6 +228,24 @@ final class ClusterTest {
   }
 
   @Test
+  void aViewBeforeTheFirstHandleRegistersNothing() throws Exception {
+    try (BramaClient client = patient().build()) {
+      // The first step of `build`, after which its thread can stand still.
+      Gate gate = ((Client) client).context.gates.use(new CircuitName("", "early")).gate();
+      Waiting.until(() -> gate.view.json.has("admit"));
+      Circuit later = client.circuit("later");
+      Waiting.until(() -> later.snapshot().shared());
+      client
+          .circuitBuilder("early")
+          .policy(Policy.empty().maxAttempts(77))
+          .build()
+          .register()
+          .join();
+      assertEquals(77, gate.view.offline.failures());
+    }
+  }
+
+  @Test
   void aReleasedCircuitIsForgottenAfterItsReport() throws Exception {
     try (BramaClient client = patient().build()) {
       client.circuit("released").run(() -> {});
