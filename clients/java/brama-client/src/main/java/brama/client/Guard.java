@@ -293,10 +293,15 @@ final class Guard implements Circuit {
 
   @Override
   public Snapshot snapshot() {
-    long now = context.clock.now();
     Lane.Open lane = gate.lane.open;
-    Snapshot known = lane != null && now < lane.until() ? lane.snapshot() : null;
-    return known != null ? known : gate.get(now, () -> gate.snapshot(now));
+    // The adapter asks several times for each call, and a lane without an end needs no clock.
+    if (lane != null
+        && lane.snapshot() != null
+        && (lane.until() == NEVER || context.clock.now() < lane.until())) {
+      return lane.snapshot();
+    }
+    long now = context.clock.now();
+    return gate.get(now, () -> gate.snapshot(now));
   }
 
   @Override

@@ -1,7 +1,14 @@
 package brama.resilience4j;
 
+import static io.github.resilience4j.circuitbreaker.CircuitBreakerConfig.SlidingWindowSynchronizationStrategy.LOCK_FREE;
+
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import io.github.resilience4j.core.metrics.FixedSizeSlidingWindowMetrics;
+import io.github.resilience4j.core.metrics.LockFreeFixedSizeSlidingWindowMetrics;
+import io.github.resilience4j.core.metrics.LockFreeSlidingTimeWindowMetrics;
+import io.github.resilience4j.core.metrics.Metrics;
+import io.github.resilience4j.core.metrics.SlidingTimeWindowMetrics;
 import java.time.Clock;
 import java.time.Duration;
 import java.util.function.Supplier;
@@ -29,6 +36,18 @@ final class Configs {
   static Duration firstWait(CircuitBreakerConfig config) {
     return Policies.bounded(
         Duration.ofMillis(config.getWaitIntervalFunctionInOpenState().apply(1)));
+  }
+
+  /** Returns the window that Resilience4j would make, of {@code size} calls or seconds. */
+  static Metrics window(CircuitBreakerConfig config, boolean ofCalls, int size) {
+    if (ifKnown(() -> config.getSlidingWindowSynchronizationStrategy() == LOCK_FREE, false)) {
+      return ofCalls
+          ? new LockFreeFixedSizeSlidingWindowMetrics(size)
+          : new LockFreeSlidingTimeWindowMetrics(size);
+    }
+    return ofCalls
+        ? new FixedSizeSlidingWindowMetrics(size)
+        : new SlidingTimeWindowMetrics(size, clock(config));
   }
 
   static Clock clock(CircuitBreakerConfig config) {

@@ -7,14 +7,20 @@ import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig.SlidingWindowType;
 import io.github.resilience4j.circuitbreaker.event.CircuitBreakerEvent;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnFailureRateExceededEvent;
+import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnSlowCallRateExceededEvent;
+import io.github.resilience4j.core.metrics.Metrics;
+import io.github.resilience4j.core.metrics.Metrics.Outcome;
+import io.github.resilience4j.core.metrics.Snapshot;
 import java.time.Duration;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
 
 /**
- * The calls of this process in one state, so that sums over processes are right. A breaker of
- * Resilience4j in METRICS_ONLY keeps the window.
+ * The calls of this process in one state, so that sums over processes are right. It counts like a
+ * breaker in METRICS_ONLY, which would make an event for each call to announce the thresholds.
  */
 final class Meter implements CircuitBreaker.Metrics {
   private static final int MOST_REPLAYED = 10_000;
@@ -28,7 +34,13 @@ final class Meter implements CircuitBreaker.Metrics {
   @SuppressWarnings("StaticAssignmentOfThrowable") // It is never thrown or shown.
   private static final Exception FAILURE = new Exception("a failed call");
 
-  private final CircuitBreaker window;
+  private final String name;
+  private final CircuitBreakerConfig rules;
+  private final Metrics window;
+  private final int minimum;
+  private final Consumer<CircuitBreakerEvent> exceeded;
+  private final AtomicBoolean failuresExceeded = new AtomicBoolean();
+  private final AtomicBoolean slowCallsExceeded = new AtomicBoolean();
   private final LongAdder notPermitted = new LongAdder();
   private final long slow;
 
@@ -47,15 +59,15 @@ final class Meter implements CircuitBreaker.Metrics {
       State state,
       Consumer<CircuitBreakerEvent> exceeded) {
     boolean probing = state == State.HALF_OPEN;
-    window = CircuitBreaker.of(name, probing ? forProbes(rules) : rules);
-    window.transitionToMetricsOnlyState();
+    int size =
+        probing ? rules.getPermittedNumberOfCallsInHalfOpenState() : rules.getSlidingWindowSize();
+    boolean ofCalls = probing || rules.getSlidingWindowType() == SlidingWindowType.COUNT_BASED;
+    this.name = name;
+    this.rules = rules;
+    this.exceeded = probing ? event -> {} : exceeded;
+    window = Configs.window(rules, ofCalls, size);
+    minimum = Math.min(rules.getMinimumNumberOfCalls(), ofCalls ? size : Integer.MAX_VALUE);
     slow = Policies.bounded(rules.getSlowCallDurationThreshold()).toNanos();
-    if (!probing) {
-      window
-          .getEventPublisher()
-          .onFailureRateExceeded(exceeded::accept)
-          .onSlowCallRateExceeded(exceeded::accept);
-    }
   }
 
   /** Tells a breaker of Resilience4j about a call. */
@@ -68,12 +80,26 @@ final class Meter implements CircuitBreaker.Metrics {
   }
 
   void count(boolean failed, long nanos) {
-    count(window, failed, nanos);
+    Outcome outcome =
+        nanos > rules.getSlowCallDurationThreshold().toNanos()
+            ? (failed ? Outcome.SLOW_ERROR : Outcome.SLOW_SUCCESS)
+            : (failed ? Outcome.ERROR : Outcome.SUCCESS);
+    Snapshot calls = window.record(nanos, NANOSECONDS, outcome);
+    if (calls.getTotalNumberOfCalls() < minimum) {
+      return;
+    }
+    if (calls.getFailureRate() >= rules.getFailureRateThreshold()
+        && !failuresExceeded.getAndSet(true)) {
+      exceeded.accept(new CircuitBreakerOnFailureRateExceededEvent(name, calls.getFailureRate()));
+    }
+    if (calls.getSlowCallRate() >= rules.getSlowCallRateThreshold()
+        && !slowCallsExceeded.getAndSet(true)) {
+      exceeded.accept(new CircuitBreakerOnSlowCallRateExceededEvent(name, calls.getSlowCallRate()));
+    }
   }
 
   /** Returns whether a breaker of Resilience4j would open with these calls. */
   boolean reachesThreshold() {
-    CircuitBreakerConfig rules = window.getCircuitBreakerConfig();
     return getFailureRate() >= rules.getFailureRateThreshold()
         || getSlowCallRate() >= rules.getSlowCallRateThreshold();
   }
@@ -121,42 +147,44 @@ final class Meter implements CircuitBreaker.Metrics {
 
   @Override
   public float getFailureRate() {
-    return window.getMetrics().getFailureRate();
+    Snapshot calls = window.getSnapshot();
+    return calls.getTotalNumberOfCalls() < minimum ? -1 : calls.getFailureRate();
   }
 
   @Override
   public float getSlowCallRate() {
-    return window.getMetrics().getSlowCallRate();
+    Snapshot calls = window.getSnapshot();
+    return calls.getTotalNumberOfCalls() < minimum ? -1 : calls.getSlowCallRate();
   }
 
   @Override
   public int getNumberOfSlowCalls() {
-    return window.getMetrics().getNumberOfSlowCalls();
+    return window.getSnapshot().getTotalNumberOfSlowCalls();
   }
 
   @Override
   public int getNumberOfSlowSuccessfulCalls() {
-    return window.getMetrics().getNumberOfSlowSuccessfulCalls();
+    return window.getSnapshot().getNumberOfSlowSuccessfulCalls();
   }
 
   @Override
   public int getNumberOfSlowFailedCalls() {
-    return window.getMetrics().getNumberOfSlowFailedCalls();
+    return window.getSnapshot().getNumberOfSlowFailedCalls();
   }
 
   @Override
   public int getNumberOfBufferedCalls() {
-    return window.getMetrics().getNumberOfBufferedCalls();
+    return window.getSnapshot().getTotalNumberOfCalls();
   }
 
   @Override
   public int getNumberOfFailedCalls() {
-    return window.getMetrics().getNumberOfFailedCalls();
+    return window.getSnapshot().getNumberOfFailedCalls();
   }
 
   @Override
   public int getNumberOfSuccessfulCalls() {
-    return window.getMetrics().getNumberOfSuccessfulCalls();
+    return window.getSnapshot().getNumberOfSuccessfulCalls();
   }
 
   @Override
@@ -168,12 +196,5 @@ final class Meter implements CircuitBreaker.Metrics {
     for (int call = 0; call < calls; call++) {
       count(breaker, failed, nanos);
     }
-  }
-
-  private static CircuitBreakerConfig forProbes(CircuitBreakerConfig rules) {
-    return CircuitBreakerConfig.from(rules)
-        .slidingWindowType(SlidingWindowType.COUNT_BASED)
-        .slidingWindowSize(rules.getPermittedNumberOfCallsInHalfOpenState())
-        .build();
   }
 }

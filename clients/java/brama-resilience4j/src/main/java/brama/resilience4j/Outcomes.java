@@ -144,8 +144,7 @@ final class Outcomes {
       return given;
     }
     // The duration of a caller is exact only to the unit of its clock.
-    long start = System.nanoTime() - took.toNanos() + config.getTimestampUnit().toNanos(1);
-    Call probe = probes.take(start);
+    Call probe = probes.take(took.toNanos() - config.getTimestampUnit().toNanos(1));
     return probe == null ? circuit.pastCall(took) : probe;
   }
 

@@ -129,11 +129,12 @@ final class Probes {
     }
   }
 
-  /** Takes the last adopted probe that was admitted by {@code start}, a {@code nanoTime}. */
-  @Nullable Call take(long start) {
+  /** Takes the last adopted probe that was admitted at least {@code nanos} ago. */
+  @Nullable Call take(long nanos) {
     if (!inUse) {
       return null;
     }
+    long start = System.nanoTime() - nanos;
     synchronized (this) {
       for (int index = running.size() - 1; index >= 0; index--) {
         Probe probe = running.get(index);
