@@ -18,13 +18,8 @@
   <dependencies>
     <dependency>
       <groupId>brama</groupId>
-      <artifactId>brama-client</artifactId>
+      <artifactId>brama-resilience4j</artifactId>
       <version>${project.version}</version>
-    </dependency>
-    <dependency>
-      <groupId>io.github.resilience4j</groupId>
-      <artifactId>resilience4j-circuitbreaker</artifactId>
-      <version>2.4.0</version>
     </dependency>
     <dependency>
       <groupId>org.openjdk.jmh</groupId>
@@ -64,6 +59,7 @@
                     <argument>-classpath</argument>
                     <classpath/>
                     <argument>brama.bench.Comparison</argument>
+                    <argument>${bench.pattern}</argument>
                   </arguments>
                 </configuration>
               </execution>

@@ -4,10 +4,12 @@ import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.Mode;
 import brama.client.Policy;
+import brama.resilience4j.BramaCircuitBreakerRegistry;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.openjdk.jmh.annotations.Benchmark;
 import org.openjdk.jmh.annotations.Param;
 import org.openjdk.jmh.annotations.Scope;
@@ -36,6 +38,7 @@ public class Calls {
   private BramaClient client;
   private Circuit consecutive;
   private Circuit rates;
+  private CircuitBreaker adapter;
   private CircuitBreaker resilience4j;
 
   @Setup
@@ -58,7 +61,10 @@ public class Calls {
             .minimumCalls(100)
             .slowCallDuration(Duration.ofMinutes(1));
     rates = client.circuitBuilder("rates").scope(run.getBenchmark()).policy(policy).build();
-    if (!consecutive.register().join().shared() || !rates.register().join().shared()) {
+    var registry = BramaCircuitBreakerRegistry.builder(client).scope(run.getBenchmark()).build();
+    adapter = registry.circuitBreaker("adapter");
+    Circuit adapted = client.circuitBuilder("adapter").scope(run.getBenchmark()).build();
+    if (!Stream.of(consecutive, rates, adapted).allMatch(one -> one.register().join().shared())) {
       throw new IllegalStateException("the cluster does not decide: " + client.health());
     }
     resilience4j = CircuitBreaker.ofDefaults("rates");
@@ -85,6 +91,17 @@ public class Calls {
   @Benchmark
   public String successBramaRates() {
     return rates.call(() -> endpoint);
+  }
+
+  @Benchmark
+  public String successBramaAdapter() {
+    return adapter.executeSupplier(() -> endpoint);
+  }
+
+  /** The annotation of Spring calls this method. */
+  @Benchmark
+  public String successBramaAdapterChecked() throws Throwable {
+    return adapter.executeCheckedSupplier(() -> endpoint);
   }
 
   @Benchmark

@@ -4,7 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.BufferedReader;
 import java.io.IOException;
-import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.TreeMap;
 import java.util.concurrent.TimeUnit;
@@ -22,6 +22,7 @@ public final class Comparison {
 
   private Comparison() {}
 
+  /** The argument is a pattern for the benchmarks to compare with Resilience4j's. */
   public static void main(String[] arguments) throws IOException, RunnerException {
     Process cluster =
         new ProcessBuilder(System.getenv("BRAMA_BIN"), "dev", "--free-ports", "--json")
@@ -34,23 +35,24 @@ public final class Comparison {
         throw new IOException("brama dev has not started");
       }
       for (int threads : List.of(1, 8)) {
-        compare(endpoint.group(), threads);
+        compare(arguments[0], endpoint.group(), threads);
       }
     } finally {
       cluster.destroy();
     }
   }
 
-  private static void compare(String endpoint, int threads) throws RunnerException {
+  private static void compare(String pattern, String endpoint, int threads) throws RunnerException {
     var options =
         new OptionsBuilder()
-            .include(Calls.class.getName())
+            .include(pattern)
+            .include("successResilience4j")
             .param("endpoint", endpoint)
             .threads(threads)
             .forks(1)
             // Otherwise a busy machine would measure code that is not compiled yet.
             .jvmArgsAppend("-Xbatch")
-            .warmupIterations(6)
+            .warmupIterations(3)
             .warmupTime(TimeValue.seconds(1))
             .measurementIterations(1)
             .measurementTime(TimeValue.seconds(1))
@@ -58,19 +60,25 @@ public final class Comparison {
             .shouldFailOnError(true)
             .verbosity(VerboseMode.SILENT)
             .build();
-    var scores = new TreeMap<String, List<String>>();
+    var times = new TreeMap<String, double[]>();
     for (int round = 0; round < ROUNDS; round++) {
       for (var run : new Runner(options).run()) {
         var result = run.getPrimaryResult();
-        scores
-            .computeIfAbsent(result.getLabel(), label -> new ArrayList<>())
-            .add(String.format("%6.0f", 1 / result.getScore()));
+        times.computeIfAbsent(result.getLabel(), label -> new double[ROUNDS])[round] =
+            1 / result.getScore();
       }
     }
-    scores.forEach(
-        (label, rounds) ->
-            System.out.printf(
-                "%d threads  %-20s %s  ns for each call%n",
-                threads, label, String.join(" ", rounds)));
+    times.forEach(
+        (label, rounds) -> {
+          System.out.printf("%d threads  %-26s", threads, label);
+          Arrays.stream(rounds).forEach(time -> System.out.printf(" %6.0f", time));
+          double[] own = times.get(label.replaceFirst("Brama.*", "Resilience4j"));
+          String ratio = own == null ? "" : ", ratio %.2f".formatted(median(rounds) / median(own));
+          System.out.println("  ns for each call" + ratio);
+        });
+  }
+
+  private static double median(double[] values) {
+    return Arrays.stream(values).sorted().toArray()[values.length / 2];
   }
 }
