@@ -25,7 +25,7 @@ brama:
 resilience4j:
   timelimiter:
     configs.default.timeoutDuration: 4m
-    instances.hanging.timeoutDuration: 100ms
+    instances.hanging.timeoutDuration: 500ms
   circuitbreaker:
     configs:
       default:
