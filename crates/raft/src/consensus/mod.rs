@@ -18,5 +18,4 @@ pub(crate) mod quorum;
 pub(crate) mod read_index;
 pub(crate) mod recovery;
 pub(crate) mod replication_lag;
-mod ticks;
 pub(crate) mod token_check;

@@ -12,7 +12,6 @@ use tokio::sync::watch;
 use super::check_quorum::{QuorumLoss, step_down};
 use super::leader::LeaderWatch;
 use super::quorum::Quorum;
-use super::ticks::{Duty, Ticks};
 use crate::context::NodeContext;
 use crate::membership::REMOVED;
 use crate::membership::bootstrap::NO_LEADER;
@@ -52,9 +51,8 @@ impl ConsensusMonitor {
         let mut newest_candidacy = metrics.borrow_watched().vote.leader_id.term;
         let mut quorum_loss = QuorumLoss::default();
         let mut changes = ChangeLogger::default();
-        let mut ticks = Ticks::new(&node.options.timing);
         loop {
-            let (fatal, duty) = {
+            let fatal = {
                 let metrics = metrics.borrow_and_update();
                 let membership = metrics.membership_config.membership();
                 let known = metrics
@@ -96,15 +94,7 @@ impl ConsensusMonitor {
                 }
                 quorum.set_leader(leads && has_majority);
                 quorum_loss.update(leads && !has_majority);
-                let duty = match (metrics.state, quorum.silence().filter(|_| leader_now.is_some())) {
-                    (ServerState::Leader, _) if has_majority => Duty::Leads,
-                    (ServerState::Follower | ServerState::Learner, Some(silence)) => Duty::Follows(silence),
-                    _ => Duty::Searches,
-                };
-                (metrics.running_state.clone().err(), duty)
-            };
-            let Some(check_at) = node.stop.run_until_cancelled(ticks.update(duty, &raft)).await else {
-                return;
+                metrics.running_state.clone().err()
             };
             if quorum_loss.duration() > node.options.timing.election_max && step_down(&node, &raft).await {
                 quorum_loss = QuorumLoss::default();
@@ -123,10 +113,16 @@ impl ConsensusMonitor {
             {
                 tracing::debug!(%fatal, "no snapshot: consensus has stopped");
             }
+            // With a majority, each heartbeat changes the metrics, so an idle node needs no timer.
+            let pause = if quorum.has_it() {
+                node.options.timing.election_max / 4
+            } else {
+                CHECK_EVERY
+            };
             tokio::select! {
                 () = node.stop.cancelled() => return,
                 changed = metrics.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep_until(check_at) => {}
+                () = tokio::time::sleep(pause) => {}
             }
         }
     }

@@ -385,9 +385,9 @@ fn admin_error(error: WriteError) -> AdminError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => AdminError::NoLeader,
         // The caller tries again until its deadline.
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(
-            _,
-        ))) => AdminError::NoLeader,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+        )) => AdminError::NoLeader,
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             AdminError::Refused(error.to_string())
         }

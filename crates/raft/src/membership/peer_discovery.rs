@@ -228,7 +228,10 @@ pub(crate) fn listed_members(node: &NodeContext, raft: &RaftHandle) -> (Vec<pb::
         node_id,
         peer_address: peer_address.clone(),
         incarnation: incarnation.to_vec().into(),
-        is_learner: membership.membership().learner_ids().any(|id| id == node_id),
+        is_learner: membership
+            .membership()
+            .non_write_voter_ids()
+            .any(|id| id == node_id),
     };
     let members = membership.membership().nodes();
     let members: Vec<_> = members

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::NetworkError;
-use openraft::raft::StreamAppendResult;
+use openraft::raft::AppendResult;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -21,7 +21,7 @@ use crate::types::{AppendRequest, RpcError, TypeConfig};
 /// The first timeout. Pings need as long to detect a dead connection.
 pub(super) const SHORTEST: Duration = Duration::from_secs(5);
 
-type Response = Result<StreamAppendResult<TypeConfig>, RpcError>;
+type Response = Result<AppendResult<TypeConfig>, RpcError>;
 
 /// How long the streams to one follower may be silent while a request is pending.
 pub(super) struct AppendTimeout {

@@ -1,7 +1,7 @@
 //! Converts between openraft's types and the messages that nodes send each other.
 
 use openraft::EntryPayload;
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError as Refusal, AppendResult};
 use openraft::vote::RaftLeaderId;
 
 use brama_core::codec::{self, CodecError};
@@ -39,6 +39,15 @@ pub(crate) fn vote_from_pb(vote: Option<pb::Vote>) -> Result<Vote, Malformed> {
         leader_id: LeaderId::new(vote.term, vote.node_id),
         committed: vote.committed,
     })
+}
+
+/// The leader whose transfer has made `candidate` ask for votes, if this node follows it.
+///
+/// openraft ignores the lease of a leader only for a transfer from that leader. The protocol does
+/// not name it. But the candidate asks in the next term, and a term has one leader.
+pub(crate) fn transferring_leader(candidate: &Vote, own: Vote) -> Option<Vote> {
+    let is_next_term = own.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);
+    (own.committed && is_next_term).then_some(own)
 }
 
 pub(crate) fn log_id_to_pb(log_id: &LogId) -> pb::LogId {
@@ -90,8 +99,8 @@ pub(crate) fn append_to_pb(
     leader_has_quorum: bool,
     acknowledged: Vec<pb::Acknowledged>,
 ) -> pb::AppendRequest {
-    // On several threads, a stream of an earlier term can read the commit of a later one
-    // (openraft#2245). A follower would take it as the commit of the entries of the earlier term.
+    // A follower would take the commit of a later term as that of the entries of this one. openraft
+    // prevents that only by the order of two reads, which race with another thread (openraft#2245).
     let term = request.vote.leader_id.term;
     let leader_commit = request.leader_commit.filter(|id| id.leader_id.term <= term);
     pb::AppendRequest {
@@ -131,12 +140,13 @@ pub(crate) fn append_from_pb(request: pb::AppendRequest) -> Result<AppendRequest
     })
 }
 
-pub(crate) fn append_result_to_pb(result: StreamAppendResult<TypeConfig>) -> pb::AppendResponse {
+pub(crate) fn append_result_to_pb(result: AppendResult<TypeConfig>) -> pb::AppendResponse {
     use pb::append_response::Result as Kind;
     let (kind, log_id, vote) = match result {
         Ok(log_id) => (Kind::Matched, log_id, None),
-        Err(StreamAppendError::Conflict(log_id)) => (Kind::Conflict, Some(log_id), None),
-        Err(StreamAppendError::HigherVote(vote)) => (Kind::HigherVote, None, Some(vote)),
+        // The protocol has no field for the hint. Without it, the leader does a binary search.
+        Err(Refusal::Conflict { log_id, hint: _ }) => (Kind::Conflict, Some(log_id), None),
+        Err(Refusal::HigherVote(vote)) => (Kind::HigherVote, None, Some(vote)),
     };
     pb::AppendResponse {
         result: kind.into(),
@@ -147,16 +157,19 @@ pub(crate) fn append_result_to_pb(result: StreamAppendResult<TypeConfig>) -> pb:
 
 pub(crate) fn append_result_from_pb(
     response: pb::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+) -> Result<AppendResult<TypeConfig>, Malformed> {
     use pb::append_response::Result as Kind;
     let kind = Kind::try_from(response.result).map_err(|_| Malformed("an unknown append result"))?;
     Ok(match kind {
         Kind::Matched => Ok(response.log_id.map(log_id_from_pb)),
         Kind::Conflict => {
             let log_id = response.log_id.ok_or(Malformed("a conflict without a log id"))?;
-            Err(StreamAppendError::Conflict(log_id_from_pb(log_id)))
+            Err(Refusal::Conflict {
+                log_id: log_id_from_pb(log_id),
+                hint: None,
+            })
         }
-        Kind::HigherVote => Err(StreamAppendError::HigherVote(vote_from_pb(response.vote)?)),
+        Kind::HigherVote => Err(Refusal::HigherVote(vote_from_pb(response.vote)?)),
     })
 }
 
@@ -197,6 +210,24 @@ mod tests {
             append_to_pb(request, true, Vec::new()).leader_commit.is_some()
         };
         assert_eq!([4, 5, 6].map(sent), [true, true, false]);
+    }
+
+    #[test]
+    fn a_transfer_is_from_the_leader_of_the_term_before() {
+        let vote = |term, node, committed| Vote {
+            leader_id: LeaderId::new(term, node),
+            committed,
+        };
+        let (candidate, leader) = (vote(6, 2, false), vote(5, 1, true));
+        assert_eq!(transferring_leader(&candidate, leader), Some(leader));
+        for other in [
+            vote(4, 1, true),
+            vote(5, 1, false),
+            vote(6, 3, true),
+            vote(u64::MAX, 1, true),
+        ] {
+            assert_eq!(transferring_leader(&candidate, other), None, "{other}");
+        }
     }
 
     #[test]

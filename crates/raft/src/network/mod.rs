@@ -17,5 +17,4 @@ pub(crate) mod peer_verification;
 pub(crate) mod peers;
 pub(crate) mod raft_network;
 pub(crate) mod rejection;
-mod response_order;
 mod revocable;

@@ -17,7 +17,8 @@ use brama_proto::internal as pb;
 use brama_proto::internal::peer_server::Peer;
 
 use super::convert::{
-    AppendError, append_from_pb, append_result_to_pb, log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb,
+    AppendError, append_from_pb, append_result_to_pb, log_id_from_pb, log_id_to_pb, transferring_leader,
+    vote_from_pb, vote_to_pb,
 };
 use super::credentials::PeerIdentity;
 use super::forwarded_requests::ForwardedRequests;
@@ -76,6 +77,18 @@ impl PeerService {
         }
         Ok(())
     }
+
+    async fn vote_request(&self, request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+        let mut read = VoteRequest::new(
+            vote_from_pb(request.vote).map_err(malformed)?,
+            request.last_log_id.map(log_id_from_pb),
+        );
+        if request.leadership_transfer {
+            let own = self.raft.with_raft_state(|state| *state.vote_ref());
+            read.leadership_transfer_from = transferring_leader(&read.vote, own.await.map_err(internal)?);
+        }
+        Ok(read)
+    }
 }
 
 fn internal(error: impl std::fmt::Display) -> Status {
@@ -120,7 +133,7 @@ impl Peer for PeerService {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let peer = self.verifier.verify_peer(&request).await?;
         self.check_candidate(peer, request.get_ref())?;
-        let request = vote_request(request.into_inner())?;
+        let request = self.vote_request(request.into_inner()).await?;
         let response = self.raft.vote(request).await.map_err(internal)?;
         Ok(Response::new(vote_response(&response)))
     }
@@ -131,7 +144,7 @@ impl Peer for PeerService {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let peer = self.verifier.verify_peer(&request).await?;
         self.check_candidate(peer, request.get_ref())?;
-        let request = vote_request(request.into_inner())?;
+        let request = self.vote_request(request.into_inner()).await?;
         let response = self.raft.pre_vote(request).await.map_err(internal)?;
         Ok(Response::new(vote_response(&response)))
     }
@@ -248,9 +261,9 @@ impl Peer for PeerService {
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await
             .map_err(internal)?;
-        // openraft skips a snapshot of entries that it knows as committed, and responds before they
-        // are durable. After a crash, this node would lack entries that it had acknowledged. The
-        // timeout of the leader ends the wait.
+        // openraft skips a snapshot of entries that it knows as committed. They must be durable, or
+        // after a crash this node would lack entries that it had acknowledged. The timeout of the
+        // leader ends the wait.
         if response.vote == vote {
             let durable = self.log.wait_until_durable(last_index);
             let durable = self.node.stop.run_until_cancelled(durable).await;
@@ -370,15 +383,6 @@ fn set_clock(clock: &ClusterClock, append: &AppendRequest) {
     if let Some(time) = newest {
         clock.observe(time);
     }
-}
-
-fn vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
-    let mut read = VoteRequest::new(
-        vote_from_pb(request.vote).map_err(malformed)?,
-        request.last_log_id.map(log_id_from_pb),
-    );
-    read.leadership_transfer = request.leadership_transfer;
-    Ok(read)
 }
 
 fn vote_response(response: &openraft::raft::VoteResponse<TypeConfig>) -> pb::VoteResponse {

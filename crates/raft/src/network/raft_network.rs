@@ -14,10 +14,11 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
 use brama_proto::internal as pb;
@@ -28,7 +29,6 @@ use super::convert::{
 };
 use super::peer_log::Subject;
 use super::peers::{ChannelKind, Client, Peers};
-use super::response_order::ResponseOrder;
 use super::revocable::revocable;
 use crate::consensus::quorum::Quorum;
 use crate::consistency::log_loss::AcknowledgedIndexes;
@@ -122,8 +122,8 @@ impl Connection {
 
     /// Logs, once, that a member lost entries that it had acknowledged. Brama 0.1 does not detect
     /// that itself.
-    fn log_lost_entries(&self, response: &StreamAppendResult<TypeConfig>) {
-        if let Err(StreamAppendError::Conflict(lost)) = response
+    fn log_lost_entries(&self, response: &AppendResult<TypeConfig>) {
+        if let Err(AppendError::Conflict { log_id: lost, .. }) = response
             && lost.index <= self.acknowledged.of(self.id)
             && self.peers.log.is_new(self.id, Subject::LostEntries, "")
         {
@@ -150,7 +150,7 @@ impl Connection {
         self.peers.forget_channel(self.id, &self.member, self.kind);
     }
 
-    /// The response, or an error after `timeout`, which is before openraft gives up.
+    /// The response, or an error after `timeout`.
     async fn request<T>(
         &self,
         timeout: Duration,
@@ -179,45 +179,50 @@ fn malformed(error: &(impl std::error::Error + 'static)) -> RpcError {
     NetworkError::new(error).into()
 }
 
+/// Ends the responses to a heartbeat at `deadline`. openraft waits for their end without a limit,
+/// and sends no other heartbeat to that node meanwhile.
+fn until<S: Stream + Unpin>(deadline: Instant, responses: S) -> impl Stream<Item = S::Item> {
+    futures::stream::unfold(responses, move |mut responses| async move {
+        let response = tokio::time::timeout_at(deadline, responses.next()).await.ok()??;
+        Some((response, responses))
+    })
+}
+
 impl NetStreamAppend<TypeConfig> for Connection {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendRequest> + openraft::OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            // While a node is unreachable, openraft delays the first request. Connecting before
-            // that would retry thousands of times a second.
+            // A leader that has lost its majority delays its requests. The timeouts begin with the
+            // first one.
             let mut input = input;
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(futures::stream::empty()) as BoxStream<'s, _>);
             };
+            let began = Instant::now();
             // When the next entries were purged, openraft repeats a request without entries, and
             // does not notice that the follower has received a snapshot meanwhile. It does when the
             // stream ends. (The first request is always sent: it may ask for the follower's
             // position.)
             let log = self.log.clone();
-            let response_order = ResponseOrder::default();
-            response_order.on_request(&first);
             if self.kind == ChannelKind::Heartbeat {
                 self.record_acknowledged(&first);
             }
-            let requested = response_order.clone();
-            let input = input
-                .inspect(move |request| requested.on_request(request))
-                .take_while(move |request| {
-                    let is_left_behind = request.entries.is_empty() && request.prev_log_id < log.purged();
-                    futures::future::ready(!is_left_behind)
-                });
+            let input = input.take_while(move |request| {
+                let is_left_behind = request.entries.is_empty() && request.prev_log_id < log.purged();
+                futures::future::ready(!is_left_behind)
+            });
             let input = futures::stream::once(futures::future::ready(first)).chain(input);
             let pending = PendingRequests::default();
             let sent = pending.clone();
             let input = input.inspect(move |request| sent.on_request(request));
-            // The connection can keep `input` after the last response. It would then take requests
-            // away from the next stream, or hold a lock of openraft that the next stream needs.
+            // The connection can keep `input` after the last response, and stop polling it during a
+            // read of the log. It would then hold a lock of openraft that the next stream needs.
             let (input, end_on_drop) = revocable(input);
             let mut client = self.client(self.kind)?;
             let quorum = self.quorum.clone();
@@ -246,14 +251,12 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let results = this
                 .timeout
                 .limit(results, pending, |waited| this.on_stalled(waited));
-            let results = results.filter(move |result| {
+            let results = results.inspect(move |_| {
                 let _owned_by_results = &end_on_drop;
-                futures::future::ready(
-                    result
-                        .as_ref()
-                        .map_or(true, |response| response_order.on_response(response)),
-                )
             });
+            if this.kind == ChannelKind::Heartbeat {
+                return Ok(Box::pin(until(began + option.hard_ttl(), results)) as BoxStream<'s, _>);
+            }
             Ok(Box::pin(results) as BoxStream<'s, _>)
         })
     }
@@ -304,7 +307,7 @@ impl Connection {
         pb::VoteRequest {
             vote: Some(vote_to_pb(&request.vote)),
             last_log_id: request.last_log_id.as_ref().map(log_id_to_pb),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
             callee_acknowledged: self.acknowledged.of(self.id),
         }
     }

@@ -117,3 +117,16 @@ async fn a_stream_without_progress_fails_and_the_next_one_has_a_new_connection()
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_heartbeat_without_a_response_ends_after_its_interval() {
+    with_connection(never_respond, async |mut connection| {
+        connection.kind = ChannelKind::Heartbeat;
+        connection.timeout = AppendTimeout::new(2 * PATIENCE);
+        let (_sender, requests) = open_requests(Vec::new());
+        let responses = connection.stream_append(requests, RPCOption::new(Duration::from_secs(2)));
+        let responses = responses.await.unwrap().count();
+        assert_eq!(tokio::time::timeout(PATIENCE, responses).await, Ok(0));
+    })
+    .await;
+}
