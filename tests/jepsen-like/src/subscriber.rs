@@ -1,6 +1,7 @@
 //! A subscriber to all events that resumes with its cursor.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -283,27 +284,114 @@ pub(crate) fn is_wrong_refusal(status: &tonic::Status) -> bool {
     match status.code() {
         Code::InvalidArgument | Code::OutOfRange | Code::NotFound => true,
         Code::Internal => !is_of_connection(status),
-        _ => false,
+        _ => is_http2_error(status),
     }
 }
 
-/// Whether the connection failed, so that the status is no answer of a node.
+/// Whether the connection broke or its node stops, so that the status is no answer of a node.
 ///
-/// tonic gives the code `Internal` to some of these errors, such as the `GOAWAY` of a node that
-/// stops. Only such a status has a source.
+/// tonic gives the code `Internal` to some of these errors. The answer of a node has no source.
 fn is_of_connection(status: &tonic::Status) -> bool {
-    std::error::Error::source(status).is_some()
+    status.source().is_some() && !is_http2_error(status)
+}
+
+/// Whether a stream was reset, or the connection has ended with a `GOAWAY` other than that of a
+/// node that stops, which has the reason `NO_ERROR`.
+fn is_http2_error(status: &tonic::Status) -> bool {
+    // These are the texts of h2.
+    std::iter::successors(status.source(), |error| (*error).source()).any(|error| {
+        let text = error.to_string();
+        let is_go_away = text.starts_with("connection error ");
+        text.starts_with("stream error ") || (is_go_away && !text.contains(": not a result of an error"))
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
     use super::*;
 
-    #[test]
-    fn a_closed_connection_is_no_refusal() {
-        let mut status = tonic::Status::internal("h2 protocol error");
-        assert!(is_wrong_refusal(&status));
-        status.set_source(Arc::new(std::io::Error::other("GOAWAY")));
-        assert!(!is_wrong_refusal(&status));
+    // Frames and reasons of HTTP/2.
+    const HEADERS: u8 = 1;
+    const RST_STREAM: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GOAWAY: u8 = 7;
+    const END_HEADERS: u8 = 4;
+    const STATUS_200: u8 = 0x88;
+    const NO_ERROR: u8 = 0;
+    const PROTOCOL_ERROR: u8 = 1;
+    const INTERNAL_ERROR: u8 = 2;
+    const ENHANCE_YOUR_CALM: u8 = 11;
+
+    fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+        [
+            &[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream],
+            payload,
+        ]
+        .concat()
+    }
+
+    fn go_away(reason: u8) -> Vec<u8> {
+        frame(GOAWAY, 0, 0, &[0, 0, 0, 0, 0, 0, 0, reason])
+    }
+
+    /// The error of a subscription at a server that responds with `frames`, and closes.
+    async fn error_after(frames: Vec<u8>) -> tonic::Status {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let nodes = Nodes::new(vec![listener.local_addr().unwrap()]).unwrap();
+        let server = tokio::spawn(async move {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(&frame(SETTINGS, 0, 0, &[])).await.unwrap();
+            let (mut preface, mut head) = ([0; 24], [0; 9]);
+            socket.read_exact(&mut preface).await.unwrap();
+            while head[3] != HEADERS {
+                socket.read_exact(&mut head).await.unwrap();
+                let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
+                socket.read_exact(&mut payload).await.unwrap();
+            }
+            socket.write_all(&frames).await.unwrap();
+            socket.shutdown().await.unwrap();
+            // With unread data, the socket would reset the connection.
+            let _ = socket.read_to_end(&mut Vec::new()).await;
+        });
+        let status = match nodes.events(0).subscribe(v1::SubscribeRequest::default()).await {
+            Ok(response) => response.into_inner().message().await.unwrap_err(),
+            Err(status) => status,
+        };
+        server.abort();
+        status
+    }
+
+    /// The errors if a server sends `frames` before the head of its response, and after it.
+    async fn errors_after(frames: Vec<u8>) -> [tonic::Status; 2] {
+        let later = [frame(HEADERS, END_HEADERS, 1, &[STATUS_200]), frames.clone()].concat();
+        [error_after(frames).await, error_after(later).await]
+    }
+
+    #[tokio::test]
+    async fn a_closed_connection_is_no_refusal() {
+        assert!(is_wrong_refusal(&tonic::Status::internal("an answer of a node")));
+        let [broken, broken_later] = errors_after(Vec::new()).await;
+        let [stopped, stopped_later] = errors_after(go_away(NO_ERROR)).await;
+        for status in [broken, broken_later, stopped] {
+            assert!(is_of_connection(&status), "{status:?}");
+            assert!(!is_wrong_refusal(&status), "{status:?}");
+        }
+        // hyper takes this for the end of the response.
+        assert!(!is_wrong_refusal(&stopped_later), "{stopped_later:?}");
+    }
+
+    #[tokio::test]
+    async fn errors_of_http2_are_reported() {
+        for reason in [PROTOCOL_ERROR, INTERNAL_ERROR, ENHANCE_YOUR_CALM] {
+            for frames in [go_away(reason), frame(RST_STREAM, 0, 1, &[0, 0, 0, reason])] {
+                for status in errors_after(frames).await {
+                    assert!(!is_of_connection(&status), "{status:?}");
+                    assert!(is_wrong_refusal(&status), "{status:?}");
+                }
+            }
+        }
     }
 }
