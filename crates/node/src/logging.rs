@@ -85,7 +85,7 @@ fn filter(level: &str) -> Result<EnvFilter, tracing_subscriber::filter::ParseErr
         let quiet: String = of_replication
             .map(|module| format!("openraft::{module}={errors},"))
             .concat();
-        format!("openraft::core::heartbeat::worker=off,{quiet}")
+        format!("openraft::core::heartbeat=off,{quiet}")
     };
     let quiet: Vec<String> = QUIET_LIBRARIES
         .iter()
