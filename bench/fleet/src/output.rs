@@ -25,7 +25,7 @@ const ROWS: [Row; 11] = [
     Row("cores of servers and replicas", 2, |run| {
         Some(run.server_cores + run.replica_cores)
     }),
-    Row("cores of the servers", 2, |run| Some(run.server_cores)),
+    Row("cores of the servers", 3, |run| Some(run.server_cores)),
     Row("memory of a server, MiB (peak)", 0, |run| {
         Some(run.server_mib as f64)
     }),

@@ -198,6 +198,7 @@ impl Guard for Fleet {
         self.log.set_time(clock);
         match event {
             Event::Request(node, request) => {
+                self.log.journal.decisions.requests += 1;
                 self.serve(node, clock, |s, clock| s.on_request(*request, clock))
             }
             Event::Watch { node, process } => self.serve(node, clock, |s, clock| s.watch(process, clock)),

@@ -94,7 +94,13 @@ impl<'a> Judge<'a> {
     }
 
     pub(crate) fn is_present(&self, client: &Client) -> bool {
-        self.now < client.present_until(self.tuning)
+        let (run, tuning) = (&self.table.run, self.tuning);
+        let has_had_no_time = |began_at: ClusterTime| {
+            self.now < began_at.plus_ms(tuning.min_silence_ms)
+                && began_at < client.reported_at.plus_ms(tuning.max_silence_ms)
+        };
+        self.now < client.present_until(tuning)
+            || (run.began_unpicked && run.began_at.is_some_and(has_had_no_time))
     }
 
     pub(crate) fn is_suspended(&self, id: u128) -> bool {

@@ -9,7 +9,7 @@
 //!
 //! | term | if |
 //! | --- | --- |
-//! | present | its next report is not overdue, by its own rhythm |
+//! | present | its next report is not overdue, by its own rhythm, or picks have only just begun |
 //! | healthy | it is present, has had a success, is not suspended, and has not just failed twice |
 //! | steady | it has had successes over five seconds |
 //! | proven | it has had a success since the circuit last closed |

@@ -41,6 +41,9 @@ pub(crate) struct Table {
 #[derive(Debug, Default)]
 pub(crate) struct FleetRun {
     pub(crate) began_at: Option<ClusterTime>,
+    /// Whether the first was not picked. The circuit can have been calm then: without picks, a
+    /// client is silent until its regular report.
+    pub(crate) began_unpicked: bool,
     /// Those that the state machine counts.
     pub(crate) counted: u64,
     /// Whether the last of them was picked. Successes are then reported as fast as failures.
@@ -139,7 +142,11 @@ impl Table {
             let counted = if calls.is_suspended { 0 } else { counted };
             let (own, run) = (client.on_failures(calls, self.successes), &mut self.run);
             own.witness_of = (counted > 0).then_some(self.successes).or(own.witness_of);
-            run.began_at.get_or_insert(at);
+            if run.began_at.is_none() {
+                run.began_at = Some(at);
+                run.began_unpicked =
+                    calls.adaptive.is_none() && calls.picked.is_some_and(|picked| picked.calls == 0);
+            }
             run.counted += counted;
             run.is_picked = calls.picked.is_some();
             run.proven += if client.is_proven { counted } else { 0 };

@@ -22,7 +22,7 @@ const OFFLINE_WINDOW_MS: u64 = 60_000;
 /// Rates wait at most this long for reporters.
 const MAX_RATE_INTERVAL_MS: u32 = 1000;
 /// The share does not fall further, so that it recovers soon.
-const MIN_SHARE: f64 = 1e-6;
+pub const MIN_SHARE: f64 = 1e-6;
 /// Clients get another share when it is off by this factor.
 const TOLERANCE: f64 = 1.3;
 /// The failures of one client are a burst if the node gets at most this many calls for each.

@@ -8,7 +8,7 @@ use brama_core::event::{Event, EventKind, EventSubkind};
 
 use super::network::CIRCUIT;
 
-/// How often the cluster has made each decision.
+/// How often the cluster has made each decision, and what that has cost.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Decisions {
     /// How often the closed circuit has opened.
@@ -21,6 +21,8 @@ pub struct Decisions {
     pub sheddings: u32,
     /// All events of shedding.
     pub shedding_events: u32,
+    /// The requests that its nodes have got.
+    pub requests: u32,
 }
 
 /// One decision, for a timeline.

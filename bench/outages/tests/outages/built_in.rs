@@ -236,6 +236,46 @@ fn a_dead_dependency_opens_the_circuit_and_gets_few_probes() {
     }
 }
 
+/// No circuit is calm at level 8.
+#[test]
+fn a_fleet_without_failures_sends_fewer_requests_and_stops_as_soon() {
+    for (replicas, rate) in [(100, 4.0), (1000, 4.0)] {
+        let parameters = Parameters {
+            noise: 0.0,
+            expiry: 60.0,
+            from: 20.0,
+            lasts: 1.0,
+            length: 21.0,
+            ..fleet_of(replicas, rate)
+        };
+        let down = Scenario::named("down", &parameters).unwrap();
+        let [picking, calm] =
+            [FeatureLevel::EIGHTH, FeatureLevel::NEWEST].map(|level| compare_at(level, size(2, 20), &down));
+        let requests = |run: &Compared| run.decisions.iter().map(|decided| decided.requests).sum::<u32>();
+        println!("requests: {} instead of {}", requests(&calm), requests(&picking));
+        assert!(3 * requests(&calm) < 2 * requests(&picking));
+        assert!(calm.brama.wasted <= 1.3 * picking.brama.wasted + 10.0);
+    }
+}
+
+#[test]
+fn failures_after_a_calm_open_no_healthy_circuit() {
+    for (replicas, rate) in [(60, 10.0), (300, 3.0)] {
+        let parameters = Parameters {
+            noise: 0.0,
+            lasts: 2.0,
+            length: 8.0,
+            shard: 0.1,
+            ..fleet_of(replicas, rate)
+        };
+        for name in ["shard", "canary-retry", "busy-sick"] {
+            let scenario = Scenario::named(name, &parameters).unwrap();
+            let compared = compare_at(FeatureLevel::NEWEST, size(2, 20), &scenario);
+            assert!(compared.decisions.iter().all(|decided| decided.openings == 0));
+        }
+    }
+}
+
 #[test]
 fn a_slow_api_with_quick_errors_stays_closed_after_an_outage() {
     for (replicas, rate, noise) in [(3, 50.0, 0.05), (60, 10.0, 0.02), (1000, 1.0, 0.02)] {

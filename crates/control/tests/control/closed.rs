@@ -71,6 +71,20 @@ fn a_run_opens_at_once_if_no_client_is_healthy() {
     assert_eq!(fleet.periods(), [1000]);
 }
 
+/// A crowded node asks for a regular report only every 20 s.
+#[test]
+fn the_clients_of_a_calm_circuit_are_not_gone_because_they_are_silent() {
+    for (silence_ms, suspended, periods) in [(19_000, vec![1], vec![]), (26_000, vec![], vec![1000])] {
+        let mut fleet = Fleet::established(3, Policy::new());
+        fleet.pass(silence_ms);
+        fleet.fail_unpicked(1);
+        for _ in 0..5 {
+            fleet.call(1, false);
+        }
+        assert_eq!((fleet.suspended(), fleet.periods()), (suspended, periods));
+    }
+}
+
 #[test]
 fn five_failing_clients_shorten_the_wait() {
     for (failing, wait_ms) in [([1, 2, 3, 4, 5], 50), ([1, 2, 3, 4, 4], 400)] {

@@ -12,7 +12,7 @@ use brama_core::limits::MAX_FIRE;
 use brama_core::policy::Policy;
 use brama_core::query::CircuitStatus;
 use brama_core::reply::Reply;
-use brama_core::report::Outcome;
+use brama_core::report::{Outcome, ReportDetails};
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};
 
 const TERM: u64 = 1;
@@ -179,7 +179,31 @@ impl Fleet {
         }
     }
 
+    /// A failure of a client that reports it although it is not picked.
+    pub(crate) fn fail_unpicked(&mut self, client: u128) {
+        let details = ReportDetails {
+            consecutive: Some(Summary::default()),
+            ..Default::default()
+        };
+        self.report_with(
+            client,
+            None,
+            Summary::of(Outcome::Failure),
+            Some(Box::new(details)),
+        );
+    }
+
     fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
+        self.report_with(id, permit, summary, None);
+    }
+
+    fn report_with(
+        &mut self,
+        id: u128,
+        permit: Option<PermitId>,
+        summary: Summary,
+        details: Option<Box<ReportDetails>>,
+    ) {
         let sequence = *self.sequences.entry(id).and_modify(|n| *n += 1).or_insert(1);
         let item = ReportItem {
             name: name(),
@@ -188,7 +212,7 @@ impl Fleet {
             summary,
             reason: None,
             metadata: Default::default(),
-            details: None,
+            details,
         };
         self.apply(Command::Report(ReportBatch {
             session: Some(SessionStamp { id, sequence }),

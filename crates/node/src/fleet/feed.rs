@@ -3,6 +3,8 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind, EventSubkind};
 
@@ -30,6 +32,9 @@ pub(super) struct Feed {
     /// Of the last view.
     pub(super) has_call_window: bool,
     pub(super) is_adaptive: bool,
+    pub(super) can_be_calm: bool,
+    /// The circuit is not [calm](super::calm) before this time.
+    pub(super) picks_until: Option<Instant>,
     /// Whether the circuit was closed, and had consecutive failures after its last event.
     pub(super) has_run: bool,
     /// The epoch of the last event, if the circuit had no consecutive failures after it.
@@ -44,6 +49,8 @@ pub(super) struct News {
     pub(super) suspended: HashSet<u128>,
     /// Whether the circuit of a large fleet has a run of failures.
     pub(super) has_run: bool,
+    /// Whether a call has failed, or the state has changed.
+    pub(super) has_trouble: bool,
 }
 
 impl Feed {
@@ -53,7 +60,7 @@ impl Feed {
     }
 
     pub(super) fn mark(&mut self, streams: &mut HashMap<StreamId, Watcher>, when: Deliver) {
-        self.mark_each(streams, |_| Some(when));
+        self.mark_each(streams, |_, _| Some(when));
     }
 
     /// Marks the streams for a change of `report` that thousands of clients need not know at once.
@@ -70,15 +77,15 @@ impl Feed {
     }
 
     /// Marks the streams for which `when` returns a time.
-    fn mark_each(
+    pub(super) fn mark_each(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,
-        when: impl Fn(&Watcher) -> Option<Deliver>,
+        when: impl Fn(StreamId, &Watcher) -> Option<Deliver>,
     ) {
         self.view = None;
         for (id, index) in &self.streams {
             if let Some(watcher) = streams.get_mut(id)
-                && let Some(when) = when(watcher)
+                && let Some(when) = when(*id, watcher)
             {
                 watcher.mark(*index, when);
             }
@@ -97,7 +104,7 @@ impl Feed {
         } else {
             Deliver::Now
         };
-        self.mark_each(streams, |watcher| match watcher.sessions.as_slice() {
+        self.mark_each(streams, |_, watcher| match watcher.sessions.as_slice() {
             [] => Some(unknown),
             sessions => sessions
                 .iter()
@@ -133,6 +140,7 @@ impl Feed {
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);
         self.has_run = event.failure_count > 0 && event.new_state == Some(StateName::Closed);
+        news.has_trouble |= event.kind == EventKind::Failure || event.changes_state();
         if event.is_report() {
             news.changes_view |= !self.picks_calls() && (had_run || event.failure_count > 0);
             news.has_run = self.is_large && event.failure_count > 0;

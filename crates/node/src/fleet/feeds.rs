@@ -19,6 +19,7 @@ use brama_proto::v1;
 use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
 
 use super::admitted::Admitted;
+use super::calm::{self, Calm};
 use super::clients::{ClientId, Clients, Crowd};
 use super::feed::{self, Feed, News};
 use super::memory::{MemoryFull, MemoryLimit, Reservation};
@@ -47,14 +48,16 @@ const WATCHED_BYTES: usize = 100;
 const FEED_BYTES: usize = 400;
 
 pub(super) type StreamId = u64;
+pub(super) type FeedMap = HashMap<Arc<CircuitName>, Feed>;
 
 /// All watched circuits and their streams.
 #[derive(Debug)]
 pub(super) struct Feeds {
-    circuits: HashMap<Arc<CircuitName>, Feed>,
+    circuits: FeedMap,
     streams: HashMap<StreamId, Watcher>,
     clients: Clients,
     shares: Shares,
+    calm: Calm,
     /// For `circuits`, and for the circuits of `streams`.
     memory: Reservation,
     /// The circuits of large fleets that wait for a picked success before they open, and whether
@@ -105,6 +108,7 @@ impl Feeds {
             streams: HashMap::new(),
             clients: Clients::default(),
             shares: Shares::new(),
+            calm: Calm::default(),
             memory: memory.nothing(),
             waiting: HashMap::new(),
             strained: HashMap::new(),
@@ -247,7 +251,7 @@ impl Feeds {
         });
         if has_new_policies || has_lost_events {
             self.epoch = self.epoch.wrapping_add(1);
-            self.has_trouble = true;
+            (self.has_trouble, self.calm) = (true, Calm::default());
             self.forget_views();
             self.unrefreshed = self.streams.keys().copied().collect();
             // A lost event can be an opening.
@@ -268,7 +272,11 @@ impl Feeds {
             }
             self.has_trouble |=
                 news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
+            if news.has_trouble {
+                self.calm.on_trouble(&name, feed, &mut self.streams, now);
+            }
             if news.changes_view || admitted != told {
+                self.calm.end(&name);
                 feed.mark(&mut self.streams, Deliver::Now);
             } else if !news.suspended.is_empty() {
                 feed.mark_suspended(&mut self.streams, &news.suspended);
@@ -339,13 +347,14 @@ impl Feeds {
 
     /// Whether [`Feeds::fast_tick`] has work.
     pub(super) fn needs_fast_tick(&self) -> bool {
-        !self.waiting.is_empty() || !self.unrefreshed.is_empty()
+        !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.calm.needs_fast_tick()
     }
 
     /// Raises the shares of the circuits that have waited for a picked success for too long, and
-    /// lowers them afterwards. Wakes the next streams after a change of all policies.
+    /// lowers them afterwards. Wakes the next streams after a change of all policies, or a calm.
     pub(super) fn fast_tick(&mut self, replica: &impl LocalState) {
         self.refresh(REFRESH_PAGE);
+        self.calm.fast_tick(&mut self.circuits, &mut self.streams);
         self.waiting.retain(|name, is_raised| {
             let Some(feed) = self.circuits.get_mut(name) else {
                 return false;
@@ -392,7 +401,8 @@ impl Feeds {
                 let context = Context {
                     sampling: self.shares.sampling(name),
                     is_large: feed.is_large,
-                    is_share_raised: self.waiting.get(&**name) == Some(&true),
+                    is_calm: self.calm.has(name),
+                    is_share_raised: self.waiting.get(&**name) == Some(&true) || self.calm.is_ending(name),
                     is_strained: self.strained.contains_key(&**name),
                     suspicion: feed.suspicion.clone(),
                     changed_at: Some(feed.changed_at),
@@ -403,7 +413,7 @@ impl Feeds {
                 }
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
-                feed.is_adaptive = view.is_adaptive;
+                (feed.is_adaptive, feed.can_be_calm) = (view.is_adaptive, view.can_be_calm);
                 if view.admitted() != Admitted::ALL {
                     // If the circuit has changed meanwhile, its events still follow.
                     self.shedding.entry((**name).clone()).or_insert(view.admitted());
@@ -454,12 +464,18 @@ impl Feeds {
         let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
         for item in &mut batch.items {
             let name = &item.name;
-            let feed = self.circuits.get_mut(name);
+            let mut feed = self.circuits.get_mut(name);
+            // Before the commit: in an outage, each millisecond costs calls.
+            if let Some(feed) = feed.as_mut().filter(|_| item.summary.failures > 0) {
+                self.calm.on_trouble(name, feed, &mut self.streams, now);
+            }
+            let is_calm = self.calm.has(name);
             let stream = feed.as_ref().and_then(|feed| {
                 let watched = |id| self.streams.get(id).zip(feed.streams.get(id));
                 ids.iter().rev().find_map(watched)
             });
-            let picks = stream.and_then(|(watcher, index)| watcher.circuits[*index].known.picks());
+            let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
+            let (picks, was_told_calm) = known.map_or((None, false), |known| (known.picks(), known.is_calm));
             let picks_calls = feed.as_ref().is_some_and(|feed| feed.picks_calls());
             let is_picked = picks_calls || (stream.is_none() && batch.is_deciding);
             if !is_picked || !(self.shares.has(name) || is_registered(replica, name)) {
@@ -483,9 +499,11 @@ impl Feeds {
             let share = of_stream.map_or(current_share(&self.shares).min(max_share), |(share, _)| share);
             let reported = Reported {
                 calls: match of_stream {
-                    _ if admitted.is_some_and(|admitted| admitted < 1.0) => {
+                    _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
+                    // Its failure brings the calls of a long time.
+                    _ if was_told_calm => 0.0,
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
                 },
@@ -496,7 +514,7 @@ impl Feeds {
             let has_changed = self.shares.count(name, &reported, now);
             // Sending the new share costs less than the reports until the next heartbeat.
             if let Some(((watcher, _), (share, _))) = stream.zip(picks)
-                && 2.0 * current_share(&self.shares) < share
+                && (2.0 * current_share(&self.shares) < share || (is_calm && !was_told_calm))
             {
                 watcher.wake.wake_by_ref();
             }
@@ -510,6 +528,9 @@ impl Feeds {
             {
                 details.calls_per_pick = calls_per_pick(share);
             }
+            if was_told_calm {
+                calm::unpick_burst(item);
+            }
         }
         for id in ids {
             if let Some(watcher) = self.streams.get_mut(id) {
@@ -519,9 +540,9 @@ impl Feeds {
         }
     }
 
-    /// Adapts the shares to the rates of calls, looks for suspensions and strains that have ended,
-    /// and frees the views. `keep`: how long a client without a stream counts after a report.
-    /// `is_stalled`: see [`Shares::tick`].
+    /// Adapts the shares to the rates of calls, looks for calm circuits and for suspensions and
+    /// strains that have ended, and frees the views. `keep`: how long a client without a stream
+    /// counts after a report. `is_stalled`: see [`Shares::tick`].
     pub(super) fn tick(&mut self, replica: &impl LocalState, keep: Duration, is_stalled: bool, now: Instant) {
         self.forget_views();
         for (id, index) in self.suspended.drain() {
@@ -560,6 +581,12 @@ impl Feeds {
                 on_new_load(feed, &name, &self.shares, &mut self.streams);
             }
         }
+        self.calm.tick(&mut self.circuits, &mut self.streams);
+        for name in self.shares.in_use(now) {
+            if let Some(feed) = self.circuits.get_mut(name) {
+                self.calm.try_begin(name, feed, &mut self.streams, replica, now);
+            }
+        }
     }
 
     pub(super) fn is_large(&self, name: &CircuitName) -> bool {
@@ -575,6 +602,7 @@ impl Feeds {
         Context {
             sampling,
             is_large: true,
+            is_calm: false,
             is_share_raised: sampling.share < 1.0 && raises_share(replica, name) == Some(true),
             is_strained: self.strained.contains_key(name),
             suspicion: self.circuits.get(name).and_then(|feed| feed.suspicion.clone()),

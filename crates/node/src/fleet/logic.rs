@@ -115,7 +115,7 @@ impl<S: LocalState> FleetLogic<S> {
         }
         let priority = Priority::of(&batch, options.can_wait);
         let delay = if options.can_wait {
-            self.pace.lock().count_report(&batch, now)
+            self.pace.lock().count_report(&batch, is_quiet, now)
         } else {
             Duration::ZERO
         };

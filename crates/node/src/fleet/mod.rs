@@ -9,6 +9,7 @@
 
 mod admitted;
 mod call_window;
+mod calm;
 mod clients;
 mod feed;
 mod feeds;

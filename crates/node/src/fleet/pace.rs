@@ -82,14 +82,17 @@ impl Pace {
         }
     }
 
-    /// Counts a report that can wait, and returns for how long.
-    pub(super) fn count_report(&mut self, batch: &ReportBatch, now: Instant) -> Duration {
+    /// Counts a report that can wait, and returns for how long. `is_quiet`: nothing waits for it.
+    pub(super) fn count_report(&mut self, batch: &ReportBatch, is_quiet: bool, now: Instant) -> Duration {
         self.reports.add(1.0, now);
         if batch.items.iter().any(sampling::has_picks) {
             self.picks.add(1.0, now);
             if self.picks.at(now) > BUSY_PICKS + QUIET_PICKS {
                 self.flood_until = now + FLOOD_TIME;
             }
+        } else if is_quiet && self.reporters() >= REGULAR_REPORTS.per_second {
+            // Without picks, these are too few for a delay below, and each would need a log entry.
+            return MAX_DELAY;
         }
         match self.reports.at(now) {
             rate if rate < MIN_DELAYED_RATE => Duration::ZERO,

@@ -138,6 +138,7 @@ impl<C> Group<C> {
     pub fn add(&mut self, queued: Queued<C>, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
+        self.due_at = self.due_at.min(now + report.delay);
         if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
             self.latest_at = now;
         } else if !report.is_quiet {

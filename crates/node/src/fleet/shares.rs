@@ -21,6 +21,8 @@ use super::{SMALL_FLEET, TICK};
 const MEMORY: Duration = Duration::from_millis(1500);
 /// A circuit with fewer calls a second is forgotten.
 const MIN_RATE: f64 = 0.01;
+/// With fewer calls a second, the picks of a circuit cost next to nothing.
+const IN_USE_RATE: f64 = 1.0;
 /// After so many reports with picks in one tick, the share falls without waiting for the tick.
 const FLOOD_REPORTS: u32 = 32;
 
@@ -38,6 +40,7 @@ pub(super) struct Shares {
 #[derive(Debug)]
 struct Load {
     calls: Rate,
+    since: Instant,
     sampling: Sampling,
     /// The streams that watched the circuit at its last report.
     streams: usize,
@@ -98,8 +101,15 @@ impl Shares {
             .map_or(Sampling::ALL, |load| load.sampling)
     }
 
-    /// The calls that the client of an item wanted to make. They count while a circuit sheds calls,
-    /// so that its share of picks is right when all calls pass again. An item with the calls of a
+    /// The circuits whose rate is known, and high enough for their picks to matter.
+    pub(super) fn in_use(&self, now: Instant) -> impl Iterator<Item = &CircuitName> {
+        let is_in_use = move |load: &Load| load.since + MEMORY <= now && load.calls.at(now) >= IN_USE_RATE;
+        let used = self.circuits.iter().filter(move |(_, load)| is_in_use(load));
+        used.map(|(name, _)| name)
+    }
+
+    /// The calls that the client of an item wanted to make. They count while a circuit is calm or
+    /// sheds calls, so that its share of picks is right afterwards. An item with the calls of a
     /// long time does little.
     pub(super) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
         let rate = self
@@ -119,6 +129,7 @@ impl Shares {
     pub(super) fn count(&mut self, name: &CircuitName, item: &Reported, now: Instant) -> bool {
         let load = self.circuits.entry(name.clone()).or_insert_with(|| Load {
             calls: Rate::new(MEMORY, now),
+            since: now,
             sampling: Sampling::ALL,
             streams: 0,
             syncing: Vec::new(),

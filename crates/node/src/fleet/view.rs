@@ -11,7 +11,7 @@ use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
 
 use super::admitted::Admitted;
-use super::{LocalState, call_window};
+use super::{LocalState, call_window, calm};
 
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
@@ -19,7 +19,9 @@ pub(super) struct Context {
     pub(super) sampling: Sampling,
     /// Whether calls are picked whatever the policy. An adaptive circuit always picks them.
     pub(super) is_large: bool,
-    /// Whether the circuit waits for a picked success, and gets more picks for that.
+    /// Whether the circuit needs no picks. See [`calm`].
+    pub(super) is_calm: bool,
+    /// Whether the circuit needs more picks for a moment.
     pub(super) is_share_raised: bool,
     /// Whether its window of calls was strained a moment ago. See [`call_window`].
     pub(super) is_strained: bool,
@@ -44,6 +46,9 @@ pub(super) struct View {
     pub(super) has_call_window: bool,
     pub(super) is_strained: bool,
     pub(super) is_adaptive: bool,
+    /// Whether its policy and its fleet let it be calm, and whether it is.
+    pub(super) can_be_calm: bool,
+    is_calm: bool,
     /// See [`Known::only_picks`].
     only_picks: bool,
     pub(super) built_at: Instant,
@@ -68,8 +73,11 @@ pub(super) struct Known {
     picks: Option<(f32, f32)>,
     /// Whether its view has a suspension from the replicated state.
     pub(super) has_suspension: bool,
-    /// Whether its view admits all calls or none, and asks for early reports only of picked calls.
+    /// Whether its view admits all calls or none, and asks for early reports only of picked calls,
+    /// or of the failure that ends the calm.
     pub(super) only_picks: bool,
+    /// Whether its view is that of a calm circuit.
+    pub(super) is_calm: bool,
 }
 
 /// The number that a tag of [`view::tag`] spells.
@@ -88,6 +96,7 @@ impl Wanted {
                 picks: None,
                 has_suspension: false,
                 only_picks: false,
+                is_calm: false,
             },
             has_any_view: !tag.is_empty(),
         }
@@ -142,7 +151,7 @@ impl Known {
             .report
             .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
         let suspended = view.suspended(replica, name, sessions);
-        self.has_suspension = suspended.is_some();
+        (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
         self.only_picks = view.only_picks && suspended.is_none();
         if self.has_tag(&suspended.as_ref().unwrap_or(&view.message).tag) {
             return None;
@@ -221,8 +230,17 @@ pub(super) fn build(
         if has_call_window && !is_strained {
             call_window::relax(&mut message, machine, name);
         }
+        let only_picks = context.is_large && has_only_picks(&message);
+        // The limit of an adaptive circuit also needs the picks of a healthy dependency.
+        let can_be_calm = context.is_large && !is_adaptive && calm::is_possible(&message);
+        let is_calm = context.is_calm && can_be_calm;
+        if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
+            calm::stop_picking(report);
+        }
         let built = View {
-            only_picks: context.is_large && has_only_picks(&message),
+            only_picks,
+            can_be_calm,
+            is_calm,
             unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),
             message,
             status: None,

@@ -1,11 +1,13 @@
-//! What the streams of an adaptive circuit are told, and what its reports stand for.
+//! What the streams of adaptive and of calm circuits are told, and what reports stand for.
 
 use brama_core::command::{Caller, IfExists, Register, SessionStamp};
 use brama_core::decision::{Action, Decision, Shed};
 use brama_core::policy::Policy;
 use brama_core::shedding::{RunningLimit, Shedding, SheddingCause};
 use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Metadata};
+use brama_core::{Summary, report::Outcome};
 use brama_proto::convert;
+use brama_proto::view::MIN_SHARE;
 
 use super::*;
 
@@ -26,13 +28,15 @@ impl LocalState for Node {
 
 impl Node {
     fn with_adaptive_circuit() -> Self {
+        Self::with_circuit(FeatureLevel::NEWEST, Policy::new().adaptive(true))
+    }
+
+    fn with_circuit(level: FeatureLevel, policy: Policy) -> Self {
         let mut node = Self(Machine::new());
-        node.apply(Command::RaiseFeatureLevel {
-            level: FeatureLevel::NEWEST,
-        });
+        node.apply(Command::RaiseFeatureLevel { level });
         node.apply(Command::Register(Box::new(Register {
             name: name(),
-            policy: Policy::new().adaptive(true),
+            policy,
             metadata: Metadata::new(),
             if_exists: IfExists::Refuse,
             knows_added_options: true,
@@ -152,5 +156,132 @@ fn a_pick_stands_for_the_share_that_its_client_states() {
             .load
             .map(|load| (load.running, load.success_us, load.timeout_ms));
         assert_eq!(bounded, load.map(|_| (1_000_000, 3_600_000_000, 3_600_000)));
+    }
+}
+
+/// Streams of one circuit, of which the first has made calls for two seconds.
+struct Busy {
+    node: Node,
+    feeds: Feeds,
+    streams: Vec<StreamId>,
+    now: Instant,
+}
+
+impl Busy {
+    fn new(node: Node, streams: usize) -> Self {
+        let (mut feeds, now) = (
+            Feeds::new(&MemoryLimit::new(1 << 30), Instant::now()),
+            Instant::now(),
+        );
+        feeds.set_quorum(true);
+        let add = |number: usize| {
+            let (client, wanted) = (
+                ClientId::of_stream(&number.to_string()),
+                Wanted::new(name(), "", 0),
+            );
+            let added = feeds.add(
+                &node,
+                client,
+                Vec::new(),
+                vec![wanted],
+                Waker::noop().clone(),
+                now,
+            );
+            added.unwrap().0
+        };
+        let streams = (0..streams).map(add).collect();
+        let mut busy = Self {
+            node,
+            feeds,
+            streams,
+            now,
+        };
+        busy.told();
+        busy.succeed_for(2);
+        busy
+    }
+
+    fn succeed_for(&mut self, seconds: u32) {
+        for _ in 0..4 * seconds {
+            self.now += crate::fleet::TICK;
+            self.feeds
+                .count_calls(&self.node, "0", &mut success(1, None), 1.0, self.now);
+            self.feeds.tick(&self.node, Duration::ZERO, false, self.now);
+        }
+    }
+
+    /// How many streams now get a view without picks, and how many one with picks.
+    fn told(&mut self) -> (usize, usize) {
+        let changes = |id: &StreamId| self.feeds.take_changes(*id, &self.node, false, self.now).views;
+        let reports = self
+            .streams
+            .iter()
+            .flat_map(changes)
+            .filter_map(|view| view.report);
+        let (calm, picking): (Vec<_>, Vec<_>) = reports.partition(|report| report.share == Some(MIN_SHARE));
+        assert!(calm.iter().all(|report| report.failures && report.burst_ms == 0));
+        (calm.len(), picking.len())
+    }
+}
+
+fn plain_circuit() -> Node {
+    Node::with_circuit(FeatureLevel::NEWEST, Policy::new())
+}
+
+fn failure() -> ReportBatch {
+    let mut batch = success(2, None);
+    batch.items[0].summary = Summary::of(Outcome::Failure);
+    batch.items[0].details.as_mut().unwrap().consecutive = Some(Summary::default());
+    batch
+}
+
+#[test]
+fn a_failure_ends_the_calm_for_ten_seconds() {
+    let mut busy = Busy::new(plain_circuit(), 20);
+    assert_eq!(busy.told(), (20, 0));
+    let without_stream = busy.feeds.context_without_stream(&busy.node, &name());
+    assert!(!without_stream.is_calm && without_stream.sampling.share == 1.0);
+
+    let mut burst = failure();
+    burst.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
+    busy.feeds.count_calls(&busy.node, "1", &mut burst, 1.0, busy.now);
+    assert_eq!(burst, failure());
+    assert_eq!(busy.told(), (0, 20));
+    busy.succeed_for(9);
+    assert_eq!(busy.told(), (0, 0));
+    busy.succeed_for(1);
+    assert_eq!(busy.told(), (20, 0));
+}
+
+#[test]
+fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
+    let mut busy = Busy::new(plain_circuit(), 160);
+    assert_eq!(busy.told(), (160, 0));
+    busy.node.apply(Command::Report(failure()));
+    busy.feeds.read_events(&busy.node, busy.now);
+    assert_eq!(busy.told(), (0, 20));
+    while busy.feeds.needs_fast_tick() {
+        assert_eq!(busy.told(), (0, 0));
+        busy.feeds.fast_tick(&busy.node);
+    }
+    assert_eq!(busy.told(), (0, 140));
+}
+
+#[test]
+fn a_circuit_is_calm_only_if_it_needs_no_picks_and_can_begin_them_soon() {
+    let mut has_failed = plain_circuit();
+    has_failed.apply(Command::Report(failure()));
+    for (node, streams) in [
+        (has_failed, 20),
+        (Node::with_adaptive_circuit(), 20),
+        (Node::with_circuit(FeatureLevel::EIGHTH, Policy::new()), 20),
+        (
+            Node::with_circuit(FeatureLevel::NEWEST, Policy::new().max_attempts(1)),
+            20,
+        ),
+        (plain_circuit(), 8),
+        (plain_circuit(), 20_001),
+    ] {
+        assert_eq!(Busy::new(node, streams).told().0, 0, "{streams}");
     }
 }
