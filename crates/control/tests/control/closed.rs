@@ -71,6 +71,14 @@ fn a_run_opens_at_once_if_no_client_is_healthy() {
     assert_eq!(fleet.periods(), [1000]);
 }
 
+#[test]
+fn a_stray_failure_with_a_shared_event_is_one_observation() {
+    let mut fleet = Fleet::established(3, Policy::new());
+    let before = fleet.machine.observations().end();
+    fleet.fail_unpicked(1);
+    assert_eq!(fleet.machine.observations().end(), before + 1);
+}
+
 /// A crowded node asks for a regular report only every 20 s.
 #[test]
 fn the_clients_of_a_calm_circuit_are_not_gone_because_they_are_silent() {

@@ -183,6 +183,7 @@ impl Fleet {
     pub(crate) fn fail_unpicked(&mut self, client: u128) {
         let details = ReportDetails {
             consecutive: Some(Summary::default()),
+            shares_events: true,
             ..Default::default()
         };
         self.report_with(

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use super::Machine;
 use super::circuit_view::CircuitView;
+use super::event_recorder::EventRecorder;
 use super::report_events::{Counted, record_outcomes};
 use crate::circuit::ReportEffect;
 use crate::command::ReportItem;
@@ -100,9 +101,12 @@ impl Machine {
     pub(super) fn record_shared_reports(&mut self) {
         let level = self.state.feature_level;
         while let Some((id, shared)) = self.shared_reports.pop_first() {
-            self.change(id, |circuit, events| {
-                record_outcomes(&shared.item, &shared.counted, circuit, level, events)
+            // Not `Machine::change`: after each entry, the controller would examine all clients.
+            let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
+            let recorded = self.circuits.change(id, |circuit| {
+                record_outcomes(&shared.item, &shared.counted, circuit, level, &mut events)
             });
+            self.changed.extend(recorded.map(|_| id));
         }
     }
 }
