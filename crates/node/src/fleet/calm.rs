@@ -32,8 +32,8 @@ const MAX_STREAMS: usize = 20_000;
 const FEW_STREAMS: usize = 64;
 /// Of more streams, one in so many learns it first.
 const FIRST_PART: u64 = 8;
-/// The others follow after so many fast ticks.
-const HEAD_START: u32 = 4;
+/// The others follow after so many fast ticks. In an outage, the circuit has opened by then.
+const HEAD_START: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct Calm {
@@ -49,6 +49,10 @@ pub(super) struct Calm {
 impl Calm {
     pub(super) fn has(&self, name: &CircuitName) -> bool {
         self.circuits.contains(name)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.circuits.is_empty()
     }
 
     /// Whether only a part of the circuit's streams picks calls.

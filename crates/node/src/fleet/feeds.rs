@@ -216,6 +216,10 @@ impl Feeds {
         self.shares.flood_share
     }
 
+    pub(super) fn has_calm(&self) -> bool {
+        !self.calm.is_empty()
+    }
+
     /// Marks the circuits of new events.
     pub(super) fn read_events(&mut self, replica: &impl LocalState, now: Instant) {
         let (newest, level) = replica.read(|machine| (machine.revision(), machine.feature_level()));

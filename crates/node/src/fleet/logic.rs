@@ -93,6 +93,7 @@ impl<S: LocalState> FleetLogic<S> {
         }
         let mut pace = self.pace.lock();
         (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
+        pace.has_calm = feeds.has_calm();
         result
     }
 
@@ -159,7 +160,7 @@ impl<S: LocalState> FleetLogic<S> {
 
     /// The pace in the response to a `Sync`.
     pub fn pace(&self, now: Instant) -> v1::Pace {
-        self.pace.lock().message(0, now)
+        self.pace.lock().message(now)
     }
 
     /// Refuses a permit by the local state, and returns its revision too. A large fleet waits for

@@ -9,6 +9,7 @@ use brama_proto::v1;
 
 use super::SMALL_FLEET;
 use super::clients::Crowd;
+use super::report_queue::MAX_QUIET_DELAY;
 use super::sampling::{self, BUSY_PICKS, QUIET_PICKS, Rate};
 
 /// What a node wants to handle in a second, and the longest interval that it asks for to stay
@@ -21,6 +22,11 @@ struct Budget {
 const REGULAR_REPORTS: Budget = Budget {
     per_second: 25,
     max_ms: 20_000,
+};
+/// Of clients with a stream, while the node has calm circuits. A failure then waits for no report.
+const CALM_REPORTS: Budget = Budget {
+    per_second: 12,
+    ..REGULAR_REPORTS
 };
 const HEARTBEATS: Budget = Budget {
     per_second: 100,
@@ -48,7 +54,7 @@ const SYNCING_TIME: Duration = Duration::from_secs(5);
 const MIN_DELAYED_RATE: f64 = 40.0;
 /// A report is delayed this long for each client and each report a second, up to [`MAX_DELAY`].
 const DELAY_STEP: Duration = Duration::from_micros(200);
-const MAX_DELAY: Duration = Duration::from_millis(100);
+pub(super) const MAX_DELAY: Duration = Duration::from_millis(100);
 /// If reports take longer, the interval of regular ones grows in proportion.
 const SLOW_REPORT: Duration = Duration::from_millis(200);
 const MAX_SLOWDOWN: f64 = 4.0;
@@ -61,6 +67,8 @@ pub(super) struct Pace {
     pub(super) crowd: Crowd,
     /// The `max_share` during a flood of picks.
     pub(super) flood_share: f64,
+    /// Whether any circuit is [calm](super::calm).
+    pub(super) has_calm: bool,
     /// The reports that can wait, and those of them with picked calls.
     reports: Rate,
     picks: Rate,
@@ -75,6 +83,7 @@ impl Pace {
         Self {
             crowd: Crowd::default(),
             flood_share: 1.0,
+            has_calm: false,
             reports: rate,
             picks: rate,
             flood_until: now,
@@ -90,9 +99,9 @@ impl Pace {
             if self.picks.at(now) > BUSY_PICKS + QUIET_PICKS {
                 self.flood_until = now + FLOOD_TIME;
             }
-        } else if is_quiet && self.reporters() >= REGULAR_REPORTS.per_second {
+        } else if is_quiet && self.has_calm {
             // Without picks, these are too few for a delay below, and each would need a log entry.
-            return MAX_DELAY;
+            return MAX_QUIET_DELAY;
         }
         match self.reports.at(now) {
             rate if rate < MIN_DELAYED_RATE => Duration::ZERO,
@@ -109,16 +118,26 @@ impl Pace {
         self.latency > SLOW_REPORT.mul_f64(MAX_SLOWDOWN) && self.reports.at(now) >= 1.0
     }
 
-    /// `heartbeat_ms`: what the client wants.
-    pub(super) fn message(&self, heartbeat_ms: u32, now: Instant) -> v1::Pace {
+    /// The pace of a stream. `heartbeat_ms`: what its client wants.
+    pub(super) fn of_stream(&self, heartbeat_ms: u32, now: Instant) -> v1::Pace {
+        let mut pace = self.message(now);
+        pace.heartbeat_ms = pace.heartbeat_ms.max(heartbeat_ms);
+        if self.has_calm {
+            pace.report_ms = self.report_ms(&CALM_REPORTS);
+        }
+        pace
+    }
+
+    /// The pace in the response to a `Sync`.
+    pub(super) fn message(&self, now: Instant) -> v1::Pace {
         v1::Pace {
-            report_ms: self.report_ms(),
+            report_ms: self.report_ms(&REGULAR_REPORTS),
             max_share: if now < self.flood_until {
                 self.flood_share
             } else {
                 1.0
             },
-            heartbeat_ms: heartbeat_ms.max(HEARTBEATS.interval_ms(self.watchers())),
+            heartbeat_ms: HEARTBEATS.interval_ms(self.watchers()),
             spread_ms: RECONNECTS.interval_ms(self.watchers()),
         }
     }
@@ -138,12 +157,12 @@ impl Pace {
 
     /// How long a client without a stream counts after a report.
     pub(super) fn syncing_time(&self) -> Duration {
-        SYNCING_TIME + Duration::from_millis(self.report_ms().into())
+        SYNCING_TIME + Duration::from_millis(self.report_ms(&REGULAR_REPORTS).into())
     }
 
-    fn report_ms(&self) -> u32 {
+    fn report_ms(&self, budget: &Budget) -> u32 {
         let slowdown = self.latency.div_duration_f64(SLOW_REPORT).min(MAX_SLOWDOWN);
-        match REGULAR_REPORTS.interval_ms(self.reporters()) {
+        match budget.interval_ms(self.reporters()) {
             ms if slowdown > 1.0 && ms > 0 => (f64::from(ms.max(1000)) * slowdown) as u32,
             ms => ms,
         }
@@ -184,6 +203,18 @@ mod tests {
         assert_eq!([0, 100, 200, 5000].map(grace_ms), [0, 0, 1000, 5000]);
     }
 
+    /// The reports of a client without a stream also fetch its views.
+    #[test]
+    fn a_calm_slows_down_only_the_clients_with_a_stream() {
+        let now = Instant::now();
+        let mut pace = Pace::new(now);
+        (pace.crowd.watching, pace.has_calm) = (120, true);
+        assert_eq!(
+            (pace.of_stream(0, now).report_ms, pace.message(now).report_ms),
+            (10_000, 4800)
+        );
+    }
+
     #[test]
     fn regular_reports_slow_down_with_clients_and_with_load() {
         let now = Instant::now();
@@ -197,7 +228,7 @@ mod tests {
                 latency: Duration::from_millis(latency_ms),
                 ..Pace::new(now)
             };
-            pace.message(0, now).report_ms
+            pace.message(now).report_ms
         };
         assert_eq!(
             [3, 300, 30_000].map(|clients| report_ms(clients, 5)),

@@ -21,6 +21,7 @@ use brama_core::reply::Reply;
 use brama_raft::{Applied, ProposeError, Replica, TokenId};
 
 use super::Signal;
+use super::pace::MAX_DELAY;
 
 /// Unanswered reports. A large one counts once more for each [`UNIT_BYTES`].
 const CAPACITY: usize = 16 * 1024;
@@ -33,7 +34,7 @@ const MAX_GROUP_BYTES: usize = 128 * 1024;
 /// deadline.
 const MIN_TIME: Duration = Duration::from_secs(1);
 /// The longest delay of a quiet report. Its client sends nothing else meanwhile.
-const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
+pub(super) const MAX_QUIET_DELAY: Duration = Duration::from_millis(250);
 /// So many reports get no extra time. In an outage, their answers would delay the opening.
 const MAX_QUIET_REPORTS: usize = 20;
 
@@ -128,7 +129,7 @@ impl<C> Group<C> {
         Self {
             reports: Vec::new(),
             bytes: 0,
-            due_at: now + delay,
+            due_at: now + delay.min(MAX_DELAY),
             latest_at: now + delay.max(MAX_QUIET_DELAY),
             proposes_at: now,
         }
