@@ -8,6 +8,7 @@ use brama_proto::internal::HelloRequest;
 use brama_proto::internal::peer_client::PeerClient;
 use brama_proto::v1;
 use bytes::{Buf, BufMut};
+use prost::Message as _;
 use rand::Rng;
 use rand::rngs::StdRng;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -258,7 +259,16 @@ async fn call(
             .map_err(|_| Status::invalid_argument("a path"))?;
         let mut request = Request::new(payload);
         *request.metadata_mut() = credentials;
-        client.unary(request, path, Raw).await.map(drop)
+        let response = client.unary(request, path, Raw).await?.into_inner();
+        // That stream refuses a batch in a response, and continues.
+        match v1::ReportStreamResponse::decode(&response[..]).map(|response| response.result) {
+            Ok(Some(v1::report_stream_response::Result::Error(error)))
+                if method.ends_with("/ReportStream") =>
+            {
+                Err(Status::new(error.code.into(), error.message))
+            }
+            _ => Ok(()),
+        }
     };
     match tokio::time::timeout(TIMEOUT, pending).await {
         Ok(response) => response,
