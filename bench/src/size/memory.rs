@@ -1,6 +1,7 @@
 //! Measures the memory that circuits and sessions add to a node.
 
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use brama_harness::findings::Findings;
 use brama_harness::process_stats;
@@ -11,10 +12,13 @@ use tonic::Status;
 use super::test_cluster::{TestCluster, registration};
 use super::{Sizes, check_node, reads, restart, shown};
 
-/// The maximum memory of a circuit, in bytes.
-const CIRCUIT: f64 = 1024.0;
+/// The maximum memory of a circuit, in bytes. It includes the metadata, the node's figures of its
+/// traffic, and what the allocator keeps of the history.
+const CIRCUIT: f64 = 2048.0;
 /// The number of circuits that fill all limited buffers before the measurement.
 const FIRST: u64 = 1000;
+/// The time in which a node writes a minute of history, and its allocator returns the pages.
+const RELEASE: Duration = Duration::from_secs(12);
 
 pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findings> {
     let mut findings = Findings::default();
@@ -29,7 +33,7 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
     test_cluster.register(FIRST..sizes.circuits).await?;
     test_cluster.report(FIRST..sizes.circuits).await?;
     test_cluster.fill(0..FIRST).await?;
-    test_cluster.settle().await?;
+    await_written_history().await?;
     let with_circuits = test_cluster.resident().await;
     let circuits = sizes.circuits - FIRST;
     let each = more(&with_circuits, &filled) / circuits as f64;
@@ -48,6 +52,7 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
         .open_sessions(0..sizes.sessions, sizes.circuits)
         .await?;
     test_cluster.fill(0..FIRST).await?;
+    await_written_history().await?;
     let with_sessions = test_cluster.resident().await;
     let session_bytes = more(&with_sessions, &with_circuits) / sizes.sessions as f64;
     findings.figure(
@@ -84,6 +89,14 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
         peak,
     );
     Ok(findings)
+}
+
+/// The history keeps the events of the current minute in memory. They count only for the peak,
+/// because their number depends on the second at which a measurement ends.
+async fn await_written_history() -> anyhow::Result<()> {
+    let second = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() % 60;
+    tokio::time::sleep(Duration::from_secs(60 - second) + RELEASE).await;
+    Ok(())
 }
 
 /// Checks that each node refuses a circuit above the limit with the documented error.

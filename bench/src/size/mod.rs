@@ -26,8 +26,9 @@ use std::path::Path;
 use brama_harness::findings::Findings;
 use clap::{Args, ValueEnum};
 
-/// The maximum memory of a node with all data, in bytes, at any time including its start.
-const NODE: u64 = 400 * 1024 * 1024;
+/// The maximum memory of a node with all data, in bytes, at any time including its start. About
+/// half is for the history of a minute in which all circuits are registered and have reports.
+const NODE: u64 = 640 * 1024 * 1024;
 
 /// The amounts of data.
 #[derive(Args, Clone, Debug)]

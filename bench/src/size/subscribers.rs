@@ -23,8 +23,9 @@ use crate::connect;
 use crate::load;
 use crate::operations;
 
-/// The maximum memory of all subscribers.
-const ALL: f64 = 200.0 * 1024.0 * 1024.0;
+/// The maximum memory of all subscribers. The HTTP/2 library gives each connection buffers of
+/// 28 KiB, of which most become resident.
+const ALL: f64 = 280.0 * 1024.0 * 1024.0;
 /// The number of streams on a connection, where streams share connections.
 const SHARED: u64 = 1000;
 /// The rate of reports that concern no subscriber.
