@@ -89,12 +89,17 @@ impl Bootstrap {
                     "the restored cluster begins without some nodes, and adds them if they start: {silent}"
                 );
             }
+            let is_alone = voters.len() == 1;
             let snapshot = self.first_snapshot(plan.clone(), &survey, voters).await?;
             let vote = Vote::new_committed(FIRST_TERM, NO_LEADER);
             self.raft
                 .install_full_snapshot(vote, snapshot)
                 .await
                 .map_err(rejected)?;
+            if is_alone {
+                // Otherwise it would wait for the lease of a leader that does not exist.
+                self.raft.trigger().elect(false).await.map_err(rejected)?;
+            }
             let revision = self.state.read(|machine| machine.revision());
             tracing::info!(revision, "creating a new cluster from the restored state");
         }
