@@ -250,10 +250,11 @@ fn a_fleet_without_failures_sends_fewer_requests_and_stops_as_soon() {
         };
         let down = Scenario::named("down", &parameters).unwrap();
         let [picking, calm] =
-            [FeatureLevel::EIGHTH, FeatureLevel::NEWEST].map(|level| compare_at(level, size(2, 20), &down));
+            [FeatureLevel::EIGHTH, FeatureLevel::NEWEST].map(|level| compare_at(level, size(6, 20), &down));
         let requests = |run: &Compared| run.decisions.iter().map(|decided| decided.requests).sum::<u32>();
         println!("requests: {} instead of {}", requests(&calm), requests(&picking));
-        assert!(3 * requests(&calm) < 2 * requests(&picking));
+        // They include those of the start and of the outage.
+        assert!(5 * requests(&calm) < 4 * requests(&picking));
         assert!(calm.brama.wasted <= 1.3 * picking.brama.wasted + 10.0);
     }
 }

@@ -99,12 +99,19 @@ fn class_of_all(item: &ReportItem) -> Option<Option<&Name>> {
 impl Machine {
     /// Records the events that wait.
     pub(super) fn record_shared_reports(&mut self) {
-        let level = self.state.feature_level;
+        let (level, now) = (self.state.feature_level, self.state.time);
         while let Some((id, shared)) = self.shared_reports.pop_first() {
-            // Not `Machine::change`: after each entry, the controller would examine all clients.
+            // `Machine::change` would make the controller examine all clients after each entry.
+            // Only an adaptive limit gains from that, because it follows each report.
             let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
             let recorded = self.circuits.change(id, |circuit| {
-                record_outcomes(&shared.item, &shared.counted, circuit, level, &mut events)
+                record_outcomes(&shared.item, &shared.counted, circuit, level, &mut events);
+                if circuit
+                    .controlled()
+                    .is_some_and(|fleet| fleet.adaptive_at.is_some())
+                {
+                    self.observations.add(id, circuit, None, now);
+                }
             });
             self.changed.extend(recorded.map(|_| id));
         }

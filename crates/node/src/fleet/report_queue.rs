@@ -139,7 +139,14 @@ impl<C> Group<C> {
     pub fn add(&mut self, queued: Queued<C>, now: Instant) {
         let report = &queued.report;
         self.bytes += report.options.bytes;
-        self.due_at = self.due_at.min(now + report.delay);
+        // A pick must not inherit the long delay of a calm circuit's report.
+        if self
+            .reports
+            .first()
+            .is_some_and(|first| first.report.delay > MAX_DELAY)
+        {
+            self.due_at = self.due_at.min(now + report.delay);
+        }
         if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
             self.latest_at = now;
         } else if !report.is_quiet {
