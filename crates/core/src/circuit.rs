@@ -39,7 +39,7 @@ mod shown;
 mod window_rules;
 mod worst_clients;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,7 @@ pub(crate) enum State {
         opened_at: ClusterTime,
         reason: Option<Arc<str>>,
         successes: u32,
-        /// Boxed, because it would add 88 bytes to every circuit, and few circuits are half-open.
+        /// Boxed, because it would enlarge every circuit, and few circuits are half-open.
         probes: Box<Probes>,
     },
 }
@@ -125,6 +125,9 @@ pub(crate) struct Probes {
     /// first.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) overdue: Vec<(PermitId, ClusterTime)>,
+    /// Permits whose clients have stopped waiting for them. The oldest is first.
+    #[serde(with = "crate::feature_level::since_9")]
+    pub(crate) returned: VecDeque<PermitId>,
 }
 
 /// A registered circuit.

@@ -96,7 +96,7 @@ impl FeatureLevel {
     /// Differences to the eighth level:
     ///
     /// - The success of a probe counts also [after its permit has
-    ///   expired](crate::circuit::probe_rules).
+    ///   expired](crate::circuit::probe_rules), and a returned permit is not granted.
     /// - The [decisions](crate::decision) of a controller replace the rules for fleets.
     /// - The controller also runs `adaptive`, which can limit the running calls.
     /// - The option `window_per_client`.
@@ -198,6 +198,8 @@ features! {
     has_layers: EIGHTH,
     /// The success of a probe counts also after its permit has expired.
     counts_overdue_probes: NINTH,
+    /// A delayed request does not get a permit that its client has returned.
+    remembers_returned_permits: NINTH,
     /// The controller judges fleets, and the state machine applies its decisions.
     has_controller: NINTH,
     /// Pagers get outages, which join the incidents of a flapping circuit.

@@ -118,6 +118,9 @@ impl Circuit {
             shedding = self.follow_adaptive(more, rules);
         }
         let probe = item.permit.filter(|_| reporter.decides);
+        if probe.is_some() && rules.level.remembers_returned_permits() {
+            self.remember_return(item);
+        }
         let probe_ms = probe.and_then(|permit| self.probe_ms(permit, rules));
         let counts = |permit| self.end_probe(permit, summary.successes > 0);
         let mut effect = ReportEffect {

@@ -1,10 +1,14 @@
-//! Keeps long calls from prolonging an outage.
+//! Keeps long calls and delayed requests from prolonging an outage.
 //!
 //! `probe_timeout` frees the place of a probe for the next one. The probe is then **overdue**, and
 //! its success still counts. Its failure does not: the call began before the probes that are now in
 //! flight, and an opening would discard their newer results.
+//!
+//! A client **returns** a permit if its request gets no answer. The return can overtake the
+//! request, for example on a slow node. Nobody would use that permit, so it is not granted.
 
 use super::{Circuit, Probes, Rules, State};
+use crate::command::ReportItem;
 use crate::feature_level::FeatureLevel;
 use crate::ids::PermitId;
 use crate::limits::MAX_PROBES;
@@ -12,6 +16,8 @@ use crate::time::ClusterTime;
 
 /// The most overdue probes that a circuit remembers.
 const MAX_OVERDUE: usize = MAX_PROBES as usize;
+/// The most returned permits that a circuit remembers.
+const MAX_RETURNED: usize = MAX_PROBES as usize;
 /// An overdue probe counts as at most this long, in milliseconds, or as `probe_timeout` if that is
 /// more. Otherwise one paused process could turn the rules off with a grace period of hours.
 const LONGEST_OVERDUE_MS: u64 = 120_000;
@@ -37,6 +43,13 @@ impl Probes {
         self.overdue.push((permit, expired_at));
     }
 
+    fn add_returned(&mut self, permit: PermitId) {
+        if self.returned.len() >= MAX_RETURNED {
+            self.returned.pop_front();
+        }
+        self.returned.push_back(permit);
+    }
+
     /// Forgets an overdue probe. False if there is none with this permit.
     fn take_overdue(&mut self, permit: PermitId) -> bool {
         let position = self.overdue.iter().position(|(known, _)| *known == permit);
@@ -45,6 +58,17 @@ impl Probes {
 }
 
 impl Circuit {
+    /// Remembers the permit if this item of a deciding client returns one. Callers of the plain API
+    /// may use an id again.
+    pub(super) fn remember_return(&mut self, item: &ReportItem) {
+        if let (State::HalfOpen { probes, .. }, Some(permit)) = (&mut self.state, item.permit)
+            && item.generation.is_none()
+            && item.summary.ignored > 0
+        {
+            probes.add_returned(permit);
+        }
+    }
+
     /// Ends the probe with this permit. Returns whether its outcome counts.
     pub(super) fn end_probe(&mut self, permit: PermitId, has_succeeded: bool) -> bool {
         let State::HalfOpen { probes, .. } = &mut self.state else {
@@ -84,5 +108,12 @@ mod tests {
         }
         let kept = probes.overdue.iter().map(|(permit, _)| permit.0);
         assert!(kept.eq((0..500).chain(2500..3000)));
+    }
+
+    #[test]
+    fn a_full_list_keeps_the_newest_returned_permits() {
+        let mut probes = Probes::default();
+        (0..3000).for_each(|id| probes.add_returned(PermitId(id)));
+        assert!(probes.returned.iter().map(|permit| permit.0).eq(2000..3000));
     }
 }

@@ -170,7 +170,7 @@ impl Machine {
             Some(State::HalfOpen { probes, .. }) => match probes.permits.get(&permit) {
                 // The caller asks again.
                 Some(expires_at) => Some(*expires_at),
-                None if is_barred.is_some() => None,
+                None if is_barred.is_some() || probes.returned.contains(&permit) => None,
                 None if permits_in_use(&probes.permits, permit) < u64::from(policy.half_open_max_probes) => {
                     let expires_at = now.plus_ms(policy.probe_timeout_ms);
                     self.grant_permit(id, permit, expires_at);

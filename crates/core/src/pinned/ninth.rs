@@ -15,6 +15,7 @@ pub(super) fn circuits() -> Vec<Circuit> {
         successes: 0,
         probes: Box::new(Probes {
             overdue: vec![(PermitId(10), TIME), (PermitId(9), TIME)],
+            returned: [PermitId(12), PermitId(11)].into(),
             ..Probes::default()
         }),
     };

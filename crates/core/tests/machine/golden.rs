@@ -109,6 +109,7 @@ scripts! {
     replaced_modes
     reset_circuit
     retry_after
+    returned_permits
     selectors
     session_limit
     sessions

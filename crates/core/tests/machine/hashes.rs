@@ -375,8 +375,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::NINTH,
             10,
-            16_911_902_855_173_792_453,
-            17_164_335_346_717_961_250,
+            14_687_842_897_914_711_849,
+            15_510_879_590_979_352_015,
         ),
     ];
     let found = pinned.map(|(level, ..)| {

@@ -206,8 +206,9 @@ const FLEET_RULES: [&str; 34] = [
 ];
 
 /// The same from level 9 on.
-const CONTROLLED_RULES: [&str; 20] = [
+const CONTROLLED_RULES: [&str; 21] = [
     "a decision opens a waiting circuit",
+    "a returned permit is not granted",
     "a rule of the window is dismissed",
     "a rule of the window waits for a decision",
     "a run is dismissed",

@@ -90,6 +90,8 @@ pub(crate) struct Circuit {
     pub(crate) permits: Vec<(PermitId, ClusterTime)>,
     /// All probes of this half-open state that are not reported, also those without a place.
     running: BTreeMap<PermitId, ClusterTime>,
+    /// All permits that deciding clients have returned, each with the generation at that time.
+    returned: Vec<(PermitId, u64)>,
     /// Consecutive failures before those in `run`: a circuit that is closed manually keeps them.
     kept_failures: u32,
     run: Vec<RunFailure>,
@@ -302,6 +304,7 @@ impl ReferenceModel {
             active_at: self.now,
             permits: Vec::new(),
             running: BTreeMap::new(),
+            returned: Vec::new(),
             kept_failures: 0,
             run: Vec::new(),
             items: Vec::new(),
@@ -436,6 +439,7 @@ impl ReferenceModel {
                 granted = circuit.permits.iter().find(|(id, _)| *id == permit).copied();
                 let barred = session.and_then(|client| circuit.barred_until(client, now));
                 let barred = barred.filter(|_| granted.is_none());
+                let has_place = circuit.permits.len() < policy.half_open_max_probes as usize;
                 if let Some(until) = barred {
                     wait = until.map(|until| now.ms_until(until));
                     let is_excused = session.is_some_and(|id| circuit.fleet.excused.contains_key(&id));
@@ -444,7 +448,9 @@ impl ReferenceModel {
                     } else {
                         "other clients have a head start"
                     });
-                } else if granted.is_none() && circuit.permits.len() < policy.half_open_max_probes as usize {
+                } else if circuit.returned.contains(&(permit, circuit.status.generation)) {
+                    self.reached.push("a returned permit is not granted");
+                } else if granted.is_none() && has_place {
                     let until = now.plus_ms(policy.probe_timeout_ms);
                     circuit.permits.push((permit, until));
                     circuit.running.insert(permit, until);
@@ -454,7 +460,7 @@ impl ReferenceModel {
                         event.expires_at = Some(until);
                     });
                 }
-                if granted.is_none() && barred.is_none() {
+                if granted.is_none() && barred.is_none() && !has_place {
                     let first = self.circuits[at].permits.iter().map(|(_, until)| *until).min();
                     wait = first.map(|until| now.ms_until(until).max(1));
                 }

@@ -56,6 +56,7 @@ pub(crate) fn fleet(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
         3 => sick_client(),
         3 => probes(),
         1 => long_probes(),
+        1 => returned_permit(),
         1 => dead_dependency(),
         2 => recovery(),
         6 => select(vec![30, 200, 440, 700, 1490]).prop_map(|ms| vec![Operation::Advance(ms)]),
@@ -344,6 +345,20 @@ fn long_probes() -> impl Strategy<Value = Vec<Operation>> {
                 .filter_map(|(client, outcome)| probe((client, 0, outcome)).pop()),
         );
         all
+    })
+}
+
+/// A request, its retry and the return of its permit arrive in any order.
+fn returned_permit() -> impl Strategy<Value = Vec<Operation>> {
+    (CLIENTS, any::<bool>(), 0_usize..3).prop_map(|(client, decides, position)| {
+        let item = Item {
+            permit: Some(PermitId(client)),
+            generation: Generation::Unspecified,
+            ..plain(vec![Outcome::Ignored])
+        };
+        let mut all = vec![Operation::Acquire("a", PermitId(client), Some(client)); 2];
+        all.insert(position, report(client, decides, item));
+        [half_open(&[]), all].concat()
     })
 }
 

@@ -265,6 +265,11 @@ impl ReferenceModel {
         let probe = call.permit.filter(|_| call.decides);
         let probe_ms = probe.and_then(|permit| self.probe_ms(at, permit));
         let circuit = &mut self.circuits[at];
+        if self.has_level_9 && call.generation.is_none() && call.outcomes == [Outcome::Ignored] {
+            circuit
+                .returned
+                .extend(probe.map(|permit| (permit, before.generation)));
+        }
         circuit.active_at = now;
         circuit.note_reason(&call.reason);
         circuit.count_totals(call, ignores_failures, now);
