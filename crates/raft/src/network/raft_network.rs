@@ -124,7 +124,8 @@ impl Connection {
     /// that itself.
     fn log_lost_entries(&self, response: &AppendResult<TypeConfig>) {
         if let Err(AppendError::Conflict { log_id: lost, .. }) = response
-            && lost.index <= self.acknowledged.of(self.id)
+            // A new member lacks entry 0, and 0 also means that it has acknowledged nothing.
+            && (1..=self.acknowledged.of(self.id)).contains(&lost.index)
             && self.peers.log.is_new(self.id, Subject::LostEntries, "")
         {
             tracing::error!(

@@ -56,6 +56,16 @@ fn every_section_with_commands_has_a_test() {
 }
 
 #[test]
+fn a_new_cluster_logs_no_error() {
+    let site = Site::started();
+    site.sh(FILL);
+    for id in ALL {
+        let log = site.read(&format!("node{id}.log"));
+        assert!(log.contains(" INFO ") && !log.contains(" ERROR "), "{log}");
+    }
+}
+
+#[test]
 fn a_backup_is_restored() {
     let mut site = Site::started();
     site.sh(FILL);
