@@ -46,6 +46,7 @@ pub(super) struct NodeSample {
     /// Seconds since this process started.
     pub(super) age: f64,
     pub(super) memory_mib: f64,
+    /// Without the history, which grows until `history.keep` or `history.max_bytes`.
     pub(super) disk_mib: f64,
     pub(super) descriptors: f64,
     pub(super) threads: f64,
@@ -278,11 +279,13 @@ async fn look(
         .first()
         .copied()
         .filter(|bytes| *bytes > 0)?;
+    let data = node.data_dir();
+    let history = process_stats::disk_bytes(&data.join("history"));
     Some(NodeSample {
         life: 0,
         age: 0.0,
         memory_mib: resident as f64 / MIB,
-        disk_mib: process_stats::disk_bytes(&node.data_dir()) as f64 / MIB,
+        disk_mib: process_stats::disk_bytes(&data).saturating_sub(history) as f64 / MIB,
         descriptors: process_stats::descriptors(pid)? as f64,
         threads: process_stats::threads(pid)? as f64,
         tasks: page.ok().and_then(|page| metrics::value(&page, TASKS)),
