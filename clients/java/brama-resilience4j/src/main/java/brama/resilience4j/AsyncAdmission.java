@@ -9,6 +9,7 @@ import org.reactivestreams.Publisher;
 import reactor.core.CoreSubscriber;
 import reactor.core.publisher.Flux;
 import reactor.core.publisher.Mono;
+import reactor.core.scheduler.Scheduler;
 import reactor.core.scheduler.Schedulers;
 
 /**
@@ -17,7 +18,8 @@ import reactor.core.scheduler.Schedulers;
  * <p>{@code CircuitBreakerOperator} wants its answer at once. On an event loop, it therefore probes
  * without a permit, and admits the first call before it knows the fleet's state. These methods wrap
  * a publisher that has this operator, and subscribe to it when the answer is there. After such a
- * wait, the subscription continues on {@link Schedulers#parallel()}.
+ * wait, the subscription continues on the same event loop of Netty, or else on {@link
+ * Schedulers#parallel()}.
  */
 public final class AsyncAdmission {
   private AsyncAdmission() {}
@@ -49,8 +51,12 @@ public final class AsyncAdmission {
             breaker.abandon(decision);
           }
         };
+    // After a response from another thread, Reactor Netty can stop reading the connection:
+    // https://github.com/reactor/reactor-netty/issues/4361
+    Scheduler scheduler =
+        EventLoops.currentOfNetty().map(Schedulers::fromExecutor).orElseGet(Schedulers::parallel);
     return Mono.fromFuture(future, true)
-        .publishOn(Schedulers.parallel())
+        .publishOn(scheduler)
         .filter(decision -> !taken.getAndSet(true))
         .flatMapMany(decision -> new Decided<>(breaker, decision, guarded))
         .doFinally(

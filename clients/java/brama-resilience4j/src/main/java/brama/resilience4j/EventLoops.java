@@ -2,6 +2,8 @@ package brama.resilience4j;
 
 import java.util.Arrays;
 import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.Executor;
 
 /** Recognizes the threads that must never wait, without depending on their libraries. */
 final class EventLoops {
@@ -28,5 +30,16 @@ final class EventLoops {
 
   static boolean isCurrent() {
     return MARKED.get(Thread.currentThread().getClass());
+  }
+
+  /** Returns the event loop of this thread, if it is one of Netty. */
+  static Optional<Executor> currentOfNetty() {
+    ClassLoader loader = Thread.currentThread().getClass().getClassLoader();
+    try {
+      Class<?> loops = Class.forName("io.netty.util.internal.ThreadExecutorMap", true, loader);
+      return Optional.ofNullable((Executor) loops.getMethod("currentExecutor").invoke(null));
+    } catch (ReflectiveOperationException withoutNetty) {
+      return Optional.empty();
+    }
   }
 }

@@ -218,6 +218,13 @@ class FleetTest {
   }
 
   @Test
+  void aCallThatWaitsForTheFirstStateContinuesOnItsEventLoop() throws Exception {
+    for (int breaker = 0; breaker < 10; breaker++) {
+      assertEquals("true", webFlux.get("/same-thread/unknown-" + breaker));
+    }
+  }
+
+  @Test
   void aLocalBreakerOpensAlone() throws Exception {
     for (int call = 0; call < 4; call++) {
       mvc.get("/blocking/alone/fail");

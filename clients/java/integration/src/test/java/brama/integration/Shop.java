@@ -138,6 +138,12 @@ class Shop {
     String thread() {
       return Thread.currentThread().getName();
     }
+
+    @GetMapping("/same-thread/{breaker}")
+    Mono<Boolean> sameThread(@PathVariable String breaker) {
+      String caller = thread();
+      return guarded.mono(breaker, "ok").map(result -> caller.equals(thread()));
+    }
   }
 
   private static String produce(String result) {
