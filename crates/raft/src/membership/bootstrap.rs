@@ -14,7 +14,8 @@
 //!   its data. The node fails then, because under its old id it could vote twice. While that member
 //!   knows only the id of its cluster, the node waits: it can be a first member of a restored one.
 //! - No empty cluster is created while one of the nodes has found backups or has a restored state:
-//!   see [`super::introductions`].
+//!   see [`super::introductions`]. A restored node can be in no list, so the creator first gives
+//!   it time to introduce itself.
 //!
 //! **Restoring a cluster.** A node with a restored state creates the cluster, whatever its id. It
 //! begins with a snapshot instead of a log, and sends that to the others: see [`restore`].
@@ -54,6 +55,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const REJECTED_PAUSE: Duration = Duration::from_secs(2);
 /// Members that wait for the cluster to be created check the creator on each fifth attempt.
 const CHECK_CREATOR_EVERY: u32 = 5;
+/// Pause between two introductions of a restored node at one address.
+const INTRODUCE_EVERY: Duration = Duration::from_millis(50);
+/// How long the creator waits for such an introduction after its start.
+const WAIT_FOR_INTRODUCTION: Duration = Duration::from_millis(500);
 /// How long a cluster may take to add this node.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -119,6 +124,10 @@ impl Bootstrap {
             Origin::Join { seeds } => return self.join(seeds).await.map(Some),
             Origin::Bootstrap { members, .. } => members,
         };
+        // The tests of users start single nodes often, so those do not wait.
+        if attempts == 1 && members.len() > 1 && self.is_creator(members) {
+            tokio::time::sleep(WAIT_FOR_INTRODUCTION).await;
+        }
         self.check_objections().await?;
         if self.is_creator(members) {
             return self.create_cluster(members).await.map(Some);

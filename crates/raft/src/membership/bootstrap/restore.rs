@@ -5,17 +5,19 @@
 //! [`super::roster`] says who these are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
+use futures::future::join_all;
 use openraft::Membership;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use brama_core::{ClusterTime, FeatureLevel};
 
-use super::Bootstrap;
 use super::problem::Problem;
 use super::roster::{Attendance, Candidate, Roster};
+use super::{Bootstrap, INTRODUCE_EVERY};
 use crate::consensus::leader_setup::median;
 use crate::membership::handshake::PeerInfo;
 use crate::membership::survey::Survey;
@@ -51,10 +53,27 @@ impl Bootstrap {
             plan.members.clone(),
         );
         let majority_since = Mutex::default();
-        let roster = self
-            .repeat(|_| self.try_to_restore(&plan, roster.clone(), &majority_since))
-            .await;
+        let roster = tokio::select! {
+            biased;
+            roster = self.repeat(|_| self.try_to_restore(&plan, roster.clone(), &majority_since)) => roster,
+            never = self.keep_introducing(roster.addresses()) => match never {},
+        };
         self.admit_latecomers(&roster).await;
+    }
+
+    /// Reaches each node that starts before it creates an empty cluster. Surveys are too slow for
+    /// that, because each one waits for the addresses that do not respond.
+    async fn keep_introducing(&self, addresses: Vec<String>) -> Infallible {
+        let addresses = BTreeSet::from_iter(addresses);
+        join_all(addresses.iter().map(|address| async move {
+            loop {
+                // The survey logs the errors.
+                let _ = self.greet(address).await;
+                tokio::time::sleep(INTRODUCE_EVERY).await;
+            }
+        }))
+        .await;
+        std::future::pending().await
     }
 
     /// Returns the roster with what the other nodes have added to it.
