@@ -38,6 +38,7 @@ class Operator:
 
     def lose_one_disk_and_replace_the_node(self) -> None:
         site, node = self._site, self._choices.choice(self._site.nodes)
+        self.back_up()  # All nodes of its configuration and of an older backup can be gone.
         site.lose_disks([node])
         if site.program == self._newest:
             # An easy mistake, which would begin a second cluster.

@@ -17,7 +17,7 @@ mod restore;
 mod schedule;
 mod source;
 
-pub use brama_raft::{StoppedNode, discard, is_data_dir};
+pub use brama_raft::{OldMember, StoppedNode, discard, is_data_dir};
 
 pub use self::draft::Draft;
 pub use self::error::BackupError;
@@ -25,7 +25,8 @@ pub(crate) use self::folder::found_without_data;
 pub use self::folder::{Chosen, backups_in, newest_sound};
 pub use self::format::{Backup, Origin, STANDARD_INPUT, Verified};
 pub use self::restore::{
-    NewCluster, begin_empty, recover, restore, restore_copy, running_members, serving_majority,
+    NewCluster, PendingRestore, begin_empty, recover, restore, restore_copy, running_members,
+    serving_majority,
 };
 pub(crate) use self::schedule::Schedule;
 pub(crate) use self::source::Source;

@@ -31,25 +31,48 @@ pub struct NewCluster {
     pub history_minutes: u64,
 }
 
-/// Fills the empty data directory of `config` from a backup. The new cluster has the limits of the
-/// backup, except those in `limits`. `progress` gets the share that is done, from 0 to 1. Blocks.
+/// A restore that has read its backup. Dropping it leaves the data directory as it was before.
+pub struct PendingRestore {
+    backup: Backup,
+    target: Target,
+}
+
+/// Reads a backup into the empty data directory of `config`. `progress` gets the share that is
+/// done, from 0 to 1. Blocks.
 ///
 /// # Errors
 /// [`BackupError`]. The data directory is as it was then.
 pub fn restore(
     file: &Path,
     config: &Config,
-    limits: NewLimits,
     progress: &mut dyn FnMut(f64),
-) -> Result<(Backup, NewCluster), BackupError> {
+) -> Result<PendingRestore, BackupError> {
     let mut target = Target::create(config)?;
     let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
-    let (state, members) = (
-        backup.state.clone().with_limits(limits),
-        backup.origin.members.clone(),
-    );
-    let plan = plan("restored from a backup", &state, backup.time(), members);
-    Ok((backup, target.finish(state, &plan)?))
+    Ok(PendingRestore { backup, target })
+}
+
+impl PendingRestore {
+    /// The members at the time of the backup.
+    pub fn members(&self) -> &[OldMember] {
+        &self.backup.origin.members
+    }
+
+    /// Completes the data directory. The new cluster has the limits of the backup, except those in
+    /// `limits`. Blocks.
+    ///
+    /// # Errors
+    /// See [`restore`].
+    pub fn finish(self, limits: NewLimits) -> Result<(Backup, NewCluster), BackupError> {
+        let state = self.backup.state.clone().with_limits(limits);
+        let plan = plan(
+            "restored from a backup",
+            &state,
+            self.backup.time(),
+            self.members().to_vec(),
+        );
+        Ok((self.backup, self.target.finish(state, &plan)?))
+    }
 }
 
 /// As [`restore`], for a copy that is only looked at. It knows neither the members of the original
@@ -62,8 +85,7 @@ pub fn restore_copy(
     config: &Config,
     progress: &mut dyn FnMut(f64),
 ) -> Result<Backup, BackupError> {
-    let mut target = Target::create(config)?;
-    let backup = Backup::read_with_history(file, progress, &mut |part| Ok(target.history.add(part)?))?;
+    let PendingRestore { backup, target } = restore(file, config, progress)?;
     let state = backup.state.clone().without_receivers();
     let plan = plan(
         "restored as a copy from a backup",
@@ -181,16 +203,22 @@ pub fn recover(
 /// If a majority of a cluster runs at the addresses in `config`: that fact, and what to do instead
 /// of a restore. For people.
 ///
+/// All nodes in `config` may have been replaced, so this also asks the `old` members of a backup.
+/// It leaves them alone if `config` names none of them, because the new cluster is then elsewhere.
+///
 /// # Errors
 /// If the certificates in `config` cannot be used.
-pub async fn serving_majority(config: &Config) -> Result<Option<String>, BackupError> {
+pub async fn serving_majority(config: &Config, old: &[OldMember]) -> Result<Option<String>, BackupError> {
     let security = Security::new(config)
         .await
         .map_err(|error| BackupError::Security(error.into()))?;
-    let addresses = match &config.cluster.origin {
+    let mut addresses: Vec<_> = match &config.cluster.origin {
         OriginConfig::Members(members) => members.iter().map(|member| member.peer.clone()).collect(),
-        OriginConfig::Join(seeds) => seeds.clone(),
+        OriginConfig::Join(seeds) => seeds.iter().chain([&config.node.peer_address]).cloned().collect(),
     };
+    if old.iter().any(|member| addresses.contains(&member.peer_address)) {
+        addresses.extend(old.iter().map(|member| member.peer_address.clone()));
+    }
     Ok(brama_raft::serving_majority(config.node.id, addresses, security.environment()).await)
 }
 

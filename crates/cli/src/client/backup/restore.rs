@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use brama_core::snapshot::Frozen;
 use brama_core::{ClusterTime, FeatureLevel};
-use brama_node::backup::{self, BackupError, NewCluster, StoppedNode};
+use brama_node::backup::{self, BackupError, NewCluster, OldMember, StoppedNode};
 use brama_node::config::{Config, Loaded, OriginConfig};
 use clap::Args;
 use serde_json::json;
@@ -61,16 +61,17 @@ struct Target {
 
 pub(crate) async fn restore(args: Restore) -> CommandResult {
     let loaded = args.target.node.load()?;
-    if !args.force {
-        check_no_majority(&loaded.config).await?;
-    }
+    let is_checked = !args.force && check_no_majority(&loaded.config, &[]).await?;
     let Some(file) = &args.file else {
         return begin_empty(&loaded.config, args.target.json);
     };
     let file = args.choice.resolve(file)?;
     let limits = settings::new_limits(&loaded);
-    let (backup, cluster) =
-        backup::restore(&file, &loaded.config, limits, &mut progress_bar("restoring")).map_err(failed)?;
+    let pending = backup::restore(&file, &loaded.config, &mut progress_bar("restoring")).map_err(failed)?;
+    if is_checked {
+        check_no_majority(&loaded.config, pending.members()).await?;
+    }
+    let (backup, cluster) = pending.finish(limits).map_err(failed)?;
     let summary = Summary::of_backup(&file, &backup);
     explain(
         summary,
@@ -84,18 +85,21 @@ pub(crate) async fn restore(args: Restore) -> CommandResult {
     Ok(())
 }
 
-async fn check_no_majority(config: &Config) -> CommandResult {
-    match backup::serving_majority(config).await {
-        Ok(None) => {}
+/// Returns false, with a warning, if it cannot ask the nodes.
+async fn check_no_majority(config: &Config, old: &[OldMember]) -> Result<bool, CommandError> {
+    match backup::serving_majority(config, old).await {
+        Ok(None) => Ok(true),
         Ok(Some(advice)) => {
-            return Err(CommandError::new(ExitCode::General, advice).with_hint("nothing was changed"));
+            Err(CommandError::new(ExitCode::General, advice).with_hint("nothing was changed"))
         }
         // The certificates may be put in place later. The node checks again when it starts.
-        Err(error) => eprint_line(&format!(
-            "warning: cannot check whether the old cluster still serves: {error}"
-        )),
+        Err(error) => {
+            eprint_line(&format!(
+                "warning: cannot check whether the old cluster still serves: {error}"
+            ));
+            Ok(false)
+        }
     }
-    Ok(())
 }
 
 fn begin_empty(config: &Config, as_json: bool) -> CommandResult {

@@ -87,6 +87,26 @@ fn a_cluster_with_a_replaced_node_is_restored_and_recovered_with_its_configurati
     }
 }
 
+#[test]
+fn the_first_members_wait_for_a_restored_node_that_they_do_not_list() {
+    let mut site = Site::started();
+    site.until("brama register kept --if-exists keep; brama backup the.backup");
+    kill(&mut site, &[1, 2, 3]);
+    site.sh(&blocks::<2>("replace-node.md", "Add a node", "sh")[0]);
+    // Like a lost machine, this address delays each survey.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let seeds = format!("join = ['{}', ", silent.local_addr().unwrap());
+    let [config] = blocks("replace-node.md", "Add a node", "toml");
+    site.write("node4.toml", &site.localize(&config).replace("join = [", &seeds));
+    site.allow_elections();
+    site.sh("rm -r data; brama restore the.backup --config node4.toml");
+    site.serve(4);
+    site.wait_for_log("node4", "the restored cluster begins with");
+    [3, 2, 1].iter().for_each(|id| site.serve(*id));
+    wait_for_voters(&site, &[1, 2, 3, 4]);
+    site.until("brama status kept");
+}
+
 /// Waits ten seconds for node 3, which no longer exists.
 #[test]
 fn a_node_that_is_newer_than_the_backup_and_starts_late_gets_its_vote() {
@@ -112,7 +132,14 @@ fn a_restore_never_advises_to_wipe_a_majority() {
     site.sh("rm -r data/node3");
     site.says(restore, 1, "brama cluster remove 3");
     site.says("brama restore --empty --config node3.toml", 1, "is serving");
-    site.sh(&format!("test ! -e data/node3; {restore} --force"));
+    site.sh("test ! -e data/node3");
+    // Only the backup names the other nodes, as after their replacement.
+    site.says(
+        &format!("{restore} --members 3=db3.internal:7411"),
+        1,
+        "is serving",
+    );
+    site.sh(&format!("{restore} --force"));
     site.serve(3);
     site.wait_for_log("node3", "Replace this node instead");
     assert!(!site.read("node3.log").contains("away"));
