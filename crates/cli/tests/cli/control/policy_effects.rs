@@ -7,7 +7,7 @@ use brama_proto::v1;
 use serde_json::Value;
 
 use crate::control::generated_policies::Generator;
-use crate::control::policy_files::{DIFFERENCES, call, run};
+use crate::control::policy_files::{DIFFERENCES, call, run, try_call};
 use crate::control::register_many;
 use crate::support::{CommandOutput, OneNode};
 
@@ -292,7 +292,7 @@ fn set_other_layers(cluster: &OneNode, generator: &mut Generator) {
         vocabulary: brama_proto::VOCABULARY,
         ..Default::default()
     });
-    call(cluster, registered);
+    allow_conflicts(try_call(cluster, registered));
     let configured = v1::ConfigureRequest {
         name: generator
             .one_of(&[None, Some(0), Some(1), Some(2), Some(5)])
@@ -300,7 +300,7 @@ fn set_other_layers(cluster: &OneNode, generator: &mut Generator) {
         policy: Some(generator.policy(0.05)),
         ..Default::default()
     };
-    call(cluster, [configured]);
+    allow_conflicts(try_call(cluster, [configured]));
     let profile = v1::Profile {
         name: generator.one_of(&["base", "by_hand"]).to_owned(),
         policy: Some(generator.policy(0.1)),
@@ -311,7 +311,14 @@ fn set_other_layers(cluster: &OneNode, generator: &mut Generator) {
         profile: Some(profile),
         ..Default::default()
     };
-    call(cluster, [put]);
+    allow_conflicts(try_call(cluster, [put]));
+}
+
+/// A request is refused if its range of the expiry does not fit what it inherits from a file.
+fn allow_conflicts<T>(results: Vec<tonic::Result<T>>) {
+    for status in results.into_iter().filter_map(Result::err) {
+        assert_has(status.message(), &["more than max_expiry"]);
+    }
 }
 
 /// A valid policy whose range of the expiry often does not fit that of other layers.

@@ -30,20 +30,31 @@ pub(super) fn run(cluster: &OneNode, command: &[&str], texts: &[&str]) -> Comman
 
 /// Sends requests that may be repeated.
 pub(super) fn call<Q: Rpc>(cluster: &OneNode, requests: impl IntoIterator<Item = Q>) -> Vec<Q::Response> {
+    try_call(cluster, requests)
+        .into_iter()
+        .map(Result::unwrap)
+        .collect()
+}
+
+/// As [`call`], but returns the refusals of invalid requests.
+pub(super) fn try_call<Q: Rpc>(
+    cluster: &OneNode,
+    requests: impl IntoIterator<Item = Q>,
+) -> Vec<tonic::Result<Q::Response>> {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoints[0]));
     let channel = runtime.block_on(endpoint.unwrap().connect()).unwrap();
     let channel = Authorized::new(Proxied(channel), None);
     let send = |request: &Q| {
         let sent = Q::send(channel.clone(), tonic::Request::new(request.clone()), 64 << 20);
-        runtime
-            .block_on(sent)
-            .inspect_err(|status| println!("{status}"))
-            .ok()
+        match runtime.block_on(sent).inspect_err(|status| println!("{status}")) {
+            Err(status) if status.code() != tonic::Code::InvalidArgument => None,
+            result => Some(result.map(tonic::Response::into_inner)),
+        }
     };
     requests
         .into_iter()
-        .map(|request| eventually(|| send(&request)).into_inner())
+        .map(|request| eventually(|| send(&request)))
         .collect()
 }
 
