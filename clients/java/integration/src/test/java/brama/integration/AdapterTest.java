@@ -220,7 +220,12 @@ class AdapterTest {
 
   @Test
   void aProcessStopsAtItsOwnThreshold() throws Exception {
-    start(config -> config.slidingWindow(60, 5, SlidingWindowType.TIME_BASED));
+    start(
+        config ->
+            config
+                .slidingWindowType(SlidingWindowType.TIME_BASED)
+                .slidingWindowSize(60)
+                .minimumNumberOfCalls(5));
     long began = System.nanoTime();
     for (int call = 0; call < 5; call++) {
       breaker.onError(0, NANOSECONDS, FAILURE);
@@ -238,6 +243,7 @@ class AdapterTest {
   }
 
   @Test
+  @SuppressWarnings("removal") // Spring Boot 4.2 deprecates RestTemplate, which programs still use.
   void noBodyOfAResponseBecomesAReason() throws Exception {
     start(config -> config.slidingWindowSize(100));
     var server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
