@@ -57,6 +57,11 @@ fn seal(file: &mut [u8]) {
         let Some((steps, rest)) = rest.split_at_mut_checked(length) else {
             return;
         };
+        // No disk has a group that is newer than the header of its file: the header is written
+        // first, and shares its sector with the first group.
+        if generation(fields) > generation(&header[24..]) {
+            fields[..8].copy_from_slice(&header[24..32]);
+        }
         seal_steps(steps);
         let mut hash = Xxh3::new();
         hash.update(&header[8..24]);
@@ -88,6 +93,10 @@ fn seal_steps(mut steps: &mut [u8]) {
         }
         steps = rest;
     }
+}
+
+fn generation(bytes: &[u8]) -> Option<u64> {
+    bytes.first_chunk().copied().map(u64::from_le_bytes)
 }
 
 fn length(bytes: &[u8]) -> usize {
