@@ -22,6 +22,7 @@ const BATCH: u64 = 500;
 /// The number of calls in flight while data is created.
 const IN_FLIGHT: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// The maximum number of events in a node's event log. Fewer fit if they are large.
 const EVENTS: u64 = 100_000;
 /// The size of a node's cache for the Raft log.
@@ -150,7 +151,21 @@ impl TestCluster {
                     session: Some(session(n, 1)),
                     items,
                 };
-                async move { client.report(request).await.map(|_| ()) }
+                async move {
+                    let deadline = Instant::now() + TIMEOUT;
+                    loop {
+                        match client.report(request.clone()).await {
+                            // A busy node refuses some of so many reports.
+                            Err(status)
+                                if status.code() == tonic::Code::ResourceExhausted
+                                    && Instant::now() < deadline =>
+                            {
+                                tokio::time::sleep(RETRY_AFTER).await;
+                            }
+                            result => return result.map(|_| ()),
+                        }
+                    }
+                }
             })
             .buffer_unordered(IN_FLIGHT)
             .try_collect::<()>()

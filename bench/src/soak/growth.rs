@@ -60,8 +60,9 @@ pub(super) enum Growth {
     Unknown,
 }
 
-/// A process of this age has filled its buffers.
-pub(super) const FILLED: Duration = Duration::from_secs(90);
+/// A process of this age has filled its buffers. The slowest is the table of the circuits that each
+/// client uses: it has 256,000 entries, and gets about 800 a second at the default rate.
+pub(super) const FILLED: Duration = Duration::from_secs(360);
 /// The window for the quantiles. Teeth up to about this length are smoothed.
 const TOOTH: Duration = Duration::from_secs(120);
 /// The quantiles for the troughs and the peaks.

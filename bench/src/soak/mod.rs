@@ -91,6 +91,8 @@ pub(crate) async fn run(soak: &Soak, data: &Path) -> anyhow::Result<Findings> {
     let settings = vec![
         ("log", "level", "warn".into()),
         ("events", "progress_interval", "3s".into()),
+        // The memory of a day of history grows with its files. They reach this in the first third.
+        ("history", "max_bytes", (256_i64 << 20).into()),
     ];
     let options = ClusterOptions {
         settings,
