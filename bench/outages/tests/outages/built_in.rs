@@ -121,8 +121,8 @@ fn no_scenario_is_worse_than_without_the_rules_for_fleets() {
         ..Parameters::default()
     };
     for scenario in Scenario::all(&parameters) {
-        let [before, now] =
-            [FeatureLevel::SEVENTH, FeatureLevel::NEWEST].map(|level| compare_at(level, 1, &scenario).brama);
+        let [before, now] = [FeatureLevel::SEVENTH, FeatureLevel::NEWEST]
+            .map(|level| compare_at(level, crate::seeds(), &scenario).brama);
         // Where the circuit opens by chance, single runs differ by that much.
         assert!(
             now.good >= before.good - 8.0,
