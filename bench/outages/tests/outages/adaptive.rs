@@ -110,6 +110,14 @@ fn an_overload_is_one_incident_with_few_events() {
 }
 
 #[test]
+fn the_fleet_returns_soon_after_a_dependency_has_thrashed() {
+    let scenario = Scenario::named("overload", &fleet_of(30, 10.0)).unwrap();
+    let scenario = scenario.with(|s| s.capacity = Capacity::Thrashing);
+    let (score, _) = run_seeds(3, &scenario, &adaptive());
+    assert!(score.recover.unwrap() <= 4.0, "{score:?}");
+}
+
+#[test]
 fn clients_that_obey_only_a_share_fare_as_at_level_8() {
     let with_limit = adaptive().slow_call_duration(Duration::from_millis(500));
     for (name, policy, good) in [

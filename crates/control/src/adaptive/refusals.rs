@@ -24,6 +24,8 @@ const FAILURE_PICKS: f64 = 48.0;
 const REFUSED: f64 = 0.3;
 const MIN_REFUSED_SHARE: f64 = 0.03;
 const MAX_REFUSED_SHARE: f64 = 0.15;
+/// The least share for other failures. With less, one stray error among [`PICKS`] stops the growth.
+const MIN_FAILED_SHARE: f64 = 0.1;
 /// The rate corrects an error in this time, or in that of [`PICKS`] calls.
 const REACTION: f64 = 0.6;
 /// With this share of 429s, the fleet is blocked. It then lowers the rate once, to this part.
@@ -113,13 +115,15 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
             drains: true,
         };
     }
-    let reaction = match refusal {
-        Refusal::Throttled => (PICKS / limit.rate).clamp(REACTION, HASTE),
-        // The trial must end before the rate has cost many successes.
-        Refusal::Failures => 2.0 * (PICKS / limit.rate).clamp(REACTION, HASTE),
+    let reaction = (PICKS / limit.rate).clamp(REACTION, HASTE);
+    let (reaction, least_share, haste) = match refusal {
+        Refusal::Throttled => (reaction, MIN_REFUSED_SHARE, HASTE),
+        // The trial must end before the rate has cost many successes, so the rate reacts slowly.
+        // Unlike a quota, a collapse ends, so the growth doubles sooner.
+        Refusal::Failures => (2.0 * reaction, MIN_FAILED_SHARE, HASTE / 2.0),
     };
-    let wanted = (REFUSED / limit.rate.sqrt()).clamp(MIN_REFUSED_SHARE, MAX_REFUSED_SHARE);
-    let growth = wanted * (limit.calm(fleet.now) / HASTE.max(fleet.traffic.latency)).exp2();
+    let wanted = (REFUSED / limit.rate.sqrt()).clamp(least_share, MAX_REFUSED_SHARE);
+    let growth = wanted * (limit.calm(fleet.now) / haste.max(fleet.traffic.latency)).exp2();
     // Reports and the tokens of the clients lag, so the rate would fall too far.
     let accepted = fleet
         .traffic
