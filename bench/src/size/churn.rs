@@ -20,10 +20,12 @@ use super::{shown, test_cluster};
 const CIRCUITS: u64 = 2000;
 /// The number of entries, each with ten reports. Every second entry replaces the oldest circuit.
 const ENTRIES: u64 = 480_000;
+/// The entries before them, which fill all limited buffers. The last one to fill has the names of
+/// about 100,000 unregistered circuits.
+const WARM_UP: u64 = 200_000;
 /// The interval between the starts of two snapshots, and the duration of a snapshot, in entries.
 const SNAPSHOT: [u64; 2] = [8000, 2000];
-/// How often the memory is measured. Each measurement is halfway between two snapshots, after all
-/// limited buffers are full.
+/// How often the memory is measured. Each measurement is halfway between two snapshots.
 const MEASUREMENTS: u64 = 12;
 /// How much any later measurement may exceed the first one.
 const GROWTH: f64 = 0.15;
@@ -37,9 +39,9 @@ pub(super) fn measure() -> anyhow::Result<Findings> {
         frozen: None,
     };
     let mut measured = Vec::new();
-    for step in 0..ENTRIES {
+    for step in 0..WARM_UP + ENTRIES {
         churn.entry(step)?;
-        if (step + SNAPSHOT[0] / 2).is_multiple_of(ENTRIES / MEASUREMENTS) {
+        if step >= WARM_UP && (step + SNAPSHOT[0] / 2).is_multiple_of(ENTRIES / MEASUREMENTS) {
             let bytes = process_stats::resident_bytes(&[std::process::id()]);
             measured.push(*bytes.first().context("cannot read the memory of this process")? as f64);
         }
