@@ -10,6 +10,7 @@
 
 mod format_7;
 mod format_8;
+mod format_9;
 mod since_format_6;
 
 use std::collections::BTreeMap;
@@ -53,6 +54,7 @@ archives! {
     a_cluster_continues_with_the_data_of_0_6_0: "format-6.tar.zst",
     a_cluster_continues_with_the_data_of_0_7_0: "format-7.tar.zst",
     a_cluster_continues_with_the_data_of_0_8_0: "format-8.tar.zst",
+    a_cluster_continues_with_the_data_of_0_9_0: "format-9.tar.zst",
 }
 
 #[test]

@@ -57,6 +57,7 @@ transcripts! {
     commands_and_http_requests_respond_as_in_0_6_0: "8f19f66",
     commands_and_http_requests_respond_as_in_0_7_0: "0e911e4",
     commands_and_http_requests_respond_as_in_0_8_0: "9cdf7ae3",
+    commands_and_http_requests_respond_as_in_0_9_0: "e740d7ee",
 }
 
 #[test]

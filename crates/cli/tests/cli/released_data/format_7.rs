@@ -60,6 +60,9 @@ impl Cluster {
         self.compare_audit(RESTORED);
         // A backup has only complete minutes of history, so it lacks incidents that ended later.
         self.compare_history(RESTORED);
+        if self.format() >= 9 {
+            self.check_probes(RESTORED);
+        }
         self.stop();
     }
 
@@ -73,8 +76,9 @@ impl Cluster {
     fn compare_webhooks(&self, node: u64) {
         let webhooks = self.run(node, &["webhook", "list"]);
         let mut expected = self.expected["webhooks"][0].clone();
-        if node == RESTORED {
-            for webhook in expected["webhooks"].as_array_mut().expect("webhooks") {
+        for webhook in expected["webhooks"].as_array_mut().expect("webhooks") {
+            self.remove_deliveries_of_ending_outage(webhook);
+            if node == RESTORED {
                 webhook["paused"] = true.into();
             }
         }

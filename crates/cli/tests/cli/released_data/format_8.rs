@@ -30,7 +30,11 @@ pub(super) const SLOW_RAFT: [(&str, &str); 3] = [
 
 #[test]
 fn shedding_and_suspensions_of_0_8_0_continue() {
-    let mut cluster = Cluster::unpack(&releases().join("format-8.tar.zst"));
+    check_on_slow_clocks("format-8.tar.zst");
+}
+
+pub(super) fn check_on_slow_clocks(archive: &str) {
+    let mut cluster = Cluster::unpack(&releases().join(archive));
     if cluster.faketime.is_none() {
         return;
     }
@@ -109,7 +113,7 @@ type Page = [String; 3];
 /// Stands in for PagerDuty, at the port of loopback that the webhooks in the data name.
 pub(super) struct Pager {
     address: SocketAddr,
-    pages: Arc<Mutex<BTreeSet<Page>>>,
+    messages: Arc<Mutex<Vec<Value>>>,
     is_stopped: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -121,25 +125,32 @@ impl Pager {
         let listener = listen(name, port(expected, "client_base") + 8);
         let mut pager = Self {
             address: listener.local_addr().expect("an address"),
-            pages: Arc::default(),
+            messages: Arc::default(),
             is_stopped: Arc::default(),
             thread: None,
         };
-        let (pages, is_stopped) = (pager.pages.clone(), pager.is_stopped.clone());
+        let (messages, is_stopped) = (pager.messages.clone(), pager.is_stopped.clone());
         pager.thread = Some(std::thread::spawn(move || {
             let streams = listener.incoming().flatten();
             for stream in streams.take_while(|_| !is_stopped.load(Ordering::SeqCst)) {
                 // A node sends a message again if it has failed.
-                if let Ok(page) = accept(&stream) {
-                    pages.lock().unwrap().insert(page);
+                if let Ok(message) = accept(&stream) {
+                    messages.lock().unwrap().push(message);
                 }
             }
         }));
         Some(pager)
     }
 
+    /// The bodies of all requests so far, also of webhooks with other formats.
+    pub(super) fn messages(&self) -> Vec<Value> {
+        self.messages.lock().unwrap().clone()
+    }
+
     fn pages(&self) -> BTreeSet<Page> {
-        self.pages.lock().unwrap().clone()
+        let fields = ["event_action", "routing_key", "dedup_key"];
+        let page = |event: &Value| fields.map(|field| event[field].as_str().unwrap_or_default().to_owned());
+        self.messages().iter().map(page).collect()
     }
 }
 
@@ -154,7 +165,7 @@ impl Drop for Pager {
 }
 
 /// Reads one request, and responds as PagerDuty does.
-fn accept(mut stream: &TcpStream) -> io::Result<Page> {
+fn accept(mut stream: &TcpStream) -> io::Result<Value> {
     let mut request = BufReader::new(stream);
     let mut length = 0;
     for line in request.by_ref().lines() {
@@ -166,6 +177,5 @@ fn accept(mut stream: &TcpStream) -> io::Result<Page> {
     }
     let event: Value = serde_json::from_reader(request.take(length))?;
     stream.write_all(b"HTTP/1.1 202 Accepted\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")?;
-    let fields = ["event_action", "routing_key", "dedup_key"];
-    Ok(fields.map(|field| event[field].as_str().unwrap_or_default().to_owned()))
+    Ok(event)
 }

@@ -18,6 +18,9 @@ impl Cluster {
         if self.faketime.is_none() {
             return;
         }
+        if self.format() >= 9 {
+            self.compare_stored_limits();
+        }
         self.start();
         for node in self.nodes() {
             let count = self.listed("events").len().to_string();
@@ -41,6 +44,11 @@ impl Cluster {
         }
         if self.format() >= 8 {
             self.check_alerts();
+        }
+        if self.format() >= 9 {
+            self.check_probes(2);
+            self.check_outages();
+            self.compare_replies(1, "older_processes");
         }
         self.stop();
         if self.format() >= 7 {
