@@ -3,7 +3,7 @@
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 PATH=$PATH:/usr/sbin
 # The commit of the newest release.
-last_release=9cdf7ae3
+last_release=e740d7ee
 
 # `debug_cargo COMMAND ARGUMENT..`: Cargo for the debug build that all scripts share.
 #

@@ -17,6 +17,8 @@ mod added_by_0_6;
 mod added_by_0_7;
 #[path = "released_api/added_by_0_8.rs"]
 mod added_by_0_8;
+#[path = "released_api/added_by_0_9.rs"]
+mod added_by_0_9;
 
 use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;
