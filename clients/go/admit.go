@@ -78,7 +78,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 	} else if g.isInsideProbe(ctx) {
 		t.grant = nestedGrant
 		return t, nil
-	} else if rejection := g.fastRejection.Load(); rejection != nil {
+	} else if rejection := g.fastRejection.Load(); rejection != nil && now < instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
 		return ticket{}, rejection
 	}
@@ -97,6 +97,9 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 			return g.start(ctx, t, granted, timeout), nil
 		} else if waitUntil == 0 {
 			g.rejections.Add(1)
+			if cause := g.rejection.cause; cause != causeForced && cause != causeRamp && cause != causeShedding {
+				g.own.add(1, false, &g.view.offline, now)
+			}
 			return ticket{}, g.rejection
 		}
 		changed := g.changes.channel()

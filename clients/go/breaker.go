@@ -11,10 +11,17 @@ type breaker struct {
 	// Set while it is half-open.
 	probes *ownProbes
 	window window
+	// A view, a hold or a suspension has opened it, and it has not closed since.
+	inherited bool
 }
 
 func (b *breaker) open(reason string, until instant) {
-	*b = breaker{state: StateOpen, reason: reason, retryAt: until}
+	*b = breaker{state: StateOpen, reason: reason, retryAt: until, inherited: b.inherited}
+}
+
+func (b *breaker) inherit(reason string, until instant) {
+	b.inherited = true
+	b.open(reason, until)
 }
 
 func (b *breaker) close() { *b = breaker{state: StateClosed} }

@@ -23,6 +23,8 @@ type gate struct {
 	// The same while the cluster rejects all calls, and those calls, which are in no item yet.
 	fastRejection atomic.Pointer[RejectedError]
 	rejections    atomic.Uint64
+	// From this instant on, a rejection takes the lock, because it counts for own.
+	fastRejectionUntil atomic.Int64
 	// The last pause of the process that the fast paths have taken into account.
 	lastPause atomic.Pointer[pause]
 	// The goroutines that run the function of a probe, or nil.
@@ -51,6 +53,7 @@ type gate struct {
 	staleUntil   instant
 	settledPause *pause
 	breaker      *breaker
+	own          ownBreaker
 	outcomes     outcomes
 	hurried      urgency // What the reporter was told since it took the outcomes.
 	timed        timedCalls
@@ -74,6 +77,8 @@ type gate struct {
 	answers   uint64 // The requests for a permit that have ended.
 	permit    *grant // Granted, and not yet taken by a call.
 	askAt     instant
+	// When this circuit alone goes offline, because those requests get no answer. Otherwise never.
+	unansweredAt instant
 	// Those with a permit of the current generation.
 	probes *ownProbes
 
@@ -117,7 +122,8 @@ func newGate(client *Client, circuit name, declared registration) *gate {
 	return &gate{
 		client: client, name: circuit, registration: declared,
 		current: &grant{generation: noGeneration}, view: newView(&circuitView{}, &declared.policy, 0),
-		probes: &ownProbes{}, holdUntil: never, state: StateClosed, settledPause: client.stalls.lastPause.Load(),
+		probes: &ownProbes{}, holdUntil: never, unansweredAt: never,
+		state: StateClosed, settledPause: client.stalls.lastPause.Load(),
 	}
 }
 
@@ -149,11 +155,12 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 	case g.holdUntil != never:
 		return g.reject(causeHold, g.holdReason, retryHint{pause: retrySoon})
 	case v.admit == admitNone:
-		cause := causeState
+		cause, fastUntil := causeState, g.own.probeAt
 		if v.modeUntil != 0 {
-			cause = causeForced
+			cause, fastUntil = causeForced, never
 		}
 		if g.reject(cause, v.reason, retryHint{at: v.retryAt}); g.offlineAt == never {
+			g.fastRejectionUntil.Store(int64(fastUntil))
 			g.fastRejection.Store(g.rejection)
 		}
 		return nil, 0
@@ -179,10 +186,7 @@ func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
 		return permit, 0
 	}
 	// A call without time to wait asks, too: the next one takes the permit.
-	if now >= g.askAt && !g.acquiring {
-		g.acquiring = g.client.spawn(g.acquire)
-	}
-	if now >= g.askAt && now < call.permit {
+	if g.ask(now); now >= g.askAt && now < call.permit {
 		return nil, call.permit
 	}
 	if g.probes.detains(call.askedAt, now < call.patientUntil && !g.client.nodes.unreachable.Load()) {
@@ -191,7 +195,17 @@ func (g *gate) decideProbe(now instant, call *caller) (*grant, instant) {
 	return g.reject(causeState, g.view.reason, retryHint{g.askAt, retrySoon})
 }
 
+// ask begins a request for a permit, unless one runs or a pause lasts.
+func (g *gate) ask(now instant) {
+	if now >= g.askAt && !g.acquiring {
+		g.acquiring = g.client.spawn(g.acquire)
+	}
+}
+
 func (g *gate) decideLocally(now instant, call *caller) (*grant, instant) {
+	if now >= g.unansweredAt && now < g.offlineAt {
+		g.ask(now) // The call does not wait for the answer.
+	}
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == UnreachableReject:
 		// A call that cannot wait for the first view is rejected before the state is known.
@@ -301,7 +315,7 @@ func (g *gate) decidesWithoutView(now instant) bool {
 // refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
 func (g *gate) refreshBreaker(now instant) {
 	v := &g.view
-	offline := now >= g.offlineAt && now >= v.modeUntil
+	offline := now >= min(g.offlineAt, g.unansweredAt) && now >= v.modeUntil
 	if !offline && !v.missing() && !g.suspended && now < g.holdUntil {
 		g.breaker = nil
 		return
@@ -310,12 +324,12 @@ func (g *gate) refreshBreaker(now instant) {
 		g.breaker = &breaker{state: StateClosed}
 		switch {
 		case g.holdUntil != never:
-			g.breaker.open(g.holdReason, now.add(v.offline.open))
+			g.breaker.inherit(g.holdReason, g.own.retryAt(&v.offline, min(now, g.holdUntil)))
 		case v.modeUntil != 0: // The view does not have the state below a mode.
 		case v.admit == admitNone:
-			g.breaker.open(v.reason, v.retryAt)
+			g.breaker.inherit(v.reason, v.retryAt)
 		case v.admit == admitAsk:
-			g.breaker.open(v.reason, now)
+			g.breaker.inherit(v.reason, now)
 		}
 	}
 	g.breaker.advance(now)

@@ -158,6 +158,11 @@ func (g *gate) countResult(granted *grant, o *outcome, draw float64, now instant
 		i.complete = true
 		g.hurry(urgent)
 	}
+	if isFailure {
+		g.own.add(1, true, &g.view.offline, now)
+	} else {
+		g.own = ownBreaker{}
+	}
 	b := g.breaker
 	// The success of a probe counts also after it has lost its place.
 	if b.owns(granted) && (b.probe == granted || !isFailure) {
@@ -265,6 +270,7 @@ func (g *gate) extendRun(i *item, o *outcome, picked bool, now instant) {
 			g.runs = g.runs[:0]
 		} else {
 			g.holdUntil, g.holdReason = now.add(config.AcquireTimeout), publicReason(o.text())
+			g.own.open(&v.offline, now)
 		}
 	}
 }
@@ -275,7 +281,11 @@ func (g *gate) endHold() {
 
 func (g *gate) endLocalProbe(o *outcome, now instant) {
 	if o.kind == failed {
-		g.breaker.open(publicReason(o.text()), now.add(g.view.offline.open))
+		until := now.add(g.view.offline.open)
+		if g.breaker.inherited {
+			until = g.own.retryAt(&g.view.offline, now)
+		}
+		g.breaker.open(publicReason(o.text()), until)
 		return
 	}
 	g.breaker.close()
@@ -360,7 +370,7 @@ func (g *gate) settle(now instant) {
 
 func (g *gate) settleSuccesses() {
 	if count := g.successes; count > 0 {
-		g.successes = 0
+		g.successes, g.own = 0, ownBreaker{}
 		if i := g.record(g.current, &outcome{kind: succeeded}, count, g.successesSince); g.report.Share == nil {
 			i.picked.add(succeeded, count)
 		}

@@ -172,11 +172,14 @@ func (g *gate) replaceView(v view, now instant) {
 	isNew := v.generation != g.current.generation
 	if isNew || v.modeUntil != 0 {
 		g.endHold()
-		g.breaker, g.suspended, g.askAt = nil, false, 0
+		g.breaker, g.suspended, g.askAt, g.unansweredAt = nil, false, 0, never
 	}
 	if isNew {
 		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
 		g.recent, g.probes = window{}, &ownProbes{}
+		if v.admit == admitAll {
+			g.own = ownBreaker{}
+		}
 	}
 	if v.admit == admitAsk && (isNew || g.view.admit != admitAsk) {
 		g.askAt = now.add(jitter(g.client.crowdDelay(), 0, 1))
@@ -195,7 +198,8 @@ func (g *gate) obey(s *suspension, now instant) {
 	}
 	g.suspended, g.lastSuspension = true, s.Revision
 	g.refreshBreaker(now)
-	g.breaker.open(s.Reason, now.add(s.Remaining.orForever()))
+	g.own.open(&g.view.offline, now)
+	g.breaker.inherit(s.Reason, now.add(s.Remaining.orForever()))
 }
 
 // awaitRegistration registers a missing circuit. It returns until when calls wait for its view.

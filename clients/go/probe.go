@@ -10,6 +10,8 @@ const (
 	maxAcquiring = 16
 	// The shortest pause after a request that has brought no permit.
 	minAskPause = 20 * time.Millisecond
+	// The same while the circuit is offline, because these requests get no answer.
+	unansweredPause = time.Second
 	// A permit waits so long for a call. Meanwhile no other process can use it.
 	permitPatience = time.Second
 )
@@ -17,7 +19,7 @@ const (
 // acquire asks for one permit: "Probes" in docs/internals/protocol.md. It has a goroutine of its
 // own, since the answer is needed also if the caller has left.
 func (g *gate) acquire(life context.Context) {
-	c, id := g.client, randomID()
+	c, id, askedAt := g.client, randomID(), clock()
 	ctx, cancel := context.WithTimeout(life, c.config.AcquireTimeout)
 	defer cancel()
 	var result permitResult
@@ -44,6 +46,14 @@ func (g *gate) acquire(life context.Context) {
 			askAt = max(askAt, now.add(result.Pause.duration()))
 		case answer == nil && unsure:
 			g.record(&grant{generation: noGeneration, epoch: g.current.epoch, permit: id}, &outcome{kind: ignored}, 1, now)
+		}
+		if answer != nil {
+			g.unansweredAt = never
+		} else if g.view.admit == admitAsk {
+			g.unansweredAt = min(g.unansweredAt, askedAt.add(c.config.UnreachableAfter))
+		}
+		if now >= g.unansweredAt {
+			askAt = now.add(unansweredPause)
 		}
 		g.acquiring, g.askAt, g.answers = false, askAt, g.answers+1
 	})

@@ -35,7 +35,7 @@ func (g *gate) extendStreak(granted *grant, o *outcome, draw float64) bool {
 		return false
 	}
 	if o.kind == succeeded {
-		g.reportNextSuccess, g.runs = false, g.runs[:0]
+		g.reportNextSuccess, g.runs, g.own = false, g.runs[:0], ownBreaker{}
 	} else if !g.extendStreakRun(o) {
 		return false
 	}
@@ -68,6 +68,8 @@ func (g *gate) extendStreakRun(o *outcome) bool {
 	} else if g.report.Failures {
 		g.reportNextSuccess = true
 	}
+	// Without the time, only the next call on the general path can open it.
+	g.own.attempts, g.own.failures = g.own.attempts+1, g.own.failures+1
 	g.keepFailure(s.item, o)
 	return true
 }

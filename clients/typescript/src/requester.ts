@@ -63,7 +63,8 @@ export class Requester {
       circuits: permits.map(([gate]) => gate.wanted()),
       acquire: permits.map(([gate, permit]) => ({ name: gate.name, permit_id: permit })),
     };
-    const deadline = now() + context.settings.acquireTimeout;
+    const askedAt = now();
+    const deadline = askedAt + context.settings.acquireTimeout;
     let results: wire.Permit[] | undefined;
     let unsure = false;
     while (!results && !context.alone && now() < deadline) {
@@ -79,19 +80,22 @@ export class Requester {
     if (context.patience > 0) connection.failures = 0;
     permits.forEach(([gate, permit], index) => {
       this.permits.delete(gate);
-      this.answer(gate, permit, results?.[index] ?? {}, unsure);
+      this.answer(gate, permit, results?.[index] ?? {}, unsure, askedAt);
     });
   }
 
-  private answer(gate: Gate, permit: string, result: wire.Permit, unsure: boolean): void {
+  private answer(gate: Gate, permit: string, result: wire.Permit, unsure: boolean, askedAt: number): void {
     const { answer } = result;
     if (answer?.admitted) {
       return gate.onPermit(new Ticket(answer.generation, this.context.cluster, now(), answer.permit_id));
     }
-    if (!answer && (unsure || result.error?.reason === "OUTCOME_UNKNOWN")) {
-      gate.recorder.end(new Ticket(undefined, "", now(), permit), "ignored");
+    if (!answer) {
+      if (unsure || result.error?.reason === "OUTCOME_UNKNOWN") {
+        gate.recorder.end(new Ticket(undefined, "", now(), permit), "ignored");
+      }
+      return gate.onNoAnswer(askedAt, MIN_PAUSE);
     }
-    const pause = answer?.generation === gate.view.generation ? result.pause_ms : 0;
+    const pause = answer.generation === gate.view.generation ? result.pause_ms : 0;
     gate.onPermit(undefined, Math.max(MIN_PAUSE, pause ?? 0));
   }
 }

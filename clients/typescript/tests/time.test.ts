@@ -9,7 +9,9 @@ import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 
+import { OwnBreaker } from "../src/gate/own-breaker.js";
 import { CircuitBreaker, Client } from "../src/index.js";
+import { OfflineRules } from "../src/view.js";
 import { block, listen, PATIENCE, temporaryFolder, until } from "./support.js";
 
 test("timeouts are ignored if other code has blocked the event loop", async () => {
@@ -43,6 +45,28 @@ test("the time for which an action itself blocks is no stall", async () => {
     // A stall of the machine can still make the client ignore one of these calls.
     await until(() => circuit.call(action).then(Boolean, () => circuit.state === "open"));
   }
+});
+
+test("after an inherited opening, probes follow a breaker of the process", () => {
+  // The circuit opens at 0 s, and the offline breaker is ready for a probe at 55 s.
+  const probes = (rules: OfflineRules, gap: number, held: boolean): number[] => {
+    const own = new OwnBreaker();
+    const made: number[] = [];
+    if (held) own.open(rules, 0);
+    for (let now = 0, retryAt = 55_000; now < 200_000; now += gap) {
+      own.add(1, now >= retryAt, rules, now);
+      if (now < retryAt) continue;
+      made.push(now / 1000);
+      retryAt = own.retryAt(rules, now);
+    }
+    return made;
+  };
+  const count = new OfflineRules({ failures: 5, open_ms: 60_000 });
+  assert.deepEqual(probes(count, 1000, true), [55, 60, 120, 180]);
+  assert.deepEqual(probes(count, 1000, false), [55, 60, 65, 70, 75, 124, 184]);
+  assert.deepEqual(probes(new OfflineRules({ failures: 5 }), 1000, false), [55]);
+  const rate = new OfflineRules({ rate: 0.5, min_calls: 5, open_ms: 60_000 });
+  assert.equal(probes(rate, 10_000, false).length, 14);
 });
 
 test("Jest can switch between real and fake timers, also in jsdom", async () => {

@@ -228,7 +228,7 @@ defmodule Brama.Call do
       final? and gate.admit == :all and not Gate.tracks?(gate, via) ->
         {:ok, Load.begin(permit, gate.place)}
 
-      final? and gate.admit == :none and not Clock.passed?(gate.retry_at) ->
+      final? and gate.admit == :none and not Clock.passed?(min(gate.retry_at, gate.counts_at)) ->
         Gate.reject(gate, Clock.left(gate.retry_at))
 
       true ->

@@ -150,19 +150,20 @@ defmodule Brama.Cluster do
 
   @doc "Asks for a permit. Gives the generation, or the pause after a refusal."
   @spec acquire(Name.t(), String.t(), integer()) ::
-          {:probe | :admitted | :refused, integer()} | :unknown
+          {:probe | :admitted | :refused, integer()} | :unknown | :not_applied
   def acquire(name, id, until) do
     case sync(%{acquire: [%{name: Name.to_wire(name), permit_id: id}]}, until, :permits) do
       {:ok, %{"permits" => [%{"answer" => %{"admitted" => true} = answer}]}} ->
         {if(answer["permit_id"] in [nil, ""], do: :admitted, else: :probe), answer["generation"]}
 
+      {:ok, %{"permits" => [%{"answer" => %{}} = permit]}} ->
+        {:refused, max(permit["pause_ms"] || 0, 20)}
+
       {:ok, %{"permits" => [permit]}} ->
-        if permit["error"]["reason"] == "OUTCOME_UNKNOWN",
-          do: :unknown,
-          else: {:refused, max(permit["pause_ms"] || 0, 20)}
+        if permit["error"]["reason"] == "OUTCOME_UNKNOWN", do: :unknown, else: :not_applied
 
       {:error, %Error{maybe_applied: false}} ->
-        {:refused, 100}
+        :not_applied
 
       _ ->
         :unknown

@@ -39,6 +39,8 @@ class Breaker:
         self.retry_at = 0.0
         # The probe that has the only place.
         self.probe: object = None
+        # Whether a view, a hold or a suspension has opened it, and it has not closed since.
+        self.inherited = False
         self.window, self.half_open = Window(), HalfOpen()
         self._on_change = on_change
 
@@ -47,6 +49,11 @@ class Breaker:
             self._on_change(self.state, state, reason)
         self.state, self.reason, self.retry_at, self.probe = state, reason, retry_at, None
         self.window, self.half_open = Window(), HalfOpen()
+        self.inherited &= state != "closed"
+
+    def inherit(self, reason: str | None, retry_at: float) -> None:
+        self.enter("open", reason, retry_at)
+        self.inherited = True
 
     def state_at(self, now: float) -> str:
         if now >= self.retry_at:

@@ -26,6 +26,8 @@ from ._view import Reporting, View
 
 _RETRY_SOON = 0.1
 _OFFLINE_PROBE_SECONDS = 30
+# The pause between requests for a permit while the circuit is offline for lack of answers.
+_UNANSWERED_PAUSE = 1
 
 
 class Gate:
@@ -107,6 +109,8 @@ class Gate:
 
     def _decide_locally(self, breaker: Breaker, patience: Patience, now: float) -> Ticket | float:
         shared, standing = self.shared, self.standing
+        if max(standing.unanswered_at, self.permits.ask_at) <= now < standing.offline_at:
+            shared.agenda.acquire(self.key)  # The call does not wait for the answer.
         choice = "local" if standing.suspended or shared.alone else shared.settings.on_unreachable
         if choice == "reject":
             raise self._reject("open", "the cluster does not decide about this circuit now", 1, now)
@@ -142,6 +146,8 @@ class Gate:
     def _reject(self, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
         """`cause` is that of a rejection by the view, unless it is the state."""
         self.recorder.count_rejection(now)
+        if cause not in ("forced", "ramp", "shedding"):
+            self.standing.own.add(1, False, self.standing.view.offline, now)
         if self.standing.breaker and not self.shared.standalone:
             cause = "suspended" if self.standing.suspended else "offline"
         rejected = Rejected(str(self), state, reason, max(wait, 0) if wait < inf else None)
@@ -287,11 +293,19 @@ class Gate:
 
     def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
         now = self.shared.now()
-        self.permits.ask_at = now + pause
+        self.permits.ask_at, self.standing.unanswered_at = now + pause, inf
         if grant:
             self.permits.keep(grant, now)
             if grant.generation != self.standing.view.generation:
                 self.permits.give_back(now)
+        self.changed()
+
+    def on_no_answer(self, asked_at: float, pause: float) -> None:
+        """A request for a permit has been neither granted nor refused."""
+        standing, now = self.standing, self.shared.now()
+        if standing.view.admit == "ask" and standing.unanswered_at == inf:
+            standing.unanswered_at = asked_at + self.shared.settings.unreachable_after
+        self.permits.ask_at = now + (_UNANSWERED_PAUSE if now >= standing.unanswered_at else pause)
         self.changed()
 
     def set_offline_at(self, at: float) -> None:

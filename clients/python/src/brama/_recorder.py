@@ -91,6 +91,10 @@ class Recorder:
         for tally in tallies:
             tally.extend(calls, streak.failure.error_class, report.order)
         item.failure = streak.failure
+        if SUCCEEDED in calls:
+            self._standing.own.close()
+        if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
+            self._standing.own.add(failures, True, self._standing.view.offline, self._shared.now())
         self.report_next_success &= SUCCEEDED not in calls
         self.report_next_success |= calls[-1] == FAILED and report.failures and report.share is None
 
@@ -103,6 +107,7 @@ class Recorder:
             item = self._record(standing.ticket, "successes", now, count=count)
             item.picked.add("successes", count if standing.report.share is None else 0)
             self._window.add(count, 0, standing.view.offline, now)
+            standing.own.close()
 
     def old_before(self, now: float) -> float:
         """Outcomes from before this time must not open the circuit."""
@@ -170,6 +175,10 @@ class Recorder:
             item.complete = True
             agenda.hurry(self._key)
         breaker = standing.local_breaker(now)
+        if failure:
+            standing.own.add(1, True, standing.view.offline, now)
+        else:
+            standing.own.close()
         if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.half_open.probes)):
             self._end_local_probe(breaker, failure, now)
         if not (standing.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
@@ -234,11 +243,13 @@ class Recorder:
                 standing.runs.clear()
             else:
                 standing.hold = Hold(now + settings.acquire_timeout, failure.reason)
+                standing.own.open(view.offline, now)
 
     def _end_local_probe(self, breaker: Breaker, failure: Failure | None, now: float) -> None:
-        standing = self._standing
+        standing, rules = self._standing, self._standing.view.offline
         if failure:
-            breaker.enter("open", failure.reason, now + standing.view.offline.open)
+            until = standing.own.retry_at(rules, now) if breaker.inherited else now + rules.open
+            breaker.enter("open", failure.reason, until)
         else:
             breaker.enter("closed")
             standing.runs.clear()

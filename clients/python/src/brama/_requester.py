@@ -66,7 +66,8 @@ class Requester:
             "circuits": [gate.wanted() for gate in permits],
             "acquire": [{"name": gate.name, "permit_id": permit} for gate, permit in permits.items()],
         }
-        deadline = real_time() + shared.settings.acquire_timeout
+        asked_at = real_time()
+        deadline = asked_at + shared.settings.acquire_timeout
         results: list[Json] = []
         unsure = False
         while not (results or shared.alone or shared.nodes.down) and (left := deadline - real_time()) > 0:
@@ -80,15 +81,18 @@ class Requester:
             connection.failures = 0
         with shared.lock:
             for gate, result in zip_longest(permits, results):
-                self._answer(gate, self._agenda.permits.pop(gate.key), result or {}, unsure)
+                self._answer(gate, self._agenda.permits.pop(gate.key), result or {}, unsure, asked_at)
 
-    def _answer(self, gate: Gate, permit: str, result: Json, unsure: bool) -> None:
+    def _answer(self, gate: Gate, permit: str, result: Json, unsure: bool, asked_at: float) -> None:
         answer = result.get("answer", {})
         if answer.get("admitted"):
             granted = answer.get("permit_id", "")
             gate.on_permit(Ticket(answer["generation"], self._shared.cluster, granted, probe=bool(granted)))
             return
-        if not answer and (unsure or result.get("error", {}).get("reason") == "OUTCOME_UNKNOWN"):
-            gate.recorder.return_permit(Ticket(None, "", permit), real_time())
+        if not answer:
+            if unsure or result.get("error", {}).get("reason") == "OUTCOME_UNKNOWN":
+                gate.recorder.return_permit(Ticket(None, "", permit), real_time())
+            gate.on_no_answer(asked_at, _MIN_PAUSE)
+            return
         current = answer.get("generation") == gate.standing.view.generation
         gate.on_permit(None, max(_MIN_PAUSE, seconds(result, "pause_ms") if current else 0))

@@ -10,6 +10,7 @@ from math import inf
 from ._breaker import Breaker
 from ._half_open import HalfOpen
 from ._json import Json
+from ._own_breaker import OwnBreaker
 from ._shared import Shared
 from ._ticket import Ticket
 from ._view import Reporting, View, seconds
@@ -43,7 +44,10 @@ class Standing:
         self.ticket = Ticket(None, "")
         self.half_open = HalfOpen()
         self.offline_at = -inf if shared.alone else inf
+        # The same for this circuit alone, while its requests for permits get no answer.
+        self.unanswered_at = inf
         self.breaker: Breaker | None = None
+        self.own = OwnBreaker()
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
         self.suspended = False
@@ -58,15 +62,15 @@ class Standing:
     def local_breaker(self, now: float) -> Breaker | None:
         """The breaker of this process, if it decides now."""
         view, hold = self.view, self.hold
-        offline = now >= self.offline_at and now >= view.mode_until
+        offline = (now >= self.offline_at or now >= self.unanswered_at) and now >= view.mode_until
         if not (offline or view.missing or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
             self.breaker = Breaker(partial(self._shared.announce, self._name))
             if hold:
-                self.breaker.enter("open", hold.reason, now + view.offline.open)
+                self.breaker.inherit(hold.reason, self.own.retry_at(view.offline, min(now, hold.until)))
             elif view.admit in ("none", "ask") and not view.mode_until:
-                self.breaker.enter("open", view.reason, view.retry_at if view.admit == "none" else now)
+                self.breaker.inherit(view.reason, view.retry_at if view.admit == "none" else now)
         return self.breaker
 
     def state(self, now: float) -> str:
@@ -82,9 +86,11 @@ class Standing:
         ticket = Ticket(view.generation, "" if view.missing else self._shared.cluster)
         if renewed := not self.is_current(ticket):
             self.ticket, self.half_open = ticket, HalfOpen()
+            if view.admit == "all":
+                self.own.close()
         if renewed or view.mode_until:
             self.end_hold()
-            self.breaker, self.suspended = None, False
+            self.breaker, self.suspended, self.unanswered_at = None, False, inf
         self.view = view
         return renewed
 
@@ -92,6 +98,7 @@ class Standing:
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
         if named and suspension["revision"] != self.last_suspension:
             self.suspended, self.last_suspension = True, suspension["revision"]
+            self.own.open(self.view.offline, now)
             if breaker := self.local_breaker(now):
                 until = now + seconds(suspension, "remaining_ms", inf)
-                breaker.enter("open", suspension.get("reason"), until)
+                breaker.inherit(suspension.get("reason"), until)

@@ -115,18 +115,24 @@ export class Admission {
     if (breaker) return this.decideLocally(breaker, now, caller);
     if (state.hold) {
       if (now < waitUntil) return Math.min(waitUntil, state.hold.until);
-      return this.reject(view.state, state.hold.reason, RETRY_SOON, "hold");
+      return this.reject(now, view.state, state.hold.reason, RETRY_SOON, "hold");
     }
     if (view.admit === "none") {
-      return this.reject(view.state, view.reason, view.retryAt - now, view.modeUntil ? "forced" : undefined);
+      return this.reject(
+        now,
+        view.state,
+        view.reason,
+        view.retryAt - now,
+        view.modeUntil ? "forced" : undefined,
+      );
     }
     if (view.admit === "ask") return this.decideProbe(now, caller);
     if (view.shedding) {
       const { load } = this.recorder;
       if (load.limit ? !load.admits(now) : Math.random() >= view.shedding.share)
-        return this.reject(view.state, view.shedding.reason, RETRY_SOON, "shedding");
+        return this.reject(now, view.state, view.shedding.reason, RETRY_SOON, "shedding");
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
-      return this.reject(view.state, "the circuit has just closed", RETRY_SOON, "ramp");
+      return this.reject(now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
     return this.start(view.generation, state.cluster, now);
   }
@@ -148,7 +154,7 @@ export class Admission {
     if (now < permits.askAt || now >= waitUntil) {
       const canWait = now < caller.patientUntil && !this.context.nodes.unreachable;
       if (probes.detains(caller.askedAt, canWait)) return caller.patientUntil;
-      return this.reject(view.state, view.reason, Math.max(permits.askAt - now, RETRY_SOON));
+      return this.reject(now, view.state, view.reason, Math.max(permits.askAt - now, RETRY_SOON));
     }
     permits.ask();
     return waitUntil;
@@ -159,19 +165,21 @@ export class Admission {
     now: number,
     { askedAt, patientUntil }: Caller,
   ): Decision | number {
-    const { view, cluster, suspended } = this.state;
+    const { view, cluster, suspended, unansweredAt } = this.state;
+    // The call does not wait for the answer.
+    if (now >= Math.max(unansweredAt, this.permits.askAt) && !this.state.isOffline(now)) this.permits.ask();
     const choice = suspended || this.context.alone ? "local" : this.context.settings.onUnreachable;
     if (choice === "reject") {
-      return this.reject("open", "the cluster does not decide about this circuit now", 1000, "offline");
+      return this.reject(now, "open", "the cluster does not decide about this circuit now", 1000, "offline");
     }
     const state = this.state.at(now);
     const cause = suspended ? "suspended" : this.context.standalone ? undefined : "offline";
     if (choice === "allow" || state === "closed") return this.start(view.generation, cluster, now);
-    if (state === "open") return this.reject(state, breaker.reason, breaker.retryAt - now, cause);
+    if (state === "open") return this.reject(now, state, breaker.reason, breaker.retryAt - now, cause);
     if (breaker.probes.coversCall(now)) return this.start(0, "", now);
     if (breaker.probe) {
       if (breaker.probes.detains(askedAt, now < patientUntil)) return patientUntil;
-      return this.reject(state, breaker.reason, RETRY_SOON, cause);
+      return this.reject(now, state, breaker.reason, RETRY_SOON, cause);
     }
     breaker.retryAt = now + PROBE_PATIENCE;
     return (breaker.probe = this.start(0, "", now, "", breaker.probes));
@@ -192,12 +200,16 @@ export class Admission {
   }
 
   private reject(
+    now: number,
     state: State,
     reason: string | undefined,
     wait: number,
     cause?: RejectionCause,
   ): RejectedError {
     this.recorder.countRejection();
+    if (cause !== "forced" && cause !== "ramp" && cause !== "shedding") {
+      this.state.own.add(1, false, this.state.view.offline, now);
+    }
     const retryAfter = wait < Infinity ? Math.max(Math.ceil(wait), 0) : undefined;
     // In an outage each call is rejected, and a stack trace would be most of the cost.
     const { stackTraceLimit } = Error;

@@ -11,6 +11,9 @@ import { type Declaration, Registration } from "./registration.js";
 import { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
 
+/** The pause between requests for a permit while the circuit is offline for lack of answers. */
+const UNANSWERED_PAUSE = 1000;
+
 /** What gates ask of the background tasks. None of these waits or runs code of the program. */
 export interface Tasks {
   report(gate: Gate, urgency?: Urgency): void;
@@ -87,9 +90,21 @@ export class Gate {
   }
 
   onPermit(grant: Ticket | undefined, pause = 0): void {
+    this.state.unansweredAt = Infinity;
     this.permits.onAnswer(grant, this.context.clock.now() + pause);
     this.permits.returnUnused(this.view.generation);
     this.state.changed();
+  }
+
+  /** A request for a permit has been neither granted nor refused. */
+  onNoAnswer(askedAt: number, pause: number): void {
+    const { state, context } = this;
+    const now = context.clock.now();
+    if (state.view.admit === "ask") {
+      state.unansweredAt = Math.min(state.unansweredAt, askedAt + context.settings.unreachableAfter);
+    }
+    this.permits.askAt = now + (now >= state.unansweredAt ? UNANSWERED_PAUSE : pause);
+    state.changed();
   }
 
   onReported(): void {
@@ -124,6 +139,7 @@ export class Gate {
       permits.askAt = view.admit === "ask" ? now + Math.random() * context.patience : 0;
     }
     if (isNew) this.recorder.forgetCalls();
+    if (isNew && view.admit === "all") state.own.close();
     state.view = view;
     state.cluster = cluster;
     permits.returnUnused(view.generation);

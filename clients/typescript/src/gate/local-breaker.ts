@@ -11,6 +11,8 @@ export class LocalBreaker {
   /** The probe that has the only place, until `retryAt`. */
   probe: object | undefined;
   probes = new Probes();
+  /** Whether a view, a hold or a suspension has opened it, and it has not closed since. */
+  inherited = false;
   readonly window = new RateWindow();
 
   enter(state: State, reason?: string, retryAt = 0): void {
@@ -20,6 +22,12 @@ export class LocalBreaker {
     this.probe = undefined;
     this.probes = new Probes();
     this.window.clear();
+    if (state === "closed") this.inherited = false;
+  }
+
+  inherit(reason: string | undefined, retryAt: number): void {
+    this.enter("open", reason, retryAt);
+    this.inherited = true;
   }
 
   stateAt(now: number): State {

@@ -143,6 +143,8 @@ export class Recorder {
       this.hurry();
     }
     const breaker = state.localBreaker(now);
+    if (failure) state.own.add(1, true, view.offline, now);
+    else state.own.close();
     // The success of a probe counts also after it has lost its place.
     if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
       this.endLocalProbe(breaker, failure, now);
@@ -186,15 +188,18 @@ export class Recorder {
     } else if (!state.hold) {
       if (now - run.began <= limit * state.report.burst) item.picked.add("failures", run.unpicked);
       this.hurry();
-      if (settings.onUnreachable === "allow") runs.clear();
-      else state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
+      if (settings.onUnreachable === "allow") return runs.clear();
+      state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
+      state.own.open(view.offline, now);
     }
   }
 
   private endLocalProbe(breaker: LocalBreaker, failure: Failure | undefined, now: number): void {
     const { state } = this;
     if (failure) {
-      breaker.enter("open", failure.reason, now + state.view.offline.open);
+      const rules = state.view.offline;
+      const until = breaker.inherited ? state.own.retryAt(rules, now) : now + rules.open;
+      breaker.enter("open", failure.reason, until);
     } else {
       breaker.enter("closed");
       state.runs.clear();

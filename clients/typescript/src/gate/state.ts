@@ -6,6 +6,7 @@ import { Signal } from "../time.js";
 import { Reporting, type View } from "../view.js";
 import type * as wire from "../wire.js";
 import { LocalBreaker } from "./local-breaker.js";
+import { OwnBreaker } from "./own-breaker.js";
 import { Probes } from "./probes.js";
 
 /** What a gate needs to know about the source of its views. */
@@ -31,6 +32,9 @@ export class CircuitState {
   feed: ViewSource | undefined;
   /** Set while it decides. `localBreaker` brings this up to date. */
   breaker: LocalBreaker | undefined;
+  readonly own = new OwnBreaker();
+  /** When this circuit alone goes offline, because its requests for permits get no answer. */
+  unansweredAt = Infinity;
   /** Those with a permit of the view's generation. */
   probes = new Probes();
   readonly runs = new Map<string, Run>();
@@ -61,7 +65,7 @@ export class CircuitState {
   /** The breaker of this process, if it decides now. */
   localBreaker(now: number): LocalBreaker | undefined {
     const { view, hold } = this;
-    const offline = this.isOffline(now) && now >= view.modeUntil;
+    const offline = (this.isOffline(now) || now >= this.unansweredAt) && now >= view.modeUntil;
     if (!(
       offline ||
       view.missing ||
@@ -72,9 +76,9 @@ export class CircuitState {
     } else if (!this.breaker) {
       this.breaker = new LocalBreaker();
       if (hold) {
-        this.breaker.enter("open", hold.reason, now + view.offline.open);
+        this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit === "none" || view.admit === "ask") && !view.modeUntil) {
-        this.breaker.enter("open", view.reason, view.admit === "none" ? view.retryAt : now);
+        this.breaker.inherit(view.reason, view.admit === "none" ? view.retryAt : now);
       }
     }
     return this.breaker;
@@ -118,6 +122,7 @@ export class CircuitState {
     this.endHold();
     this.breaker = undefined;
     this.suspended = false;
+    this.unansweredAt = Infinity;
     this.probes = new Probes();
   }
 
@@ -125,7 +130,8 @@ export class CircuitState {
     if (revision === this.lastSuspension) return;
     this.suspended = true;
     this.lastSuspension = revision;
-    this.localBreaker(now)?.enter("open", reason, now + (remaining ?? Infinity));
+    this.own.open(this.view.offline, now);
+    this.localBreaker(now)?.inherit(reason, now + (remaining ?? Infinity));
   }
 
   onNewCluster(): void {

@@ -290,7 +290,16 @@ impl CachedCircuit {
 
     /// Applies a view of a node.
     pub(crate) fn update(&self, view: View, source: Source) {
-        self.change(|logic, now| logic.on_view(view, source, self.client.sessions.get(), now));
+        self.change(|logic, now| self.apply_view(logic, view, source, now));
+    }
+
+    /// Only a stream ends the offline state. Without one, nothing would follow a view that says
+    /// `none`, so the local breaker continues from it.
+    fn apply_view(&self, logic: &mut CircuitLogic, view: View, source: Source, now: Instant) {
+        logic.on_view(view, source, self.client.sessions.get(), now);
+        if source != Source::Stream && self.client.connectivity.is_degraded() {
+            logic.go_offline(now);
+        }
     }
 
     /// Applies the view that `make` derives from a message without one.
@@ -300,7 +309,7 @@ impl CachedCircuit {
             if !self.client.has_holds.load(Ordering::Relaxed) {
                 status_views::remove_holds(&mut view.message);
             }
-            logic.on_view(view, Source::Adapter, self.client.sessions.get(), now);
+            self.apply_view(logic, view, Source::Adapter, now);
         });
     }
 
@@ -399,6 +408,9 @@ impl CachedCircuit {
         }
         if effects.registers {
             client.registration_unanswered.notify_one();
+        }
+        if effects.wants_permit {
+            client.permit_wanted.notify_one();
         }
         if effects.has_view {
             client.decides_alone.store(false, Ordering::Relaxed);

@@ -50,6 +50,8 @@ pub(crate) struct ClientState {
     pub(crate) urgent_added: Notify,
     /// Notified when a registration of the program got no answer.
     pub(crate) registration_unanswered: Notify,
+    /// Notified when a circuit wants a request for a permit for which no call waits.
+    pub(crate) permit_wanted: Notify,
     pub(crate) reports: ReportCounters,
     /// For circuits that need regular reports more often than the others.
     pub(crate) short_interval: ShortInterval,

@@ -18,10 +18,11 @@ use crate::cache::fast_path::CallKey;
 use crate::cache::registry::Key;
 use crate::calls::permit::{OwnedPermit, Permit};
 use crate::calls::running::is_inside_probe;
-use crate::calls::waiting::{ask_cluster, send_acquire};
+use crate::calls::waiting::ask_cluster;
 use crate::client::Client;
 use crate::client::circuit::Circuit;
 use crate::process::{random, time};
+use crate::session::permits::send_acquire;
 use crate::types::call_error::{CallError, NotMade, Rejection};
 use crate::types::error::Error;
 
@@ -201,7 +202,8 @@ impl Circuit {
     pub async fn acquire(&self) -> Result<Admission, Error> {
         let deadline = time::now() + self.client().timeout();
         let permit = PermitId(random::random());
-        Ok(send_acquire(self.client(), None, self.name(), permit, deadline)
+        let (pool, registry) = (self.client().pool(), self.client().registry());
+        Ok(send_acquire(pool, registry, None, self.name(), permit, deadline)
             .await?
             .0)
     }

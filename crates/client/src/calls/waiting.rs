@@ -3,25 +3,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use brama_core::CircuitName;
 use brama_core::command::PermitId;
-use brama_core::reply::Admission;
 use brama_proto::convert::escaped;
-use brama_proto::rpc::Rpc as _;
-use brama_proto::v1;
 use futures::FutureExt;
 
 use crate::cache::CachedCircuit;
 use crate::cache::fast_path::CallKey;
 use crate::client::Client;
-use crate::logic::{CircuitLogic, Next, NoAnswer, Verdict, Wait};
+use crate::logic::{Next, NoAnswer, Verdict, Wait};
 use crate::process::time::{self, sleep_until};
+use crate::session::permits::{Answer, send_acquire, why_unanswered};
 use crate::session::registration::register_again;
-use crate::transport::fleet;
-use crate::transport::retry::{self, RequestError};
 use crate::types::call_error::{CallError, NotMade, Rejection};
 use crate::types::error::{Error, not_registered};
-use crate::types::{from_proto, to_proto};
 
 /// The verdict about a call, or what it does next.
 type Step = Result<Result<CallKey, Rejection>, Next>;
@@ -120,20 +114,21 @@ struct PermitRequest {
     permit: Option<PermitId>,
 }
 
-/// The answer to a request, with the shortest pause after a refusal.
-type Answer = Result<(Admission, Duration), RequestError>;
-
 impl PermitRequest {
     async fn send(mut self, client: Client, permit: PermitId, deadline: Instant) -> (Self, Answer) {
         let cached = &*self.cached;
-        let answer = send_acquire(&client, Some(cached), cached.name(), permit, deadline).await;
+        let answer = send_acquire(
+            client.pool(),
+            client.registry(),
+            Some(cached),
+            cached.name(),
+            permit,
+            deadline,
+        )
+        .await;
         if let Err(failed) = &answer {
             tracing::debug!(error = %failed.error, name = %cached.name(), "the request for a permit failed");
-            self.end_without_answer(if failed.may_be_applied {
-                NoAnswer::MayBeApplied
-            } else {
-                NoAnswer::NotApplied
-            });
+            self.end_without_answer(why_unanswered(failed));
         }
         (self, answer)
     }
@@ -176,42 +171,4 @@ impl Drop for PermitRequest {
     fn drop(&mut self) {
         self.end_without_answer(NoAnswer::Cancelled);
     }
-}
-
-/// Sends an `Acquire` request. It is idempotent: the same permit id gets the same permit.
-/// `cached`: set if the client decides about the call.
-pub(super) async fn send_acquire(
-    client: &Client,
-    cached: Option<&CachedCircuit>,
-    name: &CircuitName,
-    permit: PermitId,
-    deadline: Instant,
-) -> Answer {
-    let acquire = v1::AcquireRequest {
-        name: Some(name.into()),
-        permit_id: to_proto::permit(permit),
-    };
-    let idempotency = acquire.idempotency();
-    let request = v1::SyncRequest {
-        client: cached.map(|cached| cached.client().info.clone()),
-        circuits: cached
-            .map(|cached| cached.read(CircuitLogic::wanted))
-            .into_iter()
-            .collect(),
-        session: cached.and_then(|cached| cached.client().sessions.current()),
-        acquire: vec![acquire],
-        with_status: true,
-        ..Default::default()
-    };
-    let send = |channel, request| fleet::acquire(client.pool(), channel, request);
-    let (answer, response) = retry::call(client.pool(), idempotency, deadline.into(), request, send).await?;
-    let pause_ms = response.permits.first().map_or(0, |permit| permit.pause_ms);
-    let pause = Duration::from_millis(pause_ms.into());
-    client.registry().on_response(response);
-    from_proto::admission(answer)
-        .map(|admission| (admission, pause))
-        .map_err(|error| RequestError {
-            error,
-            may_be_applied: true,
-        })
 }

@@ -310,6 +310,7 @@ impl ClientBuilder {
                 None if !self.is_patient => DEFAULT_VIEW_TIMEOUT,
                 _ => acquire_timeout,
             },
+            unreachable_after: self.unreachable_after,
             drop_limit: self.drop_limit,
             is_patient: self.is_patient,
             is_standalone: self.is_standalone(),

@@ -9,7 +9,7 @@
 //! | not closed, inside a probe of the circuit | allowed |
 //! | not registered | not found, unless this program can register the circuit again |
 //! | unknown: first use | waits for the view, then one of the others |
-//! | offline | as [`OnUnreachable`] says |
+//! | offline, or half-open without answers about permits | as [`OnUnreachable`] says |
 //!
 //! A call with a time limit spends only a part of that limit on the wait:
 //!
@@ -237,11 +237,25 @@ impl CircuitLogic {
     /// permit, it is returned, so that another caller can get it.
     pub fn on_no_answer(&mut self, permit: PermitId, why: NoAnswer, now: Instant) {
         self.probes.end_request(why == NoAnswer::Cancelled);
+        self.probes
+            .on_no_answer(why, self.settings.unreachable_after, now);
         self.effects.wakes = true;
         if why != NoAnswer::NotApplied {
             // The generation is not known. Without one, the permit is returned in any case.
             self.return_permit(permit, 0, now);
         }
+    }
+
+    /// Begins the request for a permit for which no call waits, if one is wanted. Returns its id
+    /// and its deadline. It ends with [`CircuitLogic::on_late_permit`] or
+    /// [`CircuitLogic::on_no_answer`].
+    pub fn request_in_background(&mut self, now: Instant) -> Option<(PermitId, Instant)> {
+        (std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now)).then(|| {
+            (
+                PermitId(self.random.random()),
+                now + self.settings.acquire_timeout,
+            )
+        })
     }
 
     /// Rejects a call that has got no permit in time.
@@ -265,6 +279,11 @@ impl CircuitLogic {
 
     fn end_request(&mut self, admission: &Admission, pause: Duration, now: Instant) {
         self.probes.end_request(false);
+        self.probes.end_unanswered();
+        if self.phase == Phase::HalfOpen {
+            self.offline.drop_breaker();
+            self.obeyed_state = self.view.state;
+        }
         self.effects.wakes = true;
         if !admission.admitted {
             let free_in = admission.retry_after_ms.map(Duration::from_millis);
@@ -289,6 +308,12 @@ impl CircuitLogic {
                 },
             },
             Phase::Open => Ok(Err(self.reject(StateName::Open, now))),
+            Phase::HalfOpen if self.probes.is_offline(now) => {
+                if self.probes.may_request(1, now) {
+                    self.effects.wants_permit |= !std::mem::replace(&mut self.probes.is_wanted, true);
+                }
+                self.offline_decision(began, now)
+            }
             Phase::HalfOpen => match self.probes.take_spare(Some(self.generation)) {
                 Some((permit, generation)) => {
                     Ok(Ok(self.admit(generation, HeldPermit::Cluster(permit), now)))
@@ -329,10 +354,14 @@ impl CircuitLogic {
 
     /// The first call creates the breaker.
     fn by_local_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+        let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
         let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
         // If the circuit is closed without a hold, the cluster decides again since a moment ago.
         if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
             self.start_local_breaker(hold, now);
+            if let Some(at) = overdue_at {
+                self.follow_own_breaker(at, now);
+            }
         }
         let Some(admission) = self.offline.breaker(now).and_then(|breaker| breaker.acquire()) else {
             return Ok(Ok(self.admit(self.generation, HeldPermit::None, now)));
@@ -372,14 +401,23 @@ impl CircuitLogic {
         if rejection.state == StateName::HalfOpen && self.probes.on_refused_call(began) {
             return Err(Need::Probe);
         }
-        self.counted.rejected += 1;
+        self.count_rejection(&rejection, began);
         Ok(Err(rejection))
     }
 
     /// Rejects a call with the reason of the view.
     fn reject(&mut self, state: StateName, now: Instant) -> Rejection {
+        let rejection = self.view.rejection(state, now);
+        self.count_rejection(&rejection, now);
+        rejection
+    }
+
+    fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {
         self.counted.rejected += 1;
-        self.view.rejection(state, now)
+        // A ramp and shedding reject the calls of a closed circuit.
+        if rejection.state != StateName::Closed && rejection.cause != RejectionCause::Forced {
+            self.own.on_rejection(self.view.rules.offline, now);
+        }
     }
 
     fn reject_by_hold(&mut self, now: Instant) -> Rejection {

@@ -14,6 +14,7 @@ use super::call::WatchedCalls;
 use super::hold::Holds;
 use super::load::LoadMeter;
 use super::local_breaker::Offline;
+use super::own_breaker::OwnBreaker;
 use super::own_rate::OwnRate;
 use super::pending_outcomes::PendingOutcomes;
 use super::picker::Picker;
@@ -47,6 +48,8 @@ pub struct Settings {
     pub acquire_timeout: Duration,
     /// The longest wait for the first view.
     pub view_timeout: Duration,
+    /// The time without answers to requests for permits after which the circuit is offline.
+    pub unreachable_after: Duration,
     /// A call that is dropped after this time counts as a failure.
     pub drop_limit: Option<Duration>,
     /// Whether the client neither shortens waits nor ignores timeouts. So the tests of programs
@@ -62,6 +65,7 @@ impl Default for Settings {
             on_unreachable: OnUnreachable::default(),
             acquire_timeout: Duration::from_secs(1),
             view_timeout: Duration::from_secs(1),
+            unreachable_after: Duration::from_secs(3),
             drop_limit: None,
             is_patient: false,
             is_standalone: false,
@@ -78,6 +82,8 @@ pub struct Effects {
     pub wakes: bool,
     /// A registration waits to be sent.
     pub registers: bool,
+    /// A request for a permit waits to be [sent](CircuitLogic::request_in_background).
+    pub wants_permit: bool,
     /// A view has arrived, so the cluster decides.
     pub has_view: bool,
     /// A call was decided without the cluster.
@@ -124,6 +130,7 @@ pub struct CircuitLogic {
     pub(super) holds: Holds,
     pub(super) probes: Probes,
     pub(super) offline: Offline,
+    pub(super) own: OwnBreaker,
     pub(crate) registration: Registration,
 
     /// How the view wants outcomes reported. Its `next_success` is cleared by that success.
@@ -163,6 +170,7 @@ impl CircuitLogic {
             holds: Holds::default(),
             probes: Probes::default(),
             offline: Offline::default(),
+            own: OwnBreaker::default(),
             registration: Registration::default(),
             // Without a view, failures are reported at once.
             reporting: v1::Reporting {
@@ -236,6 +244,7 @@ impl CircuitLogic {
             Phase::Offline => "this client",
             // It is suspended.
             Phase::Closed if self.obeyed_state == Some(StateName::Open) => "this client",
+            Phase::HalfOpen if self.offline.has_breaker() => "this client",
             _ if self.view.has_mode => "an operator",
             _ => "the cluster",
         }

@@ -50,7 +50,8 @@ const LIMITS: Limits = Limits {
 /// The local breaker, and why it decides.
 #[derive(Debug, Default)]
 pub(super) struct Offline {
-    /// Exists offline from the first call on, during an overdue hold, and during a suspension.
+    /// Exists offline from the first call on, during an overdue hold, during a suspension, and
+    /// while requests for permits get no answer.
     breaker: Option<Box<LocalBreaker>>,
     /// Incremented for each breaker, so that an outcome is reported only to the one that admitted
     /// its call.
@@ -76,6 +77,8 @@ pub(super) struct LocalBreaker {
     underlying: StateName,
     /// Whether an operator decides about the calls.
     pub(super) has_mode: bool,
+    /// Whether a view, a hold or a suspension has opened it, and it has not closed since.
+    is_inherited: bool,
     /// What the next calls need, while the circuit is closed and has no mode. So they need not ask
     /// the machine.
     closed: Option<Closed>,
@@ -106,6 +109,10 @@ impl Offline {
         let breaker = self.breaker.as_deref_mut()?;
         breaker.now = now;
         Some(breaker)
+    }
+
+    pub(super) fn has_breaker(&self) -> bool {
+        self.breaker.is_some()
     }
 
     pub(super) fn set_breaker(&mut self, breaker: LocalBreaker) {
@@ -143,6 +150,7 @@ impl LocalBreaker {
             start_time: ClusterTime::from_micros(1),
             underlying: StateName::Closed,
             has_mode: false,
+            is_inherited: false,
             closed: None,
         };
         breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
@@ -176,6 +184,7 @@ impl LocalBreaker {
             }
             breaker.set_mode(mode.mode, instant(mode.ends_at), mode.reason.clone());
         }
+        breaker.is_inherited = !breaker.is_closed();
         breaker
     }
 
@@ -270,20 +279,37 @@ impl LocalBreaker {
             self.fire_timers();
         }
         if state == StateName::Open {
-            let left = half_opens_at.map(|at| at.saturating_duration_since(self.now));
-            let expiry = left.map_or(Expiry::Never, |left| {
-                Expiry::Ms(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1))
-            });
-            self.open(Some(expiry), reason);
+            match half_opens_at {
+                Some(at) => self.open_for(at.saturating_duration_since(self.now), reason),
+                None => self.open(Some(Expiry::Never), reason),
+            }
         }
     }
 
     /// Opens the circuit until `ends_at`, or for the expiry of the policy.
     pub(super) fn suspend(&mut self, ends_at: Option<Instant>, reason: Arc<str>) {
-        let left = ends_at.map(|at| at.saturating_duration_since(self.now));
-        let expiry = left.map(|left| Expiry::from(left.max(Duration::from_millis(1))));
-        self.open(expiry, Some(reason));
+        match ends_at {
+            Some(at) => self.open_for(at.saturating_duration_since(self.now), Some(reason)),
+            None => self.open(None, Some(reason)),
+        }
+        self.is_inherited = true;
         self.update_closed();
+    }
+
+    /// Gives the open period that has just begun the length `pause(length)`, if the opening is
+    /// inherited.
+    pub(super) fn shorten(&mut self, pause: impl FnOnce(Duration) -> Duration) {
+        if self.is_inherited
+            && !self.has_mode
+            && let Some(circuit) = self.machine.status(&self.name)
+            && let Some(ends_at) = circuit.expires_at
+        {
+            let period = ends_at.since(self.time());
+            let pause = pause(period);
+            if pause < period {
+                self.open_for(pause, circuit.last_reason);
+            }
+        }
     }
 
     /// Asks whether a call is allowed. In half-open, an admitted call gets a permit.
@@ -361,6 +387,7 @@ impl LocalBreaker {
         self.underlying = status
             .as_ref()
             .map_or(StateName::Closed, CircuitStatus::underlying_state);
+        self.is_inherited &= self.underlying != StateName::Closed;
         self.has_mode = status.as_ref().is_some_and(|circuit| circuit.mode.is_some());
         let closed = status.filter(|circuit| circuit.state == StateName::Closed && circuit.mode.is_none());
         self.closed = closed.map(|circuit| Closed {
@@ -386,6 +413,15 @@ impl LocalBreaker {
             reason,
             caller: Caller::default(),
         });
+    }
+
+    fn open_for(&mut self, period: Duration, reason: Option<Arc<str>>) {
+        let ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+        self.open(Some(Expiry::Ms(ms.max(1))), reason);
+        if ms == 0 {
+            // The machine has no shorter period, and the next call must not be rejected.
+            self.start_time = self.start_time.plus_ms(1);
+        }
     }
 
     fn apply_report(&mut self, outcomes: Outcomes, generation: Option<u64>, permit: Option<PermitId>) {

@@ -19,6 +19,7 @@
 //! | the [`ReportSchedule`] says so | [`CircuitLogic::take_items`] |
 //! | that batch is answered | [`CircuitLogic::on_batch_done`] |
 //! | [`CircuitLogic::deadline`] has come | [`CircuitLogic::on_deadline`] |
+//! | [`Effects::wants_permit`] is set | [`CircuitLogic::request_in_background`] |
 //! | after each of these | [`CircuitLogic::take_effects`] |
 //!
 //! While the client is connected, views decide. The status in a view is for the local breaker, and
@@ -33,6 +34,7 @@ mod load;
 mod local_breaker;
 mod local_policy;
 mod outcomes;
+mod own_breaker;
 mod own_rate;
 mod pending_item;
 mod pending_outcomes;

@@ -3,6 +3,10 @@
 //! Without a limit, each call of a busy process would send a request. So the client pauses after a
 //! refusal, and doubles the pause after each further one.
 //!
+//! A cluster can send views and still be too slow for permits. If the requests get no answer for
+//! `unreachable_after`, the circuit is offline. Its calls then cause requests for which none waits,
+//! because the circuit would otherwise stay half-open in the cluster.
+//!
 //! Two kinds of programs could never close a circuit, because a rejection ends their probe. The
 //! client notices that once, and then treats the calls beside its probes differently until the
 //! circuit changes its state:
@@ -46,6 +50,12 @@ pub(super) enum Abort {
 pub(super) struct Probes {
     /// Requests for a permit in progress.
     requests: u32,
+    /// When the first request since the last answer began.
+    asked_at: Option<Instant>,
+    /// When the circuit goes offline, if a request has ended without an answer.
+    offline_at: Option<Instant>,
+    /// Whether a call has wanted a request in the background.
+    pub(super) is_wanted: bool,
     refusals: u32,
     paused_until: Option<Instant>,
     /// A permit whose call has left, with its generation and the time at which it is returned.
@@ -66,12 +76,41 @@ impl Probes {
     /// Counts a request for a permit. Returns false if none may be sent now: `max` are in progress,
     /// or the cluster has just refused one.
     pub(super) fn begin_request(&mut self, max: u32, now: Instant) -> bool {
-        let may_begin = self.requests < max && self.paused_until.is_none_or(|until| until <= now);
+        let may_begin = self.may_request(max, now);
+        if may_begin {
+            self.asked_at.get_or_insert(now);
+        }
         if may_begin && self.requests + self.running == 0 {
             (self.has_rejected, self.has_rejected_sibling) = (false, false);
         }
         self.requests += u32::from(may_begin);
         may_begin
+    }
+
+    pub(super) fn may_request(&self, max: u32, now: Instant) -> bool {
+        self.requests < max && self.paused_until.is_none_or(|until| until <= now)
+    }
+
+    /// A request has ended without an answer. `patience`: the client's `unreachable_after`.
+    pub(super) fn on_no_answer(&mut self, why: NoAnswer, patience: Duration, now: Instant) {
+        let offline_at = self.asked_at.and_then(|at| at.checked_add(patience));
+        // One dropped call says nothing about the cluster, but a timeout outside can drop them all.
+        self.offline_at = self
+            .offline_at
+            .or(offline_at.filter(|at| why != NoAnswer::Cancelled || *at <= now));
+        if self.is_offline(now) {
+            self.pause_until(now + MAX_PAUSE);
+        }
+    }
+
+    /// Whether the requests have had no answer for too long.
+    pub(super) fn is_offline(&self, now: Instant) -> bool {
+        self.offline_at.is_some_and(|at| at <= now)
+    }
+
+    /// The cluster has answered a request, or the circuit has left this half-open state.
+    pub(super) fn end_unanswered(&mut self) {
+        (self.asked_at, self.offline_at, self.is_wanted) = (None, None, false);
     }
 
     pub(super) fn end_request(&mut self, is_cancelled: bool) {

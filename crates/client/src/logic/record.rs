@@ -15,6 +15,7 @@ use super::circuit::{CircuitLogic, OnUnreachable, Phase, reported};
 use super::failure_rule::{FailureRule, Kind};
 use super::local_breaker::Transition;
 use super::outcomes::Outcomes;
+use super::own_breaker::OwnBreaker;
 use super::pending_outcomes::STALE_GENERATION;
 use super::rate_sample::ReportKind;
 use super::schedule::Urgency;
@@ -84,6 +85,9 @@ impl CircuitLogic {
     /// Adds successes that the owner has counted on the [fast path](CircuitLogic::fast_path) of
     /// this generation.
     pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
+        if successes > 0 {
+            self.own = OwnBreaker::default();
+        }
         if generation == self.generation {
             self.counted.successes += successes;
         } else if successes > 0 {
@@ -127,11 +131,18 @@ impl CircuitLogic {
 
     /// Records the outcome of a call behind all that ended before it.
     pub(super) fn record(&mut self, call: Call, outcomes: Outcomes, now: Instant) {
+        if outcomes.summary.successes > 0 {
+            self.own = OwnBreaker::default();
+        }
         if self.count(call, &outcomes, now) {
             return;
         }
         self.collect(now);
         let rule = FailureRule::of(&outcomes, &self.view.rules, &self.reporting);
+        let kind = Kind::of(&outcomes.summary, rule.as_ref());
+        if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
+            self.own.on_failure(self.view.rules.offline, now);
+        }
         match call.permit {
             HeldPermit::Cluster(permit) => {
                 let generation = reported(call.generation);
@@ -234,6 +245,7 @@ impl CircuitLogic {
             return;
         };
         let kind = Kind::of(&outcomes.summary, rule.as_ref());
+        let has_retry_after = rule == Some(FailureRule::RetryAfter);
         // If the circuit is closed in the cluster, the client is suspended.
         let decides_alone = self.phase != Phase::Closed;
         let is_closed = self
@@ -262,6 +274,9 @@ impl CircuitLogic {
         if transition != Transition::None {
             self.obeyed_state = Some(breaker.state());
             self.probes.on_transition();
+        }
+        if transition == Transition::Opened && !has_retry_after {
+            self.follow_own_breaker(now, now);
         }
         if transition == Transition::Closed {
             if decides_alone {
@@ -322,6 +337,7 @@ impl CircuitLogic {
             let reason = failure.reason.and_then(Reason::into_public);
             let reason = reason.unwrap_or_else(|| "the last calls of this client have failed".into());
             self.holds.begin(now + self.settings.acquire_timeout, reason);
+            self.own.open(self.view.rules.offline, now);
         }
     }
 

@@ -15,6 +15,7 @@ use rand::Rng;
 
 use super::circuit::{CircuitLogic, Phase};
 use super::local_breaker::LocalBreaker;
+use super::own_breaker::OwnBreaker;
 use super::registration::Registration;
 use super::view::{CachedView, View, after_ms};
 use crate::outcome::secrets::fitting_reason;
@@ -186,6 +187,15 @@ impl CircuitLogic {
         self.offline.set_breaker(breaker);
     }
 
+    /// Lets an open period of the local breaker end when a breaker of this client would probe.
+    /// `began`: from when the period counts.
+    pub(super) fn follow_own_breaker(&mut self, began: Instant, now: Instant) {
+        if let Some((breaker, rules)) = self.offline.breaker(now).zip(self.view.rules.offline) {
+            let passed = now.saturating_duration_since(began);
+            breaker.shorten(|period| self.own.pause(period, rules, began).saturating_sub(passed));
+        }
+    }
+
     /// Stops the calls of this client, unless it has obeyed this suspension or a later one: the
     /// stream can be behind the responses to reports. Then probes decide, as for any open circuit.
     fn suspend(&mut self, suspension: &v1::Suspension, now: Instant) {
@@ -193,6 +203,7 @@ impl CircuitLogic {
             return;
         }
         (self.offline.is_suspended, self.offline.suspended_at) = (true, suspension.revision);
+        self.own.open(self.view.rules.offline, now);
         let mut text = "only the calls of this client fail".to_owned();
         if let Some(reason) = &suspension.reason {
             text.push_str(": ");
@@ -225,7 +236,13 @@ impl CircuitLogic {
             self.holds.end();
             self.offline.is_suspended = false;
         }
-        if !self.stops_own_calls() {
+        if is_new_generation && view.state == Some(StateName::Closed) {
+            self.own = OwnBreaker::default();
+        }
+        if is_new_generation || view.state != Some(StateName::HalfOpen) {
+            self.probes.end_unanswered();
+        }
+        if !self.stops_own_calls() && !self.probes.is_offline(now) {
             self.offline.drop_breaker();
             self.obeyed_state = view.state;
         }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{legacy, view_sync};
 use crate::cache::client_state::ClientState;
 use crate::cache::registry::Registry;
-use crate::session::registration;
+use crate::session::{permits, registration};
 use crate::transport::pool::Pool;
 use crate::transport::retry::pauses;
 
@@ -90,6 +90,8 @@ impl CacheSync {
     async fn run_until(self, stop: CancellationToken) {
         let registrations =
             registration::send_unanswered(self.pool.clone(), self.registry.clone(), self.state.clone());
+        let permits =
+            permits::ask_in_background(self.pool.clone(), self.registry.clone(), self.state.clone());
         let hooks = self.state.hooks.run(self.state.connectivity.online_changes());
         tokio::select! {
             biased;
@@ -97,6 +99,7 @@ impl CacheSync {
             () = self.state.stalls.run() => {}
             () = hooks => {}
             () = registrations => {}
+            () = permits => {}
             () = self.state.timers.run() => {}
             // Last, because there may always be another message.
             () = self.watch(), if !self.pool.is_standalone() => {}

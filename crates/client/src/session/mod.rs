@@ -5,6 +5,7 @@ pub(crate) mod cache_sync;
 mod denied_scopes;
 mod legacy;
 mod open_views;
+pub(crate) mod permits;
 mod policy_differences;
 pub(crate) mod policy_notes;
 pub(crate) mod registration;

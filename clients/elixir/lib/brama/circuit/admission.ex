@@ -9,14 +9,19 @@ defmodule Brama.Circuit.Admission do
   # flight, and `granted` its answer until a caller takes it. `pause` follows a refusal, as
   # `{epoch, until}`.
   #
+  # At `unanswered_at`, the circuit goes offline because its requests get no answer. A call from
+  # `ask_at` on then causes another request.
+  #
   # The other fields are for siblings: see "Probes" in docs/internals/protocol.md. `crowded` has the
   # monitors of the probes of which one was rejected. Such a probe was cancelled in the epoch
   # `patient_in`. Since then, `siblings` wait until the outcome `ended` of a probe is answered.
-  defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended, crowded: [], siblings: %{}]
+  defstruct [:waiting, :asking, :granted, :pause, :patient_in, :ended] ++
+              [:asked_at, :unanswered_at, :ask_at, crowded: [], siblings: %{}]
 
   @type t :: %__MODULE__{}
 
   @retry_soon 100
+  @unanswered_pause 1_000
   @totals_only {nil, 0, :none}
   @sibling_window 100
   @sibling_wait 30_000
@@ -104,6 +109,9 @@ defmodule Brama.Circuit.Admission do
   @spec serve(State.t()) :: State.t()
   def serve(%{admission: %{waiting: waiting, granted: granted}} = circuit) do
     cond do
+      asks_alone?(circuit) ->
+        circuit |> ask() |> serve()
+
       siblings_due?(circuit) ->
         circuit |> wake_siblings() |> serve()
 
@@ -134,6 +142,12 @@ defmodule Brama.Circuit.Admission do
         end
     end
   end
+
+  # No call waits for this request.
+  defp asks_alone?(%{local: :unanswered, offline: false, admission: %{asking: nil}} = circuit),
+    do: circuit.active_at >= circuit.admission.ask_at
+
+  defp asks_alone?(_circuit), do: false
 
   defp decide(_circuit, decision, _caller) when decision in [:hold, :stale], do: :wait
   defp decide(_circuit, :missing, _caller), do: :register
@@ -247,7 +261,11 @@ defmodule Brama.Circuit.Admission do
     {owner, id} = {self(), Cluster.random_id()}
     until = Clock.deadline(Settings.get().acquire_timeout)
     {:ok, _} = Task.start_link(fn -> send(owner, {:permit, Cluster.acquire(name, id, until)}) end)
-    put_in(circuit.admission.asking, {id, circuit.gate.epoch})
+
+    %{
+      circuit
+      | admission: %{circuit.admission | asking: {id, circuit.gate.epoch}, asked_at: Clock.now()}
+    }
   end
 
   @doc "Keeps the clients of a large fleet from asking for a permit all at once."
@@ -260,9 +278,10 @@ defmodule Brama.Circuit.Admission do
   end
 
   @doc "Handles the result of `Brama.Cluster.acquire/3`."
-  @spec answer(State.t(), tuple() | :unknown) :: State.t()
+  @spec answer(State.t(), tuple() | :unknown | :not_applied) :: State.t()
   def answer(%{admission: %{asking: {id, epoch}}} = circuit, result) do
     circuit = put_in(circuit.admission.asking, nil)
+    circuit = if is_tuple(result), do: end_unanswered(circuit), else: unanswered(circuit)
 
     case result do
       {:admitted, generation} ->
@@ -277,7 +296,28 @@ defmodule Brama.Circuit.Admission do
 
       :unknown ->
         circuit |> return_permit(id) |> pause(epoch, @retry_soon)
+
+      :not_applied ->
+        pause(circuit, epoch, @retry_soon)
     end
+  end
+
+  defp unanswered(%{view: %{admit: :ask}, admission: admission} = circuit) do
+    at = admission.unanswered_at || admission.asked_at + Settings.get().unreachable_after
+
+    %{
+      circuit
+      | admission: %{admission | unanswered_at: at, ask_at: Clock.deadline(@unanswered_pause)}
+    }
+  end
+
+  defp unanswered(circuit), do: circuit
+
+  @doc "The cluster has answered, or has sent another generation. So its view decides again."
+  @spec end_unanswered(State.t()) :: State.t()
+  def end_unanswered(circuit) do
+    circuit = put_in(circuit.admission.unanswered_at, nil)
+    if circuit.local == :unanswered, do: State.follow_view(circuit), else: circuit
   end
 
   defp grant(circuit, fields) do
@@ -304,7 +344,7 @@ defmodule Brama.Circuit.Admission do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}
     {:error, status} = Gate.reject(gate, retry_after)
     GenServer.reply(caller.from, {:error, Map.merge(status, changes)})
-    circuit
+    Reports.count_rejection(circuit)
   end
 
   defp admit(%{gate: gate} = circuit, %{from: {pid, _}} = caller, fields) do

@@ -4,12 +4,13 @@ defmodule Brama.Circuit.Breaker do
   #
   # `rules` are an effective policy. Offline, they also have `rate`, `min_calls`, `window`,
   # and in `classes` the limits of the classes that have counts of their own. These are in `runs`.
+  # It is `inherited` if a view, a hold or a suspension has opened it, and it has not closed since.
 
   alias Brama.{Clock, Outcome}
   alias Brama.Circuit.Window
 
   defstruct [:rules, :generation, :since, :expiry, :probe_until] ++
-              [state: :closed, failures: 0, openings: 0, runs: %{}, window: %{}]
+              [state: :closed, failures: 0, openings: 0, runs: %{}, window: %{}, inherited: false]
 
   @type t :: %__MODULE__{}
 
@@ -27,7 +28,7 @@ defmodule Brama.Circuit.Breaker do
   end
 
   @spec close(t()) :: t()
-  def close(breaker), do: enter(%{breaker | openings: 0}, :closed)
+  def close(breaker), do: enter(%{breaker | openings: 0, inherited: false}, :closed)
 
   @spec reset(t()) :: t()
   def reset(breaker), do: close(%{breaker | failures: 0})

@@ -8,13 +8,15 @@ defmodule Brama.Circuit.Gate do
   # `admit` is not final while the circuit is `probing`, or after another `pause` of the VM. Each
   # call copies the gate, so it holds an error term only while it rejects all.
   #
+  # From `counts_at` on, the circuit itself rejects a call, which counts for its own breaker.
+  #
   # Cleanups read the gate too, so they wake no idle circuit.
 
   alias Brama.{Clock, Name, Status}
   alias Brama.Circuit.Agenda
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :place, :cause, probing: false, follows: false, options: %{}]
+              [:pause, :place, :cause, :counts_at, probing: false, follows: false, options: %{}]
 
   @type t :: %__MODULE__{}
 

@@ -3,7 +3,20 @@ defmodule Brama.Circuit.Reports do
   # Counts the outcomes of a circuit, and decides when they are reported and when calls wait.
 
   alias Brama.{Clock, Cluster, EventDispatcher, Log, Name, Outcome, Settings, Telemetry}
-  alias Brama.Circuit.{Agenda, Breaker, Gate, Load, Outbox, Running, State, View, Window}
+
+  alias Brama.Circuit.{
+    Agenda,
+    Breaker,
+    Gate,
+    Load,
+    Outbox,
+    OwnBreaker,
+    Running,
+    State,
+    View,
+    Window
+  }
+
   alias Brama.Cluster.Reporter
 
   defstruct [
@@ -21,6 +34,7 @@ defmodule Brama.Circuit.Reports do
     :repeats,
     :load,
     outbox: %Outbox{},
+    own: %OwnBreaker{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
     # Consecutive failures by rule: how many, since when, and how many of them were not picked.
@@ -44,7 +58,7 @@ defmodule Brama.Circuit.Reports do
   @doc "Records the failures of the fast path, and what callers have counted at the gate."
   @spec collect(State.t()) :: State.t()
   def collect(%{reports: %{repeats: %{} = repeats}} = circuit),
-    do: put_in(circuit.reports.repeats, nil) |> store(repeats) |> collect()
+    do: put_in(circuit.reports.repeats, nil) |> follow_own(repeats) |> store(repeats) |> collect()
 
   def collect(%{gate: gate} = circuit),
     do:
@@ -79,7 +93,9 @@ defmodule Brama.Circuit.Reports do
           probing: Running.probing?(circuit),
           options: circuit.options,
           follows: circuit.follows,
-          retry_at: State.retry_at(circuit)
+          retry_at: State.retry_at(circuit),
+          counts_at:
+            if(admit == :none and counts_rejection?(circuit), do: circuit.reports.own.probe_at)
       }
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
@@ -196,7 +212,7 @@ defmodule Brama.Circuit.Reports do
   def record(circuit, outcome, {cluster_id, generation, local_generation}) do
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
     outcome = %{outcome | generation: generation, picked: outcome.count}
-    circuit = %{circuit | active_at: Clock.now()}
+    circuit = follow_own(%{circuit | active_at: Clock.now()}, outcome)
 
     local_probe? =
       match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and
@@ -221,7 +237,7 @@ defmodule Brama.Circuit.Reports do
 
   defp feed_breaker(%{breaker: %{} = breaker} = circuit, outcome, generation)
        when generation == breaker.generation or (generation == nil and breaker.state == :closed),
-       do: State.put_breaker(circuit, Breaker.record(breaker, outcome))
+       do: State.put_breaker(circuit, record_locally(circuit, outcome))
 
   # Calls that could not wait for the first view count for the breaker that may follow.
   defp feed_breaker(%{breaker: nil, view: %{admit: :missing}} = circuit, %{kind: kind}, nil)
@@ -229,6 +245,45 @@ defmodule Brama.Circuit.Reports do
        do: update_in(circuit.status.failure_count, &if(kind == :failures, do: &1 + 1, else: 0))
 
   defp feed_breaker(circuit, _outcome, _generation), do: circuit
+
+  defp record_locally(
+         %{breaker: %{state: :half_open, inherited: true}} = circuit,
+         %{kind: :failures} = outcome
+       ),
+       do: circuit.breaker |> Breaker.record(outcome) |> Breaker.open(own_period(circuit))
+
+  defp record_locally(circuit, outcome), do: Breaker.record(circuit.breaker, outcome)
+
+  @doc "The length of an open period that begins now, by the breaker that this VM would have alone."
+  @spec own_period(State.t()) :: non_neg_integer() | :never
+  def own_period(circuit),
+    do: OwnBreaker.period(circuit.reports.own, circuit.view.offline, Clock.now())
+
+  @spec open_own(State.t()) :: State.t()
+  def open_own(circuit),
+    do: update_in(circuit.reports.own, &OwnBreaker.open(&1, circuit.view.offline, Clock.now()))
+
+  @doc "Counts a call that the circuit itself rejects for its own breaker."
+  @spec count_rejection(State.t()) :: State.t()
+  def count_rejection(circuit) do
+    if circuit.gate.admit != :share and counts_rejection?(circuit),
+      do: add_own(circuit, :rejected, 1),
+      else: circuit
+  end
+
+  defp counts_rejection?(%{view: view}), do: view.admit != :missing and view.mode == nil
+
+  defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
+  defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
+
+  defp follow_own(circuit, %{kind: :failures, count: count}),
+    do: add_own(circuit, :failures, count)
+
+  defp follow_own(circuit, _outcome), do: circuit
+
+  defp add_own(%{view: view} = circuit, kind, calls),
+    do:
+      update_in(circuit.reports.own, &OwnBreaker.add(&1, kind, calls, view.offline, Clock.now()))
 
   defp enqueue(%{view: view} = circuit, outcome) do
     current? = outcome.generation == view.generation
@@ -351,6 +406,7 @@ defmodule Brama.Circuit.Reports do
     cond do
       limit && !reports.hold && max(count + 1, known) >= limit ->
         burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
+        circuit = if count + 1 >= limit, do: open_own(circuit), else: circuit
         {hold(circuit), if(burst?, do: %{outcome | picked: unpicked + 1}, else: outcome)}
 
       report["retry_after"] && outcome.details[:retry_after_ms] ->
@@ -379,8 +435,10 @@ defmodule Brama.Circuit.Reports do
 
   @doc "Forgets the calls of the last generation."
   @spec restart(State.t()) :: State.t()
-  def restart(circuit),
-    do: end_hold(%{circuit | reports: %{circuit.reports | window: %{}, rate_reported_until: nil}})
+  def restart(%{reports: reports} = circuit) do
+    own = if circuit.view.admit == :all, do: %OwnBreaker{}, else: reports.own
+    end_hold(%{circuit | reports: %{reports | window: %{}, rate_reported_until: nil, own: own}})
+  end
 
   @doc "Drops the outcomes that wait, and counts them."
   @spec give_up(State.t()) :: {non_neg_integer(), State.t()}

@@ -20,7 +20,7 @@ defmodule Brama.Circuit.State do
     # The tag of the view, if a stream has sent it.
     :stream_tag,
     :breaker,
-    # Why the breaker decides: :standalone, :offline, :missing, :suspended or :hold.
+    # Why the breaker decides: :standalone, :offline, :missing, :suspended, :hold or :unanswered.
     :local,
     # The revision of the last suspension.
     :suspension,
@@ -166,7 +166,8 @@ defmodule Brama.Circuit.State do
 
   def decision(circuit) do
     setting =
-      if circuit.offline or circuit.local in [:missing, :hold], do: Settings.get().on_unreachable
+      if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
+        do: Settings.get().on_unreachable
 
     cond do
       mode?(circuit) -> circuit.view.admit
@@ -301,10 +302,20 @@ defmodule Brama.Circuit.State do
   @spec advance(t()) :: t()
   def advance(%{breaker: nil} = circuit) do
     cond do
-      over?(circuit.stale_until) -> advance(%{circuit | stale_until: nil})
-      over?(circuit.registering_until) -> decide_locally(circuit, :missing)
-      over?(circuit.reports.hold[:until]) -> open_locally(circuit, :hold, nil)
-      true -> circuit
+      over?(circuit.stale_until) ->
+        advance(%{circuit | stale_until: nil})
+
+      over?(circuit.registering_until) ->
+        decide_locally(circuit, :missing)
+
+      over?(circuit.reports.hold[:until]) ->
+        open_locally(circuit, :hold, Reports.own_period(circuit))
+
+      Clock.passed?(circuit.admission.unanswered_at) ->
+        advance(open_locally(circuit, :unanswered, 0))
+
+      true ->
+        circuit
     end
   end
 
@@ -336,7 +347,12 @@ defmodule Brama.Circuit.State do
 
   @spec deadlines(t()) :: [Clock.deadline()]
   def deadlines(%{breaker: nil} = circuit),
-    do: [circuit.stale_until, circuit.registering_until, circuit.reports.hold[:until]]
+    do: [
+      circuit.stale_until,
+      circuit.registering_until,
+      circuit.reports.hold[:until],
+      circuit.admission.unanswered_at
+    ]
 
   def deadlines(%{view: %{mode: mode}} = circuit),
     do: [Breaker.open_until(circuit.breaker), if(!mode[:ended], do: mode[:until])]
@@ -439,7 +455,11 @@ defmodule Brama.Circuit.State do
         refusal: nil
     }
 
-    circuit = if changed?, do: circuit |> Reports.restart() |> follow_view(), else: circuit
+    circuit =
+      if changed?,
+        do: circuit |> Reports.restart() |> Admission.end_unanswered() |> follow_view(),
+        else: circuit
+
     circuit = if changed? and view.admit == :ask, do: Admission.delay(circuit), else: circuit
     suspend(circuit, wire["suspension"])
   end
@@ -462,7 +482,7 @@ defmodule Brama.Circuit.State do
         status: %{circuit.status | state: :closed, failure_count: 0}
     }
 
-    circuit |> Reports.end_hold() |> follow_view()
+    circuit |> Reports.end_hold() |> Admission.end_unanswered() |> follow_view()
   end
 
   defp suspend(circuit, suspension) do
@@ -470,6 +490,7 @@ defmodule Brama.Circuit.State do
          Enum.any?(Cluster.get(:sessions), &(&1 in suspension["sessions"])) do
       %{circuit | suspension: suspension["revision"]}
       |> put_reason(suspension["reason"], suspension["reason"])
+      |> Reports.open_own()
       |> open_locally(:suspended, suspension["remaining_ms"] || :never)
     else
       circuit
@@ -492,7 +513,10 @@ defmodule Brama.Circuit.State do
       view.admit == :ask or view.mode[:state] == :half_open ->
         open_locally(circuit, :offline, 0)
 
-      circuit.reports.hold || view.mode[:state] == :open ->
+      circuit.reports.hold ->
+        open_locally(circuit, :offline, Reports.own_period(circuit))
+
+      view.mode[:state] == :open ->
         open_locally(circuit, :offline, nil)
 
       true ->
@@ -531,7 +555,7 @@ defmodule Brama.Circuit.State do
 
   defp open_locally(circuit, why, expiry) do
     circuit = decide_locally(circuit, why)
-    put_breaker(circuit, Breaker.open(circuit.breaker, expiry))
+    put_breaker(circuit, Breaker.open(%{circuit.breaker | inherited: true}, expiry))
   end
 
   @doc "Stores the breaker, and acts on its transition. `event` replaces the type of its event."

@@ -199,3 +199,52 @@ fn all_calls_pass_beside_a_probe_once_one_has_failed_by_its_own_circuit() {
     circuit.on_status(&status(StateName::HalfOpen, 5, 5));
     assert!(circuit.decide().is_none());
 }
+
+/// A call asks for a permit, and its request ends in this way after a second.
+fn miss_answer(circuit: &mut Test, why: NoAnswer) {
+    let Next::Acquire { permit, .. } = circuit.poll(&mut circuit.wait()) else {
+        panic!("the call does not ask");
+    };
+    circuit.pass(1000);
+    circuit.logic.on_no_answer(permit, why, circuit.now);
+}
+
+#[test]
+fn a_circuit_is_offline_while_its_requests_get_no_answer() {
+    let (mut circuit, half_open) = (closed(1, 1), status(StateName::HalfOpen, 2, 2));
+    circuit.on_status(&half_open);
+    (0..3).for_each(|_| miss_answer(&mut circuit, NoAnswer::NotApplied));
+    circuit.call(Outcome::Failure);
+    circuit.on_status(&half_open);
+    assert_eq!(circuit.reject().cause, RejectionCause::Offline);
+    assert!(!circuit.logic.take_effects().wants_permit, "it pauses");
+    circuit.pass(5000);
+    assert!(
+        circuit.logic.request_in_background(circuit.now).is_none(),
+        "only calls ask"
+    );
+    circuit.call(Outcome::Success);
+    assert!(circuit.logic.take_effects().wants_permit);
+    let (permit, _) = circuit.logic.request_in_background(circuit.now).unwrap();
+    circuit.call(Outcome::Success);
+    assert!(!circuit.logic.take_effects().wants_permit, "one at a time");
+
+    let granted = circuit.admission(Some(permit));
+    circuit
+        .logic
+        .on_late_permit(&granted, Duration::ZERO, circuit.now);
+    assert_eq!(circuit.admit().permit, HeldPermit::Cluster(permit));
+    assert!(circuit.decide().is_none(), "the cluster decides again");
+}
+
+#[test]
+fn dropped_requests_count_as_unanswered_only_if_they_go_on() {
+    let mut circuit = closed(1, 1);
+    circuit.on_status(&status(StateName::HalfOpen, 2, 2));
+    miss_answer(&mut circuit, NoAnswer::Cancelled);
+    circuit.pass(5000);
+    miss_answer(&mut circuit, NoAnswer::Cancelled);
+    assert!(circuit.admit().is_probe());
+    circuit.on_status(&status(StateName::HalfOpen, 4, 4));
+    assert!(circuit.decide().is_none(), "another generation ends it");
+}

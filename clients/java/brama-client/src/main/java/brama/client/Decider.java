@@ -18,6 +18,9 @@ final class Decider {
   /** A permit waits so long for the next call, or calls that cannot wait would never get one. */
   private static final long KEEP_PERMIT = SECOND;
 
+  /** The pause between requests for a permit while the circuit is offline for lack of answers. */
+  private static final long UNANSWERED_PAUSE = SECOND;
+
   /** The request of one caller. */
   static final class Ask {
     final Judge judge;
@@ -106,8 +109,17 @@ final class Decider {
   void onAnswer(@Nullable Origin origin, String id, long nextAskAt, long now) {
     returnOldPermit(NEVER);
     askAt = nextAskAt;
+    gate.unansweredAt = NEVER;
     permit = origin == null ? null : new Permit(origin, id, now + KEEP_PERMIT);
     returnOldPermit(now);
+  }
+
+  /** A request from {@code askedAt} has been neither granted nor refused. */
+  void onNoAnswer(long askedAt, long pause, long now) {
+    if (gate.view.admit == Admit.ASK && gate.unansweredAt == NEVER) {
+      gate.unansweredAt = askedAt + gate.context.settings.unreachableAfter;
+    }
+    askAt = now + (now >= gate.unansweredAt ? UNANSWERED_PAUSE : pause);
   }
 
   long permitUntil() {
@@ -168,6 +180,9 @@ final class Decider {
 
   private @Nullable Admission decideLocally(Ask ask, OfflineBreaker breaker, long now) {
     Context context = gate.context;
+    if (now >= Math.max(gate.unansweredAt, askAt) && !gate.isOffline(now)) {
+      context.requester.acquire(gate); // The call does not wait for the answer.
+    }
     Unreachable choice =
         gate.suspended || context.isAlone() ? Unreachable.LOCAL : context.settings.onUnreachable;
     if (choice == Unreachable.REJECT) {
@@ -214,6 +229,11 @@ final class Decider {
   private Rejection reject(Ask ask, State state, @Nullable String reason, long retryAt, long now) {
     ask.cause = cause(state);
     gate.recorder.countRejection();
+    if (ask.cause != RejectionCause.FORCED
+        && ask.cause != RejectionCause.RAMP
+        && ask.cause != RejectionCause.SHEDDING) {
+      gate.own.add(1, false, gate.view.offline, now);
+    }
     return new Rejection(gate.name, state, reason, timeUntil(retryAt, now));
   }
 }

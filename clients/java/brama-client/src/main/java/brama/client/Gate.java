@@ -45,6 +45,7 @@ final class Gate {
   final Decider decider = new Decider(this);
   final Probes probes = new Probes(this);
   final Recorder recorder = new Recorder(this);
+  final OwnBreaker own = new OwnBreaker();
   final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
   /** Null for a client without a cluster. */
@@ -68,6 +69,9 @@ final class Gate {
 
   /** The cluster has stopped this client alone. */
   boolean suspended;
+
+  /** When this circuit alone goes offline, because its requests for permits get no answer. */
+  long unansweredAt = NEVER;
 
   private final ReentrantLock lock = new ReentrantLock();
   private volatile Era era = new Era(Origin.NO_VIEW, -NEVER, Origin.NO_VIEW);
@@ -192,7 +196,8 @@ final class Gate {
         lastSuspension = suspension.integer("revision", 0);
         suspended = true;
         breaker = new OfflineBreaker();
-        breaker.open(
+        own.open(view.offline, now);
+        breaker.inherit(
             suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));
       }
     }
@@ -209,8 +214,12 @@ final class Gate {
       endHold();
       breaker = null;
       suspended = false;
+      unansweredAt = NEVER;
       // Otherwise all clients of a large fleet would ask for a permit at once.
       decider.askAt = next.admit == Admit.ASK ? now + Clock.between(0, 1, context.patience) : 0;
+    }
+    if (isNew && next.admit == Admit.ALL) {
+      own.close();
     }
     if (isNew) {
       recorder.forgetCalls();
@@ -263,7 +272,7 @@ final class Gate {
 
   private void chooseBreaker(long now) {
     boolean local =
-        (isOffline(now) && now >= view.modeUntil)
+        ((isOffline(now) || now >= unansweredAt) && now >= view.modeUntil)
             || view.isMissing()
             || suspended
             || (hold != null && (now >= hold.until || context.nodes.unreachable));
@@ -274,9 +283,9 @@ final class Gate {
     if (breaker == null) {
       breaker = new OfflineBreaker();
       if (hold != null) {
-        breaker.open(hold.reason, now + view.offline.open());
+        breaker.inherit(hold.reason, own.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit == Admit.NONE || view.admit == Admit.ASK) && view.modeUntil == 0) {
-        breaker.open(view.reason, view.admit == Admit.NONE ? view.retryAt : now);
+        breaker.inherit(view.reason, view.admit == Admit.NONE ? view.retryAt : now);
       }
     }
     breaker.advance(now);
@@ -313,6 +322,7 @@ final class Gate {
       next = Math.min(next, hold.until);
     }
     next = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
+    next = unansweredAt > now ? Math.min(next, unansweredAt) : next;
     if (dueAt != next) {
       dueAt = next;
     }

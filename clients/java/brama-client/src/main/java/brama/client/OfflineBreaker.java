@@ -19,11 +19,20 @@ final class OfflineBreaker {
   /** Stands for the time since the last change of the state. */
   Object period = new Object();
 
+  /** Whether a view, a hold or a suspension has opened it, and it has not closed since. */
+  boolean inherited;
+
   void open(@Nullable String why, long until) {
     enter(State.OPEN, why, until);
   }
 
+  void inherit(@Nullable String why, long until) {
+    open(why, until);
+    inherited = true;
+  }
+
   void close() {
+    inherited = false;
     enter(State.CLOSED, null, NEVER);
   }
 

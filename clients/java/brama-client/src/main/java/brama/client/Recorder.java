@@ -132,7 +132,9 @@ final class Recorder {
       countResult(call, failure, draw, now);
     }
     if (breaker != null && isLocalProbe && failure != null) {
-      breaker.open(failure.reason(), now + gate.view.offline.open());
+      View.Rules rules = gate.view.offline;
+      long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
+      breaker.open(failure.reason(), until);
     } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
       // A success counts even if the probe has lost its place.
       breaker.close();
@@ -224,6 +226,11 @@ final class Recorder {
       item.complete = true;
       hurry(false, false);
     }
+    if (failure == null) {
+      gate.own.close();
+    } else {
+      gate.own.add(calls.count, true, gate.view.offline, now);
+    }
     boolean current = calls.origin.equals(gate.origin());
     if (!calls.permit.isEmpty() || !(current || calls.origin.generation() < 0)) {
       return;
@@ -286,6 +293,7 @@ final class Recorder {
         runs.clear();
       } else {
         gate.hold = new Gate.Hold(now + settings.acquireTimeout, failure.reason());
+        gate.own.open(view.offline, now);
       }
     }
   }

@@ -83,7 +83,8 @@ final class Requester {
             .map(gate -> Json.of("name", Json.of(gate.name), "permit_id", ThisProcess.randomId()))
             .toList();
     Consumer<Json> fields = request -> request.put("acquire", asked);
-    long deadline = Clock.read() + context.settings.acquireTimeout;
+    long askedAt = Clock.read();
+    long deadline = askedAt + context.settings.acquireTimeout;
     List<Json> answers = List.of();
     boolean unsure = false;
     while (answers.isEmpty() && !context.closed && Clock.read() < deadline) {
@@ -102,11 +103,11 @@ final class Requester {
     }
     for (int i = 0; i < gates.size(); i++) {
       Json result = answers.isEmpty() ? Json.EMPTY : answers.get(i);
-      answer(gates.get(i), asked.get(i).text("permit_id", ""), result, unsure);
+      answer(gates.get(i), asked.get(i).text("permit_id", ""), result, unsure, askedAt);
     }
   }
 
-  private void answer(Gate gate, String id, Json result, boolean unsure) {
+  private void answer(Gate gate, String id, Json result, boolean unsure, long askedAt) {
     long now = context.clock.now();
     Json answer = result.object("answer");
     long generation = answer.integer("generation", 0);
@@ -118,10 +119,12 @@ final class Requester {
                 new Origin(generation, context.clusterId), answer.text("permit_id", ""), 0, now);
             return;
           }
-          if (!result.has("answer")
-              && (unsure
-                  || ClusterException.UNKNOWN.equals(result.object("error").text("reason")))) {
-            gate.recorder.returnPermit(Origin.NO_VIEW, id);
+          if (!result.has("answer")) {
+            if (unsure || ClusterException.UNKNOWN.equals(result.object("error").text("reason"))) {
+              gate.recorder.returnPermit(Origin.NO_VIEW, id);
+            }
+            gate.decider.onNoAnswer(askedAt, MIN_PAUSE, now);
+            return;
           }
           long pause = generation == gate.view.generation ? Clock.millis(result, "pause_ms", 0) : 0;
           gate.decider.onAnswer(null, "", now + Math.max(pause, MIN_PAUSE), now);
