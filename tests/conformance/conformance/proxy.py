@@ -18,7 +18,9 @@ from . import limits
 from .expect import Json
 from .ports import HOST, reserve
 
-Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "hints", "no_interval", "no_notes"]
+Mode = Literal[
+    "pass", "hold", "drop", "down", "freeze", "no_streams", "no_permits", "hints", "no_interval", "no_notes"
+]
 _HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n"
 _LARGE_HEADER = b"\r\nX-Padding: " + 40_000 * b"x" + b"\r\n"
 
@@ -145,6 +147,8 @@ class Proxy:
                 self.requests.append(request := json.loads(body))
                 if request.get("items") and self.refusals:
                     client.sendall(_response(self.refusals.pop(0)))
+                    continue
+                if request.get("acquire") and self._mode == "no_permits":
                     continue
             if b" /v1/client/watch" in line:
                 self.streams += 1
