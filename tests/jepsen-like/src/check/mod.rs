@@ -23,6 +23,7 @@
 //! - `synced` finds the exact revisions of batches of `Fleet.Sync`, for the checks above.
 //! - [`views`] (G7): the views of `Fleet.Watch` show what the events say, and miss no change.
 //! - [`freshness`] (G16): a node with `has_quorum` has all but the newest events.
+//! - [`resumption`] (G17): a client calls a recovered dependency soon after its `twin` does.
 //! - [`figures`]: how many operations ran, and whether each kind succeeded during a fault.
 
 mod bulk;
@@ -43,12 +44,14 @@ mod product_commands;
 mod product_histories;
 mod profiles;
 mod reads;
+pub mod resumption;
 #[cfg(test)]
 pub(crate) mod samples;
 mod synced;
 mod timing;
 mod totals;
 mod transitions;
+mod twin;
 mod underneath;
 pub mod views;
 
