@@ -20,7 +20,7 @@ use tonic::Code;
 
 use crate::disk::Disk;
 use crate::hosts::{self, Hosts, socket_address};
-use crate::links::Links;
+use crate::links::{Links, Shape};
 use crate::lossy::{LossyDisk, LossyMount};
 use crate::rpc::Nodes;
 
@@ -53,6 +53,10 @@ pub struct ClusterOptions {
     pub hosts: Option<Arc<Hosts>>,
     /// Whether each link between hosts goes through a proxy.
     pub proxies: bool,
+    /// The behaviour of these proxies from the first start of the nodes.
+    pub link_shape: Shape,
+    /// Whether the nodes have the default timing of Raft even if speed is not judged.
+    pub default_timing: bool,
     /// Whether the nodes have `[security]`.
     pub secure: bool,
 }
@@ -83,6 +87,7 @@ pub struct Cluster {
     folder: TempDir,
     binary: PathBuf,
     settings: Vec<Setting>,
+    default_timing: bool,
     links: Option<Links>,
     security: Option<Security>,
     /// Removed last, after everything that runs on the hosts.
@@ -138,12 +143,16 @@ impl Cluster {
             folder,
             binary: options.binary.map_or_else(find_binary, Ok)?,
             settings: options.settings,
+            default_timing: options.default_timing,
             links: None,
             security,
             hosts: options.hosts,
         };
         if let (Some(hosts), true) = (&cluster.hosts, options.proxies) {
-            cluster.links = Some(Links::start(hosts)?);
+            cluster
+                .links
+                .insert(Links::start(hosts)?)
+                .set_all(options.link_shape);
         }
         for id in 1..=options.nodes.unwrap_or(3) {
             let env = options.env.iter().find(|(of, _)| *of == id);
@@ -425,7 +434,7 @@ impl Cluster {
         spec::set(&mut file, "log", "format", "json");
         spec::set(&mut file, "log", "level", "info");
         spec::set(&mut file, "events", "progress_interval", "500ms");
-        if !crate::speed::is_judged() {
+        if !self.default_timing && !crate::speed::is_judged() {
             // Requests between nodes have timeouts that follow from these. With the defaults, slow
             // nodes hold one election after the other.
             spec::set(&mut file, "raft", "heartbeat_interval", "400ms");

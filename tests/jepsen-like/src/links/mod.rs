@@ -57,6 +57,16 @@ impl Links {
         Ok(Self { proxies })
     }
 
+    /// Changes the behaviour of all links.
+    pub fn set_all(&self, shape: Shape) {
+        self.proxies.values().for_each(|proxy| proxy.set(shape));
+    }
+
+    /// The number of chunks that all links have delayed.
+    pub fn held_back(&self) -> u64 {
+        self.proxies.values().map(|proxy| proxy.counts().held_back).sum()
+    }
+
     /// The proxy of a link.
     ///
     /// # Errors

@@ -35,6 +35,16 @@ pub enum Shape {
     },
 }
 
+impl Shape {
+    /// A link on which a response arrives this long after its request.
+    pub fn round_trip(time: Duration) -> Self {
+        Self::Slow {
+            delay: time / 2,
+            jitter: Duration::ZERO,
+        }
+    }
+}
+
 /// Counts the effects of a proxy since its start.
 #[derive(Debug, Default)]
 pub struct Effects {

@@ -106,6 +106,7 @@ struct Faults {
     slow_sync: Option<Duration>,
     slow_write: Option<Duration>,
     is_full: bool,
+    copies_on_write: bool,
 }
 
 impl LossyDisk {
@@ -202,6 +203,13 @@ impl LossyDisk {
     /// Makes the disk full: all requests that need space fail.
     pub fn fill(&self) {
         self.lock().faults.is_full = true;
+    }
+
+    /// Like [`LossyDisk::fill`], on a file system that needs space even to overwrite data, as btrfs
+    /// and ZFS do. So a preallocated file accepts nothing more.
+    pub fn fill_copy_on_write(&self) {
+        let faults = &mut self.lock().faults;
+        (faults.is_full, faults.copies_on_write) = (true, true);
     }
 
     /// Ends all faults. Delayed requests continue immediately.
@@ -413,7 +421,7 @@ impl State {
     fn write(&mut self, number: u64, at: u64, data: &[u8]) -> Result<(), Errno> {
         self.check()?;
         self.counts.writes += 1;
-        if self.store.grows(number, at, data.len()) {
+        if self.faults.copies_on_write || self.store.grows(number, at, data.len()) {
             self.check_room()?;
         }
         self.store.write(number, at, data)

@@ -10,7 +10,7 @@
 //! programs that use the same toolkit.
 //!
 //! The help of `brama-faults` lists all scenarios. The documentation of each module names the
-//! guarantees that it tests (G1 to G16, see `docs/concepts/correctness.md`).
+//! guarantees that it tests (G1 to G17, see `docs/concepts/correctness.md`).
 
 mod requirement;
 
@@ -24,12 +24,15 @@ mod cold_start;
 mod crowd;
 mod cursors;
 mod damage;
+mod disk_pauses;
+mod distant_nodes;
 mod drain;
 mod failpoints;
 mod faketime;
 mod fleet;
 mod fsync_error;
 mod full_disk;
+mod half_alive;
 mod held_reports;
 mod hostile;
 mod idle;
@@ -135,6 +138,7 @@ scenarios! {
     Rolling(rolling) needs Nothing,
     Upgrade(upgrade) needs OldRelease,
     Revocation(revocation) needs Hosts,
+    DistantNodes(distant_nodes) needs Hosts,
     FullDisk(full_disk) needs Disks,
     Behind(behind) needs DisksAndHosts,
     Power(power) needs Disks,
@@ -142,6 +146,8 @@ scenarios! {
     LossyPower(lossy_power) needs LossyDisks,
     FsyncError(fsync_error) needs LossyDisks,
     SlowDisk(slow_disk) needs LossyDisks,
+    DiskPauses(disk_pauses) needs LossyDisks,
+    HalfAlive(half_alive) needs LossyDisksAndHosts,
     Faketime(faketime) needs Libfaketime,
     Clocks(clocks) needs Libfaketime,
     ColdStart(cold_start) needs Libfaketime,

@@ -21,6 +21,8 @@ pub enum Requirement {
     DisksAndHosts,
     /// Root and `/dev/fuse`.
     LossyDisks,
+    /// These, and network namespaces.
+    LossyDisksAndHosts,
     /// Root, for limits of CPU time.
     ControlGroups,
     /// The library libfaketime.
@@ -52,6 +54,7 @@ impl Requirement {
                 possible(LossyMount::is_impossible())?;
                 LossyMount::new(&mount, 16)?.proves_itself()
             }
+            Self::LossyDisksAndHosts => Self::Hosts.check().and_then(|()| Self::LossyDisks.check()),
             Self::ControlGroups => super::starved::can_starve(),
             Self::Libfaketime => crate::nemesis::libfaketime()
                 .map(drop)

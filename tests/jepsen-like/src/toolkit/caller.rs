@@ -112,6 +112,12 @@ impl Caller {
         self.register_once(node, 0, request, Duration::from_secs(1)).await
     }
 
+    /// Adds about 300 KB to the log. Returns whether any of it was committed.
+    pub(crate) async fn write_ballast_once(&self, node: usize) -> bool {
+        let writes = futures::future::join_all((0..12).map(|_| self.fill_log_once(node))).await;
+        writes.iter().any(Result::is_ok)
+    }
+
     async fn register_once(
         &self,
         node: usize,

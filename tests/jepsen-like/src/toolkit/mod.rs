@@ -6,21 +6,28 @@
 //! | `test_cluster` | runs them, records what happens, and checks it at the end |
 //! | `plan`, `faults`, `checks` | a whole scenario as data |
 //! | `node_control`, `membership` | stop, restart, add and remove nodes |
+//! | `faulty_disks` | a fault of several disks at once |
 //! | `caller`, `cursors` | single calls and subscriptions through a chosen node |
 //! | `steady_writer`, `open_periods` | measure gaps between writes, and timers |
 //! | `guarded_calls` | load through the client library |
+//! | `service`, `dependency` | clients with default settings, and their recorded calls |
+//! | `client_host` | runs such clients in a network namespace |
 //! | `waiting`, `resources` | conditions, retries and tasks; memory, metrics and logs |
 
 mod caller;
 mod checks;
+mod client_host;
 mod cursors;
+mod dependency;
 mod faults;
+mod faulty_disks;
 mod guarded_calls;
 mod membership;
 mod node_control;
 mod open_periods;
 mod plan;
 mod resources;
+mod service;
 mod setup;
 mod steady_writer;
 mod test_cluster;
@@ -37,8 +44,9 @@ pub(crate) use rand::{Rng, SeedableRng};
 pub(crate) use tokio::time::{Instant, sleep};
 
 pub(crate) use self::{
-    caller::*, checks::*, cursors::*, faults::*, guarded_calls::*, node_control::*, open_periods::*, plan::*,
-    resources::*, setup::*, steady_writer::*, test_cluster::*, waiting::*,
+    caller::*, checks::*, client_host::*, cursors::*, dependency::*, faults::*, faulty_disks::*,
+    guarded_calls::*, node_control::*, open_periods::*, plan::*, resources::*, service::*, setup::*,
+    steady_writer::*, test_cluster::*, waiting::*,
 };
 pub(crate) use crate::findings::{Findings, Verdict};
 pub(crate) use crate::progress;

@@ -4,28 +4,11 @@ use brama_client::{Circuit, Client, StateName};
 use brama_harness::metrics;
 use brama_proto::convert;
 use futures::future::try_join_all;
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::Handle;
 
-use crate::hosts::Hosts;
 use crate::toolkit::*;
 
-/// A runtime whose threads are on the host of the clients, and so are its sockets.
-pub(super) struct ClientHost {
-    handle: Handle,
-    runtime: Option<Runtime>,
-}
-
 impl ClientHost {
-    pub(super) fn new(hosts: &Hosts) -> Result<Self> {
-        // A thread inherits the network namespace of the thread that starts it.
-        let start = || Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = hosts.clients().run(start)??;
-        Ok(Self {
-            handle: runtime.handle().clone(),
-            runtime: Some(runtime),
-        })
-    }
-
     /// Starts clients that have all endpoints, and watch a closed circuit on the node `first`.
     pub(super) async fn watch(
         &self,
@@ -55,14 +38,6 @@ impl ClientHost {
     pub(super) async fn gauge(&self, node: &Node, name: &str) -> Option<f64> {
         let page = self.handle.spawn(metrics::scrape(node.spec.client)).await;
         metrics::value(&page.ok()?.ok()?, name)
-    }
-}
-
-impl Drop for ClientHost {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

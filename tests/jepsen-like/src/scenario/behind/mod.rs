@@ -1,6 +1,6 @@
 //! Tests G16: a node falls behind because of its disk or its links, while a circuit is opened and
 //! closed again and again. Its clients obey each change in time. The node says that it is behind,
-//! and still serves local reads and subscriptions. If all voters have full disks, clients stay.
+//! and still serves local reads and subscriptions.
 
 mod clients;
 
@@ -9,10 +9,9 @@ use std::sync::Arc;
 
 use brama_client::StateName;
 use brama_proto::v1::fleet_client::FleetClient;
-use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
 
-use self::clients::{ClientHost, Watchers};
+use self::clients::Watchers;
 use crate::check::freshness;
 use crate::claims;
 use crate::cluster::status;
@@ -99,9 +98,6 @@ pub(super) async fn run(arguments: Arguments) -> Result<Findings> {
                 findings.broken("G16", format!("{role:?} with {cause:?}: {error:#}"));
                 return Ok(());
             }
-        }
-        if !short && arguments.cause.is_none_or(|only| only == Cause::FullDisk) {
-            fill_all_disks(&cluster, &mut findings).await?;
         }
         cluster.wait_until_ready().await
     };
@@ -210,7 +206,7 @@ impl<'a> Step<'a> {
                     .await
                     .is_some_and(|status| status.has_quorum)
                 {
-                    write_ballast(cluster, self.healthy).await;
+                    cluster.calls.write_ballast_once(self.healthy).await;
                 }
                 sleep(POLL_INTERVAL).await;
             }
@@ -275,42 +271,4 @@ impl<'a> Step<'a> {
         let (_, spec) = self.cluster.circuits.iter().nth(CIRCUIT).context("no circuit")?;
         Ok(spec.name.clone())
     }
-}
-
-/// Adds about 300 KB to the log. Returns whether any of it was committed.
-async fn write_ballast(cluster: &TestCluster, through: usize) -> bool {
-    let writes = join_all((0..12).map(|_| cluster.calls.fill_log_once(through))).await;
-    writes.iter().any(Result::is_ok)
-}
-
-/// Nothing is committed, so the majority that has the last entry is not behind.
-async fn fill_all_disks(cluster: &TestCluster, findings: &mut Findings) -> Result<()> {
-    cluster.wait_until_ready().await?;
-    let fill = |node| cluster.processes.disk(node).fill();
-    let _full: Vec<_> = tokio::task::block_in_place(|| ALL.into_iter().map(fill).collect::<Result<_>>())?;
-    let is_full = async || {
-        let has_written = write_ballast(cluster, LEARNER).await;
-        let statuses = cluster.statuses().await;
-        let full = statuses
-            .iter()
-            .flatten()
-            .filter(|status| status.disk() == v1::Disk::Full);
-        !has_written && full.count() >= 2
-    };
-    wait("writes stop", is_full).await?;
-    sleep(Duration::from_secs(4)).await;
-    let statuses = cluster.statuses().await;
-    let current = statuses
-        .iter()
-        .flatten()
-        .filter(|status| status.has_quorum)
-        .count();
-    findings.require_speed(current >= NODES - 1, "G16", || {
-        format!("with full disks on all voters, only {current} nodes keep their clients")
-    });
-    findings.figure(
-        "nodes that keep their clients if all disks are full",
-        current.to_string(),
-    );
-    Ok(())
 }
