@@ -31,6 +31,7 @@ const TAKEOVER: Trial = trial(&["takeover", "--times", "2"]);
 const STALE_READS: Trial = trial(&["stale-reads", "--times", "3"]);
 const RECOVERY: Trial = trial(&["recovery", "--times", "2"]);
 const REVOCATION: Trial = trial(&["revocation", "--times", "1"]);
+const HALF_ALIVE: Trial = trial(&["half-alive", "--short", "--case", "full-followers"]);
 const LOST_ANSWERS: Trial = trial(&[
     "failpoints",
     "--point",
@@ -69,6 +70,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant("watch-in-two-moments", PROMISES, &["G7"]),
     mutant("retry-of-unknown", LOST_ANSWERS, &["G3", "G8", "G9"]),
     mutant("no-leader-token-check", REVOCATION, &["G15"]),
+    mutant("stall-unnoticed", HALF_ALIVE, &["G17"]),
 ];
 
 /// The mutants with these names, or all if `names` is empty.
