@@ -10,8 +10,10 @@
 //! feature level of the state determines which version is written, so that all members can read it.
 //!
 //! The parts from the head to the events are records: a length (4) and a postcard
-//! encoding. They are written and read one by one. So a snapshot is never in memory as a whole, and
-//! a damaged length cannot cause a large allocation.
+//! encoding. They are written and read one by one, so a snapshot is never in memory as a whole.
+//!
+//! A record can have any length, because a state that cannot be written would stop all nodes. The
+//! largest is a circuit with all suspensions and two full windows of calls: about 8 MiB.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -43,9 +45,9 @@ const MAGIC: &[u8; 8] = b"BRAMASTA";
 /// The format versions of snapshots at the first feature level and at later ones. Builds before the
 /// first release used 1, with another rolling hash.
 const VERSIONS: [u32; 2] = [2, 3];
-/// The longest record. A circuit or an event with the longest allowed texts is shorter.
-/// The largest record is a circuit with two windows of 100,000 calls that alternate: below 3 MiB.
-const MAX_RECORD_BYTES: u32 = 4 * 1024 * 1024;
+/// A record is read in pieces of this size, so a damaged length allocates little more memory than
+/// the input has bytes.
+const PIECE_BYTES: usize = 64 * 1024;
 
 /// The replicated state at one moment. Its clone is O(1).
 #[derive(Clone, Debug)]
@@ -349,11 +351,7 @@ impl<T: Read> Read for Hashing<T> {
 
 fn write_record(out: &mut impl Write, level: FeatureLevel, value: &impl Serialize) -> io::Result<()> {
     let bytes = feature_level::encode(level, value, Vec::new());
-    let length = u32::try_from(bytes.len())
-        .ok()
-        .filter(|length| *length <= MAX_RECORD_BYTES);
-    let length = length
-        .ok_or_else(|| io::Error::other(format!("a record has {} bytes, which is too long", bytes.len())))?;
+    let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     out.write_all(&length.to_be_bytes())?;
     out.write_all(&bytes)
 }
@@ -397,12 +395,11 @@ fn number(bytes: &[u8]) -> u32 {
 fn read_record<T: DeserializeOwned>(input: &mut impl Read, level: FeatureLevel) -> Result<T, SnapshotError> {
     let mut length = [0; 4];
     read_all(input, &mut length)?;
-    let length = u32::from_be_bytes(length);
-    if length > MAX_RECORD_BYTES {
-        return Err(SnapshotError::Damaged(format!("invalid record length {length}")));
+    let (length, mut bytes) = (u32::from_be_bytes(length) as usize, Vec::new());
+    for start in (0..length).step_by(PIECE_BYTES) {
+        bytes.resize(length.min(start + PIECE_BYTES), 0);
+        read_all(input, &mut bytes[start..])?;
     }
-    let mut bytes = vec![0; length as usize];
-    read_all(input, &mut bytes)?;
     match feature_level::decode(level, &bytes) {
         Ok((value, [])) => Ok(value),
         Ok(_) => Err(SnapshotError::Damaged("unexpected bytes in a record".into())),

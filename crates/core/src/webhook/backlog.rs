@@ -13,8 +13,7 @@ use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::time::ClusterTime;
 
-/// The size of the changes in a message, and of those that wait. A webhook is one record of a
-/// snapshot, so both must fit into one.
+/// The size of the changes in a message, and of those that wait.
 const MAX_MESSAGE_BYTES: u64 = 512 * 1024;
 const MAX_BACKLOG_BYTES: u64 = 3 * 1024 * 1024;
 /// The part of the backlog that kept ends can take.

@@ -141,12 +141,13 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Each write is a record.
+/// Each write is a record of at most [`PIECE_BYTES`].
 struct StateWriter<'a, W>(&'a mut Writer<W>);
 
 impl<W: Write> Write for StateWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.record(STATE, bytes).map(|()| bytes.len())
+        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
+        self.0.record(STATE, piece).map(|()| piece.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

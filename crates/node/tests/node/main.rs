@@ -15,6 +15,7 @@ mod fleet;
 mod http;
 mod http_clients;
 mod http_examples;
+mod largest_state;
 mod lifecycle;
 mod membership;
 mod operations;
