@@ -7,6 +7,9 @@
 //! The newest process can be an old job or an aborted canary. So from level 9 on, a circuit also
 //! remembers each declared policy with its processes, as a [`Release`]. The leader knows which
 //! processes run, and [decides](crate::decision::Action::FollowRelease) when another one returns.
+//!
+//! A frequent job would take the policy back with each start. So from level 10 on, a release that
+//! has lost waits until one of its processes has *settled*: it has lived for [`SETTLED_MS`].
 
 use std::sync::Arc;
 
@@ -14,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::Register;
+use crate::feature_level::FeatureLevel;
 use crate::ids::{CircuitId, CircuitName, Name};
 use crate::policy::Policy;
 use crate::time::ClusterTime;
@@ -22,6 +26,8 @@ use crate::time::ClusterTime;
 /// still come. For a large rollout a sample is enough: this many, then one in each interval.
 const CONFIRMATIONS: u64 = 16;
 const CONFIRMATION_INTERVAL_MS: u64 = 10_000;
+/// A process has settled when it has lived for this long, in milliseconds.
+pub const SETTLED_MS: u64 = 60_000;
 /// The most releases of a circuit.
 pub const MAX_RELEASES: usize = 8;
 /// The most processes that a release lists while the circuit has several, and otherwise.
@@ -47,6 +53,10 @@ pub struct Release {
     pub instances: Vec<u64>,
     /// Whether it can have further processes.
     pub has_unlisted: bool,
+    /// Whether an older release has taken the policy back from it. Its new processes then do not
+    /// replace the policy before they have settled.
+    #[serde(with = "crate::feature_level::since_10")]
+    pub has_lost: bool,
 }
 
 impl Release {
@@ -154,6 +164,7 @@ impl Declarer {
             started_at: self.process.started_at,
             instances: Vec::new(),
             has_unlisted: true,
+            has_lost: false,
         }]
     }
 
@@ -177,7 +188,9 @@ impl Declarer {
         } else {
             MAX_INSTANCES
         });
-        release.has_unlisted |= was_full || is_sampled || instance.is_none();
+        release.has_lost &= !applies;
+        // The earlier runs of a job have ended, so unlisted processes are not those of its release.
+        release.has_unlisted |= (was_full && !release.has_lost) || is_sampled || instance.is_none();
         if applies {
             self.releases[position..].rotate_left(1);
         }
@@ -192,6 +205,7 @@ impl Declarer {
             started_at: ClusterTime::ZERO,
             instances: Vec::new(),
             has_unlisted: false,
+            has_lost: false,
         };
         if self.releases.len() >= MAX_RELEASES {
             self.releases.remove(0);
@@ -217,13 +231,31 @@ impl Declarer {
         is_lacking && (has_room || !release.has_unlisted)
     }
 
-    /// Makes a release the last one, because no process of the last one runs. Returns its policy.
-    pub(crate) fn follow(&mut self, id: u64) -> Option<Arc<Policy>> {
-        let (ended, others) = self.releases.split_last_mut()?;
+    /// Whether a process must settle before its policy applies. One that states no instance need
+    /// not, because the leader cannot see when it has.
+    pub(crate) fn must_settle(&self, process: &Process, policy: &Policy, now: ClusterTime) -> bool {
+        self.process.service == process.service
+            && !process.instance.is_empty()
+            && now < process.started_at.plus_ms(SETTLED_MS)
+            && (self.releases.iter()).any(|release| release.has_lost && *release.policy == *policy)
+    }
+
+    /// Makes a release the last one. Returns its policy.
+    pub(crate) fn follow(&mut self, id: u64, level: FeatureLevel) -> Option<Arc<Policy>> {
+        let (replaced, others) = self.releases.split_last_mut()?;
         let position = others.iter().position(|release| release.id == id)?;
-        // Some stay listed, because they may only have lost their connections.
-        ended.truncate(MAX_SAMPLED_INSTANCES);
-        ended.has_unlisted = false;
+        let chosen = &mut others[position];
+        // A release that has lost and is the newest returns by a rollback. The replaced one can
+        // still have all its processes then.
+        let is_rollback = std::mem::take(&mut chosen.has_lost) && chosen.started_at > replaced.started_at;
+        if is_rollback {
+            chosen.has_unlisted |= chosen.instances.len() == MAX_INSTANCES;
+        } else {
+            // Some stay listed, because they may only have lost their connections.
+            replaced.truncate(MAX_SAMPLED_INSTANCES);
+            replaced.has_unlisted = false;
+            replaced.has_lost = level.remembers_lost_releases();
+        }
         self.releases[position..].rotate_left(1);
         let release = self.releases.last()?;
         (self.process.instance, self.process.started_at) = (Name::default(), release.started_at);

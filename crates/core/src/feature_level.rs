@@ -104,8 +104,14 @@ impl FeatureLevel {
     /// - A circuit remembers its [releases](crate::deployment::Release).
     /// - Each change of a layer is audited, and `Configure` can clear only values set by hand.
     pub const NINTH: Self = Self(9);
+    /// Differences to the ninth level:
+    ///
+    /// - One log entry examines the outages of a limited number of circuits.
+    /// - A [release that has lost](crate::deployment::Release::has_lost) waits before it applies
+    ///   again.
+    pub const TENTH: Self = Self(10);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::NINTH;
+    pub const NEWEST: Self = Self::TENTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -129,6 +135,7 @@ impl FeatureLevel {
             Self::SEVENTH => "Brama 0.7.0 or later",
             Self::EIGHTH => "Brama 0.8.0 or later",
             Self::NINTH => "Brama 0.9.0 or later",
+            Self::TENTH => "Brama 0.10.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -208,6 +215,10 @@ features! {
     remembers_releases: NINTH,
     /// Each change of a layer has an audited event, also if no effective value changes.
     audits_layers: NINTH,
+    /// One log entry examines the outages of a limited number of circuits.
+    releases_outages_in_steps: TENTH,
+    /// A release that has lost applies again only when one of its processes has settled.
+    remembers_lost_releases: TENTH,
 }
 
 impl Default for FeatureLevel {
@@ -352,6 +363,7 @@ since!(since_5, since_5_or_left_out, super::FeatureLevel::FIFTH);
 since!(since_7, since_7_or_left_out, super::FeatureLevel::SEVENTH);
 since!(since_8, since_8_or_left_out, super::FeatureLevel::EIGHTH);
 since!(since_9, since_9_or_left_out, super::FeatureLevel::NINTH);
+since!(since_10, since_10_or_left_out, super::FeatureLevel::TENTH);
 
 #[cfg(test)]
 mod tests {

@@ -56,7 +56,7 @@ use crate::tables::bulk_queue::{BulkQueue, PendingBulk};
 use crate::tables::policy_interner::PolicyInterner;
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 9] = [
+const LEVELS: [(FeatureLevel, &str); 10] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -66,6 +66,7 @@ const LEVELS: [(FeatureLevel, &str); 9] = [
     (FeatureLevel::SEVENTH, include_str!("pinned/level_7")),
     (FeatureLevel::EIGHTH, include_str!("pinned/level_8")),
     (FeatureLevel::NINTH, include_str!("pinned/level_9")),
+    (FeatureLevel::TENTH, include_str!("pinned/level_10")),
 ];
 
 #[test]

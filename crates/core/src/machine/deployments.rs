@@ -22,7 +22,8 @@ impl Machine {
         };
         let standing = self.standing(&register.name, process);
         let last = self.declarer(&register.name).cloned();
-        if standing == Standing::Newest {
+        let must_settle = self.must_settle(&register.name, &register.policy, process);
+        if standing == Standing::Newest && !must_settle {
             let service = last.as_ref().map(|last| last.process.service.clone());
             let mut layers = self.circuit_layers(id);
             let is_new = layers.code.policy != register.policy || service.as_ref() != Some(&process.service);
@@ -44,7 +45,9 @@ impl Machine {
                 layers.code = register.policy.clone().into();
                 self.set_layers(id, &layers, change, &register.caller);
             }
-        } else if let Some(last) = last.filter(|last| lists && last.is_older_of_service(process)) {
+        } else if let Some(last) =
+            last.filter(|last| must_settle || (lists && last.is_older_of_service(process)))
+        {
             let mut declarer = Declarer::new(&last.process, Some(&last), now);
             declarer.releases = last.releases_or(&self.circuit_layers(id).code.policy);
             declarer.list(process, &register.policy, false, now);
@@ -61,7 +64,7 @@ impl Machine {
         let Some(mut declarer) = judged.cloned() else {
             return;
         };
-        let policy = declarer.follow(choice.release);
+        let policy = declarer.follow(choice.release, self.state.feature_level);
         declarer.forget(&choice.ended);
         let service = declarer.process.service.clone();
         self.change(id, |circuit, _| circuit.set_declarer(Some(declarer)));
@@ -133,6 +136,13 @@ impl Machine {
         declarer.map_or(Standing::Newest, |declarer| declarer.standing_of(process))
     }
 
+    /// Whether a process declares the policy of a [release that has
+    /// lost](crate::deployment::Release::has_lost), and is too young to replace the registered one.
+    pub fn must_settle(&self, name: &CircuitName, policy: &Policy, process: &Process) -> bool {
+        let declarer = self.declarer(name);
+        declarer.is_some_and(|declarer| declarer.must_settle(process, policy, self.state.time))
+    }
+
     /// Whether a declaration for a registered circuit is worth a write at `now`. In a large rollout
     /// with an unchanged policy, most are not.
     pub fn needs_declaration(
@@ -146,6 +156,9 @@ impl Machine {
             return true;
         };
         let lacks = || self.state.feature_level.remembers_releases() && declarer.lacks(process, policy, now);
+        if declarer.must_settle(process, policy, now) {
+            return lacks();
+        }
         if declarer.standing_of(process) != Standing::Newest {
             return declarer.is_older_of_service(process) && lacks();
         }

@@ -234,7 +234,7 @@ impl Digest {
                 self.words([
                     release.id,
                     release.instances.len() as u64,
-                    release.has_unlisted.into(),
+                    u64::from(release.has_unlisted) | u64::from(release.has_lost) << 1,
                 ]);
             }
         }

@@ -5,9 +5,14 @@ use crate::circuit::Circuit;
 use crate::command::RecordAction;
 use crate::event::Event;
 use crate::feature_level::FeatureLevel;
-use crate::ids::CircuitName;
+use crate::ids::{CircuitId, CircuitName};
+use crate::limits::MAX_FIRE;
 use crate::reply::{Answer, Refusal, Reply};
 use crate::webhook::{Action, Change, MAX_WEBHOOKS, Outage, Step, Webhook, WebhookCommand, Webhooks};
+
+/// The circuits that one step of a release reads. It examines at most [`MAX_FIRE`] of them that
+/// have an incident or an outage.
+const MAX_RELEASE_READS: usize = 10_000;
 
 impl Machine {
     pub(super) fn change_webhook(&mut self, command: &WebhookCommand) -> Answer {
@@ -22,7 +27,10 @@ impl Machine {
             (Action::Progress { id, sequence, step }, found) => {
                 match found.filter(|webhook| (webhook.id, webhook.sequence) == (*id, *sequence)) {
                     Some(webhook) if *step == Step::Release && webhook.follows_outages(level) => {
-                        self.release_outages();
+                        match self.state.webhooks.release_continues_at() {
+                            Some(next) => self.continue_release(next),
+                            None => self.release_outages(),
+                        }
                     }
                     Some(webhook) => webhook.advance(step, &self.circuits, now, level),
                     None => {}
@@ -74,34 +82,58 @@ impl Machine {
         Ok(reply)
     }
 
-    /// Begins, sends and ends the outages of all circuits, as far as the time requires it. O(n).
+    /// Begins to examine all circuits. It begins, sends and ends their outages, as far as the time
+    /// requires it.
     fn release_outages(&mut self) {
         let (now, level) = (self.state.time, self.state.feature_level);
         if level.has_outages() {
             self.state.webhooks.begin_release(now, level);
-            self.replace_outages(Webhooks::follow_outages);
+            self.continue_release(CircuitId(0));
         }
+    }
+
+    /// Examines the circuits from `first` on: from level 10 as many as one log entry may, and
+    /// below that level all.
+    fn continue_release(&mut self, first: CircuitId) {
+        let level = self.state.feature_level;
+        let (mut affected, mut next) = (Vec::new(), None);
+        for (reads, (id, circuit)) in self.circuits.iter_from(first).enumerate() {
+            if level.releases_outages_in_steps() && (reads == MAX_RELEASE_READS || affected.len() == MAX_FIRE)
+            {
+                next = Some(id);
+                break;
+            }
+            if circuit.ongoing_incident().is_some() || !circuit.outages().is_empty() {
+                affected.push(id);
+            }
+        }
+        self.replace_outages(affected, Webhooks::follow_outages);
+        self.state.webhooks.continue_release_at(next, level);
     }
 
     /// Lets pagers get outages, when the cluster reaches the level for that. O(n).
     pub(super) fn begin_outages(&mut self) {
-        self.replace_outages(Webhooks::sent_outages);
+        let all = self.circuits.iter().map(|(id, _)| id).collect();
+        self.replace_outages(all, Webhooks::sent_outages);
         self.state.webhooks.iter_mut().for_each(Webhook::drop_held);
         self.release_outages();
     }
 
-    fn replace_outages(&mut self, find: fn(&mut Webhooks, &Circuit, &Event, FeatureLevel) -> Vec<Outage>) {
+    fn replace_outages(
+        &mut self,
+        ids: Vec<CircuitId>,
+        find: fn(&mut Webhooks, &Circuit, &Event, FeatureLevel) -> Vec<Outage>,
+    ) {
         let (blank, level) = (self.events().blank(), self.state.feature_level);
-        let mut changed = Vec::new();
-        for (id, circuit) in self.circuits.iter() {
+        for id in ids {
+            let Some(circuit) = self.circuits.get(id) else {
+                continue;
+            };
             let outages = find(&mut self.state.webhooks, circuit, &blank, level);
             if outages != circuit.outages() {
-                changed.push((id, outages));
+                self.circuits.change(id, |circuit| circuit.set_outages(outages));
+                self.changed.push(id);
             }
-        }
-        for (id, outages) in changed {
-            self.circuits.change(id, |circuit| circuit.set_outages(outages));
-            self.changed.push(id);
         }
     }
 

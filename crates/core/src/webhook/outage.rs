@@ -5,7 +5,7 @@
 //! It gets the start when the circuit is impaired and the outage has the minimum duration. So the
 //! calm time at the end never makes an outage long enough.
 //!
-//! Circuits store their outages, because a webhook must fit into one record of a snapshot.
+//! Circuits store their outages, so that the size of a webhook does not grow with the circuits.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use super::{Change, DEFAULT_RESOLVE_AFTER_MS, Format, Settings, Subject, Webhook
 use crate::circuit::Circuit;
 use crate::event::{Event, EventSubkind};
 use crate::feature_level::FeatureLevel;
+use crate::ids::CircuitId;
 use crate::incident::{Incident, OngoingIncident};
 use crate::mode::Mode;
 use crate::time::ClusterTime;
@@ -40,10 +41,16 @@ pub(super) struct Schedule {
     /// No outage starts or ends earlier, unless its circuit changes.
     due_at: Option<ClusterTime>,
     released_at: ClusterTime,
+    /// Set while a release has not examined all circuits: the first one of its next step.
+    #[serde(with = "crate::feature_level::since_10")]
+    continues_at: Option<CircuitId>,
 }
 
 impl Schedule {
     pub(super) fn release_at(&self) -> Option<ClusterTime> {
+        if self.continues_at.is_some() {
+            return Some(self.released_at);
+        }
         Some(self.due_at?.max(self.released_at.plus_ms(RELEASE_INTERVAL_MS)))
     }
 }
@@ -201,7 +208,20 @@ impl Webhooks {
             webhook.schedule = Schedule {
                 due_at: None,
                 released_at: now,
+                continues_at: None,
             };
+        }
+    }
+
+    /// The first circuit that the current release has not examined. `None`: no release lasts.
+    pub(crate) fn release_continues_at(&self) -> Option<CircuitId> {
+        self.iter().find_map(|webhook| webhook.schedule.continues_at)
+    }
+
+    /// Sets [`Webhooks::release_continues_at`].
+    pub(crate) fn continue_release_at(&mut self, next: Option<CircuitId>, level: FeatureLevel) {
+        for webhook in self.iter_mut().filter(|webhook| webhook.follows_outages(level)) {
+            webhook.schedule.continues_at = next;
         }
     }
 

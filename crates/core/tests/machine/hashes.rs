@@ -378,6 +378,12 @@ fn the_hashes_of_a_feature_level_never_change() {
             14_687_842_897_914_711_849,
             15_510_879_590_979_352_015,
         ),
+        (
+            FeatureLevel::TENTH,
+            11,
+            17_843_334_686_637_772_713,
+            11_681_611_228_231_142_164,
+        ),
     ];
     let found = pinned.map(|(level, ..)| {
         let machine = sample_machine(level);

@@ -89,6 +89,45 @@ fn a_release_returns_with_an_audited_event_unless_a_newer_process_has_declared()
     assert_eq!((max_attempts(&driver), driver.machine.rollouts()), (50, vec![]));
 }
 
+/// A job has declared 3, and the leader has returned to the 50 of the processes that run.
+fn after_a_job(level: FeatureLevel) -> Driver {
+    let mut driver = Driver::new();
+    driver.ok(Command::RaiseFeatureLevel { level });
+    start(&mut driver, "web", 600, 50);
+    start(&mut driver, "cron", 0, 3);
+    let current = rollout(&driver);
+    choose(&mut driver, &current, 0, &[]);
+    driver
+}
+
+#[test]
+fn a_release_that_has_lost_applies_only_for_a_process_that_has_settled() {
+    for (level, instance, age_s, declared, expected) in [
+        (FeatureLevel::TENTH, "cron-2", 0, 3, 50),
+        (FeatureLevel::TENTH, "cron-2", 59, 3, 50),
+        (FeatureLevel::TENTH, "cron-2", 60, 3, 3),
+        (FeatureLevel::TENTH, "", 0, 3, 3),
+        (FeatureLevel::TENTH, "next-release", 0, 7, 7),
+        (FeatureLevel::NINTH, "cron-2", 0, 3, 3),
+    ] {
+        let mut driver = after_a_job(level);
+        start(&mut driver, instance, age_s, declared);
+        assert_eq!(max_attempts(&driver), expected, "{level} {instance} {age_s}");
+    }
+}
+
+#[test]
+fn a_frequent_job_stays_lost_until_the_leader_chooses_its_release() {
+    let mut driver = after_a_job(FeatureLevel::NEWEST);
+    (0..1100).for_each(|run| start(&mut driver, &format!("cron-{run}"), 0, 3));
+    assert_eq!(releases(&driver), [(3, 1024, false), (50, 1, false)]);
+
+    let current = rollout(&driver);
+    choose(&mut driver, &current, 1, &[]);
+    assert_eq!(max_attempts(&driver), 3);
+    assert!(rollout(&driver).releases.iter().all(|release| !release.has_lost));
+}
+
 #[test]
 fn a_single_release_lists_a_sample_and_a_rollout_every_process() {
     let mut driver = Driver::newest();

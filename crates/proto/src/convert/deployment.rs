@@ -46,8 +46,8 @@ pub fn policy_note(
         return None;
     }
     let effective = Settings::from(machine.circuit_config(name)?.1.all_values());
-    let refusal =
-        why_left_out(machine.feature_level(), declared).or_else(|| why_kept(machine, name, process));
+    let refusal = why_left_out(machine.feature_level(), declared)
+        .or_else(|| why_kept(machine, name, declared, process));
     let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
     let declared = Settings::from(declared.clone());
     let differs = |field: &Field| {
@@ -156,6 +156,7 @@ fn why_left_out(level: FeatureLevel, declared: &Policy) -> Option<(&'static str,
 fn why_kept(
     machine: &Machine,
     name: &CircuitName,
+    declared: &Policy,
     process: Option<&Process>,
 ) -> Option<(&'static str, String)> {
     let Some(process) = process else {
@@ -180,6 +181,11 @@ fn why_kept(
         return Some(("feature_level", advice.to_owned()));
     }
     match machine.standing(name, process) {
+        Standing::Newest if machine.must_settle(name, declared, process) => Some((
+            "newer_process",
+            "Another release has replaced this policy. It returns when this process has run for a minute"
+                .to_owned(),
+        )),
         Standing::Newest | Standing::Repeated => None,
         Standing::Older => Some((
             "newer_process",

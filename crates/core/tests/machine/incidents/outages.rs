@@ -1,5 +1,6 @@
 //! A pager gets one start and one end for each outage that lasts.
 
+use brama_core::limits::MAX_FIRE;
 use brama_core::webhook::{Change, DEFAULT_RESOLVE_AFTER_MS};
 use proptest::prelude::*;
 
@@ -164,4 +165,34 @@ fn an_upgrade_repeats_no_page_and_loses_none() {
         pager.wait(CALM_S + 1);
         assert_eq!(pager.pages(), expected);
     }
+}
+
+#[test]
+fn one_entry_releases_a_limited_number_of_outages_and_the_next_ones_continue() {
+    let mut pager = Pager::new(FeatureLevel::NEWEST, Format::Json, 3);
+    let driver = &mut pager.driver;
+    let names: Vec<_> = (0..2 * MAX_FIRE + 7).map(|n| n.to_string()).collect();
+    for circuit in &names {
+        driver.ok(register(circuit, policy()));
+        driver.ok(open(circuit));
+    }
+    let steps = |driver: &mut Driver| {
+        let mut added = Vec::new();
+        while webhook(driver).release_at().is_some_and(|at| at <= driver.now()) {
+            let before = webhook(driver).backlog();
+            driver.ok(step(driver, Step::Release));
+            added.push(webhook(driver).backlog() - before);
+            // The place of the next step is a part of the snapshot.
+            let mut snapshot = Vec::new();
+            driver.machine.freeze().write_to(&mut snapshot).unwrap();
+            driver.machine = Machine::thaw(Frozen::read_from(&mut &*snapshot).unwrap());
+        }
+        added
+    };
+    driver.advance(3000);
+    assert_eq!(steps(driver), [MAX_FIRE, MAX_FIRE, 7]);
+    names.iter().for_each(|circuit| drop(driver.ok(close(circuit))));
+    driver.advance(DEFAULT_RESOLVE_AFTER_MS);
+    assert_eq!(steps(driver), [MAX_FIRE, MAX_FIRE, 7]);
+    assert_eq!(webhook(driver).release_at(), None);
 }
