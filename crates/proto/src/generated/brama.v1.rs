@@ -4074,7 +4074,7 @@ pub struct ClusterStatusResponse {
     #[prost(uint64, optional, tag = "5")]
     pub leader_id: ::core::option::Option<u64>,
     /// Whether the node is in contact with a leader that has a majority, and is at most 2 seconds
-    /// behind it.
+    /// behind it. False also while the cluster is stalled, which `problems` then says.
     #[prost(bool, tag = "6")]
     pub has_quorum: bool,
     /// The newest log index on disk, committed, applied, in the newest snapshot, and purged.
@@ -4135,19 +4135,19 @@ pub struct ClusterStatusResponse {
     /// limited scopes.
     #[prost(message, repeated, tag = "31")]
     pub unprotected_callers: ::prost::alloc::vec::Vec<UnprotectedCaller>,
-    /// Webhooks that notify nobody, and failing backups of this node. Each node with a majority lists
-    /// the same webhooks. Empty for callers with limited scopes.
+    /// A stall of the cluster, webhooks that notify nobody, and failing backups of this node. Each
+    /// node with a majority lists the same webhooks. Empty for callers with limited scopes.
     #[prost(message, repeated, tag = "32")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
 }
 /// Something that an operator relies on in an outage, and that does not work now.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// "webhook_failing", "webhook_paused", "backup_failing" or "token_expiring".
+    /// "stalled", "webhook_failing", "webhook_paused", "backup_failing" or "token_expiring".
     /// Later versions can have more.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
-    /// The name of the webhook or of the token. Empty for a backup.
+    /// The name of the webhook or of the token. Empty for a stall or a backup.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
     /// For people.
@@ -9012,6 +9012,9 @@ pub struct NodeClientsResponse {
     /// With `by_instance`: the ids of the clients, also of those without circuits.
     #[prost(uint64, repeated, tag = "5")]
     pub instances: ::prost::alloc::vec::Vec<u64>,
+    /// Those of `instances` that have been in contact with the node for a minute.
+    #[prost(uint64, repeated, tag = "6")]
+    pub settled_instances: ::prost::alloc::vec::Vec<u64>,
 }
 /// The clients of one node that use a circuit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -10803,6 +10806,9 @@ pub struct Pace {
     /// A client that loses this node waits for 0.5 to 2 times as long before it watches another.
     #[prost(uint32, tag = "4")]
     pub spread_ms: u32,
+    /// Watch: a client keeps its stream for at least this long before it replaces it to add circuits.
+    #[prost(uint32, tag = "5")]
+    pub keep_ms: u32,
 }
 /// All that a client needs to decide about the calls of a circuit. Durations begin when the message
 /// arrives.
