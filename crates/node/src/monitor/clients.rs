@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use brama_core::access::Rights;
 use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
-use brama_core::deployment::instance_hash;
+use brama_core::deployment::{SETTLED_MS, instance_hash};
 use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::name::cut;
 use brama_core::{CircuitName, ClusterTime};
@@ -66,6 +66,8 @@ struct Client {
     streams: Vec<WatchedNames>,
     /// When it last reported more circuits than one client may have.
     full_at: Option<ClusterTime>,
+    /// Its first and its last request.
+    first_contact_at: ClusterTime,
     contact_at: ClusterTime,
     dropped_outcomes: u64,
     /// With the last batch of each. The newest is last.
@@ -251,9 +253,9 @@ impl Clients {
                     continue;
                 }
                 let instance = client.instance.filter(|_| query.by_instance);
-                response
-                    .instances
-                    .extend(instance.filter(|_| query.rights.is_empty()));
+                let listed = instance.filter(|_| query.rights.is_empty());
+                response.instances.extend(listed);
+                (response.settled_instances).extend(listed.filter(|_| client.has_settled(now)));
                 for (name, used) in client.circuits().filter(|(name, _)| query.includes(name)) {
                     response.incomplete |= client.full_at.is_some();
                     let entry = uses.entry(name.clone()).or_default();
@@ -341,6 +343,7 @@ impl Shard {
                 is_encrypted: false,
                 streams: Vec::new(),
                 full_at: None,
+                first_contact_at: now,
                 contact_at: now,
                 dropped_outcomes: 0,
                 sessions: Vec::new(),
@@ -382,6 +385,16 @@ impl Shard {
 }
 
 impl Client {
+    /// Whether its process has certainly lived for [`SETTLED_MS`].
+    fn has_settled(&self, now: ClusterTime) -> bool {
+        let alive_at = if self.streams.is_empty() {
+            self.contact_at
+        } else {
+            now
+        };
+        self.first_contact_at.ms_until(alive_at) >= SETTLED_MS
+    }
+
     /// Remembers the batch. False: the client repeats it.
     fn is_new_batch(&mut self, batch: SessionStamp) -> bool {
         if let Some(last) = self.sessions.iter_mut().find(|last| last.id == batch.id) {

@@ -196,3 +196,27 @@ async fn the_policy_of_the_running_processes_returns_when_a_job_has_ended() {
     }
     cluster.stop().await;
 }
+
+/// It waits for about 80 seconds.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_frequent_job_loses_its_policy_and_does_not_get_it_back() {
+    let cluster = TestCluster::start().await;
+    let register = json!({"policy": {"max_attempts": 50}, "follow": true, "process_age_ms": HOUR_MS});
+    let circuit = json!({"name": {"identifier": "pay"}, "register": register});
+    let web = json!({"client": {"instance": "web", "service": "shop"}, "circuits": [circuit]});
+    let began = tokio::time::Instant::now();
+    let notes = loop {
+        assert!(began.elapsed().as_secs() < 150);
+        send_json(cluster.address(0), "POST", "/v1/client/sync", &web).await;
+        let notes = start(&cluster, 0, "shop", Some(0), 3).await;
+        if max_attempts(&cluster).await == 50 && notes != json!([]) {
+            break notes;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    };
+    assert!(began.elapsed().as_secs() >= 60);
+    assert_eq!(notes[0]["kind"], "newer_process");
+    start(&cluster, 0, "shop", Some(0), 3).await;
+    assert_eq!(max_attempts(&cluster).await, 50);
+    cluster.stop().await;
+}

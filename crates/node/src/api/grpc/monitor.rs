@@ -326,6 +326,7 @@ impl Api {
                     all.clients.append(&mut answer.clients);
                     all.uses.append(&mut answer.uses);
                     all.instances.append(&mut answer.instances);
+                    all.settled_instances.append(&mut answer.settled_instances);
                     all.incomplete |= answer.incomplete;
                 }
                 None => coverage.unreachable_nodes.push(member.node_id),
