@@ -3,6 +3,7 @@
 //!
 //! - `memory`: the memory of circuits and sessions, the limits of their numbers, the latency of
 //!   reads and reports meanwhile, and a restart from the log alone.
+//! - `adaptive`: the memory of as many adaptive circuits, which deciding clients use.
 //! - `restart`: restarts from a snapshot, and from a snapshot with the longest possible log after
 //!   it.
 //! - `snapshots`: how long snapshots delay entries.
@@ -12,6 +13,7 @@
 //! - `churn`: whether the memory of the state stays constant while circuits are replaced, measured
 //!   in this process.
 
+mod adaptive;
 mod apply;
 mod churn;
 mod memory;
@@ -46,6 +48,7 @@ pub(crate) struct Sizes {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Subject {
+    Adaptive,
     Apply,
     Churn,
     Memory,
@@ -68,6 +71,7 @@ pub(crate) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
     for subject in subjects {
         eprintln!("{subject:?} ...");
         match subject {
+            Subject::Adaptive => findings.merge(adaptive::measure(sizes, data).await?),
             Subject::Apply => {
                 let circuits = sizes.circuits;
                 findings.merge(tokio::task::spawn_blocking(move || apply::measure(circuits)).await??);

@@ -18,7 +18,7 @@ use crate::connection::Connection;
 use crate::operations;
 
 /// The number of circuits in a batch of reports.
-const BATCH: u64 = 500;
+pub(super) const BATCH: u64 = 500;
 /// The number of calls in flight while data is created.
 const IN_FLIGHT: usize = 256;
 const TIMEOUT: Duration = Duration::from_secs(60);

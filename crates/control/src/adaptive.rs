@@ -101,13 +101,33 @@ impl Adaptive {
         clients: usize,
         at: ClusterTime,
     ) -> bool {
-        let is_free = matches!(self.phase, Phase::Free);
-        let has_trouble = self.traffic.count(calls, more, clients, is_free, at);
+        let has_trouble = self.traffic.count(calls, more, clients, self.is_free(), at);
         match &mut self.phase {
             Phase::Free => has_trouble,
             Phase::Limited(_) => false,
             Phase::Stopped(outage) => outage.count(calls, at),
         }
+    }
+
+    /// An estimate of its memory.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.traffic.heap_bytes()
+    }
+
+    /// The slices in its history of calls.
+    pub(crate) fn slices(&self) -> usize {
+        self.traffic.slices()
+    }
+
+    /// While all calls pass, drops old slices until fewer than `max` are left.
+    pub(crate) fn trim(&mut self, max: usize, now: ClusterTime) {
+        if self.is_free() {
+            self.traffic.trim(max, now);
+        }
+    }
+
+    pub(crate) fn is_free(&self) -> bool {
+        matches!(self.phase, Phase::Free)
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -11,6 +11,9 @@ use crate::Tuning;
 use crate::adaptive::ClientLoad;
 use crate::rates::RecentCalls;
 
+/// The entry of a row in the map of its table, and what the allocator adds to a row or to its run.
+const OVERHEAD_BYTES: usize = 56;
+
 /// What the reports of one session say.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
@@ -114,6 +117,31 @@ impl Client {
         for sum in [&mut self.gaps, &mut self.gaps_ms, &mut self.wanted_calls] {
             *sum /= 2.0;
         }
+    }
+
+    /// An estimate of its memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let of_run = |run: &Run| {
+            let classes = run.by_class.iter().flat_map(|(class, _)| class);
+            size_of::<Run>()
+                + OVERHEAD_BYTES
+                + run.by_class.capacity() * size_of::<(Option<Name>, u64)>()
+                + classes.map(|class| class.len()).sum::<usize>()
+                + run.reason.as_deref().map_or(0, str::len)
+        };
+        size_of::<Self>()
+            + OVERHEAD_BYTES
+            + self.run.as_deref().map_or(0, of_run)
+            + self.suspension.as_deref().map_or(0, size_of_val)
+    }
+
+    /// The higher it is, the more a suspension of this client depends on its row.
+    pub(crate) fn trouble(&self) -> (bool, u64, bool) {
+        (
+            self.suspension.is_some(),
+            self.failures(),
+            self.recent.has_any_bad(),
+        )
     }
 
     pub(crate) fn failures(&self) -> u64 {

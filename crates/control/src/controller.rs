@@ -1,6 +1,7 @@
 //! Feeds the tables, and judges the circuits that are due.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use brama_core::command::CircuitId;
 use brama_core::decision::{Decision, MAX_CLIENTS};
@@ -10,21 +11,23 @@ use crate::Tuning;
 use crate::judge::Judge;
 use crate::table::Table;
 
-/// The rows of all tables, which take about 60 MiB. Past that, each table keeps an equal part.
-const MAX_ROWS: usize = 200_000;
-/// No table is cut below this, so that each circuit knows some of its clients.
+/// No table is cut below this many rows, so that it still knows a fleet from a single client.
 const MIN_ROWS: usize = 8;
 
 /// The controller of one node.
 #[derive(Debug, Default)]
 pub struct Controller {
     tuning: Tuning,
-    tables: BTreeMap<CircuitId, Table>,
-    rows: usize,
+    tables: BTreeMap<CircuitId, Box<Table>>,
+    /// The sum of [`Table::bytes`].
+    bytes: usize,
+    /// How often the rows of a table are halved, to stay within [`Tuning::max_bytes`].
+    halvings: u32,
     /// Each table once, by its [`Table::due_at`].
     schedule: BTreeSet<(ClusterTime, CircuitId)>,
     /// The position of the next observation.
     position: u64,
+    panics: u64,
 }
 
 impl Controller {
@@ -40,24 +43,32 @@ impl Controller {
     pub fn follow(&mut self, machine: &Machine) {
         let observations = machine.observations();
         for seen in observations.since(self.position) {
-            let capacity = match self.rows < MAX_ROWS {
-                true => MAX_CLIENTS,
-                false => (MAX_ROWS / self.tables.len()).clamp(MIN_ROWS, MAX_CLIENTS),
-            };
-            let table = self.tables.entry(seen.circuit).or_default();
-            self.rows -= table.clients.len();
-            let is_due = table.observe(seen, capacity, &self.tuning);
-            self.rows += table.clients.len();
-            if is_due && table.due_at.is_none_or(|at| seen.at < at) {
-                self.reschedule(seen.circuit, Some(seen.at));
+            let max_rows = self.max_rows();
+            self.change(seen.circuit, |table, tuning| {
+                let is_due = table.observe(seen, tuning);
+                table.trim(max_rows, tuning, seen.at);
+                table.due_at.into_iter().chain(is_due.then_some(seen.at)).min()
+            });
+            if self.bytes > self.tuning.max_bytes {
+                self.shrink(seen.at);
             }
         }
         self.position = observations.end();
+        // Tables with twice the rows then have room.
+        if self.bytes < self.tuning.max_bytes / 3 {
+            self.halvings = self.halvings.saturating_sub(1);
+        }
     }
 
     /// When [`Controller::decide`] has work, as of the last [`Controller::follow`].
     pub fn next_due(&self) -> Option<ClusterTime> {
         self.schedule.first().map(|(at, _)| *at)
+    }
+
+    /// Whether a circuit needs [`Controller::decide`], as of the last [`Controller::follow`].
+    pub fn is_due(&self, id: CircuitId, now: ClusterTime) -> bool {
+        let due_at = self.tables.get(&id).and_then(|table| table.due_at);
+        due_at.is_some_and(|at| at <= now)
     }
 
     /// The circuits that need [`Controller::decide`] at `now`, the longest overdue first.
@@ -71,41 +82,92 @@ impl Controller {
     /// proposal is repeated. O(n log n) in its clients if it is due.
     pub fn decide(&mut self, machine: &Machine, id: CircuitId, now: ClusterTime) -> Vec<Decision> {
         self.follow(machine);
-        let now = now.max(machine.time());
-        let table = self.tables.get_mut(&id);
-        let Some(table) = table.filter(|table| table.due_at.is_some_and(|at| at <= now)) else {
-            return Vec::new();
-        };
-        self.rows -= table.clients.len();
-        let (mut decisions, mut due_at) = (Vec::new(), None);
-        if let Some(circuit) = machine.controlled(id) {
-            let sweep_at = table.update(&circuit, &self.tuning, now);
+        let (now, mut decisions) = (now.max(machine.time()), Vec::new());
+        if !self.is_due(id, now) {
+            return decisions;
+        }
+        self.change(id, |table, tuning| {
+            let circuit = machine.controlled(id)?;
+            let sweep_at = table.update(&circuit, tuning, now);
             let mut adaptive = table.adaptive.take().filter(|_| circuit.policy.adaptive);
-            let (actions, wake_at) =
-                Judge::new(table, &circuit, &self.tuning, now).run(adaptive.as_deref_mut());
+            let (actions, wake_at) = Judge::new(table, &circuit, tuning, now).run(adaptive.as_deref_mut());
             table.adaptive = adaptive;
-            let generation = circuit.generation;
             decisions.extend(actions.into_iter().map(|action| Decision {
                 circuit: id,
-                generation,
+                generation: circuit.generation,
                 action,
             }));
-            due_at = wake_at.into_iter().chain(sweep_at).min();
-        }
-        self.rows += due_at.map_or(0, |_| table.clients.len());
-        self.reschedule(id, due_at);
+            wake_at.into_iter().chain(sweep_at).min()
+        });
         decisions
     }
 
-    /// `None` removes the table.
-    fn reschedule(&mut self, id: CircuitId, due_at: Option<ClusterTime>) {
-        let table = self.tables.get_mut(&id);
-        if let Some(earlier) = table.and_then(|table| std::mem::replace(&mut table.due_at, due_at)) {
-            self.schedule.remove(&(earlier, id));
+    /// An estimate of all its memory. Reports never raise it above [`Tuning::max_bytes`].
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// How often the code for a circuit has panicked. Each time, that circuit has lost its table.
+    pub fn panics(&self) -> u64 {
+        self.panics
+    }
+
+    /// Changes the table of a circuit, which is new if there is none. `change` returns when the
+    /// circuit is due next, or `None` to remove the table.
+    ///
+    /// All nodes feed the same reports to their controllers, so one panic would stop them all.
+    /// Instead it removes the table, which is all that `change` can have left inconsistent.
+    fn change(&mut self, id: CircuitId, change: impl FnOnce(&mut Table, &Tuning) -> Option<ClusterTime>) {
+        let table = self.tables.entry(id).or_default();
+        let earlier = table.due_at;
+        self.bytes -= earlier.map_or(0, |_| table.bytes());
+        let changed = catch_unwind(AssertUnwindSafe(|| change(table, &self.tuning)));
+        self.panics += u64::from(changed.is_err());
+        let due_at = changed.ok().flatten();
+        if due_at != earlier {
+            earlier.inspect(|at| _ = self.schedule.remove(&(*at, id)));
+            self.schedule.extend(due_at.map(|at| (at, id)));
         }
+        table.due_at = due_at;
         match due_at {
-            Some(at) => drop(self.schedule.insert((at, id))),
+            Some(_) => self.bytes += table.bytes(),
             None => drop(self.tables.remove(&id)),
+        }
+    }
+
+    fn max_rows(&self) -> usize {
+        MAX_CLIENTS >> self.halvings
+    }
+
+    /// Frees an eighth of the memory, so that this is rare. It cuts the largest tables first, and
+    /// then removes those that matter least.
+    fn shrink(&mut self, now: ClusterTime) {
+        let target = self.tuning.max_bytes - self.tuning.max_bytes / 8;
+        while self.bytes > target && self.max_rows() > MIN_ROWS {
+            self.halvings += 1;
+            let max_rows = self.max_rows();
+            let large = self.tables.iter().filter(|(_, table)| table.exceeds(max_rows));
+            for id in large.map(|(id, _)| *id).collect::<Vec<_>>() {
+                self.change(id, |table, tuning| {
+                    table.trim(max_rows, tuning, now);
+                    table.due_at
+                });
+            }
+        }
+        if self.bytes <= target {
+            return;
+        }
+        let mut ranked: Vec<_> = self
+            .tables
+            .iter()
+            .map(|(id, table)| (table.worth(), *id))
+            .collect();
+        ranked.sort_unstable();
+        for (_, id) in ranked {
+            if self.bytes <= target {
+                return;
+            }
+            self.change(id, |_, _| None);
         }
     }
 }

@@ -15,6 +15,9 @@
 //! | proven | it has had a success since the circuit last closed |
 //! | sick | its own calls meet a rule of the policy, so a breaker of its own would be open |
 //!
+//! A table has at most 4,096 rows, and fewer if all tables together reach [`Tuning::max_bytes`]. Of
+//! a larger fleet, it keeps a fixed sample and the clients with failures (`table/room.rs`).
+//!
 //! # A closed circuit
 //! 1. **A sick client is suspended** if others make calls. Its pauses double from half a second,
 //!    and it also probes whenever a breaker of its own would (`suspensions.rs`).

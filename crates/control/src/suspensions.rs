@@ -4,6 +4,7 @@ use brama_core::ClusterTime;
 use brama_core::decision::{Action, MAX_CLIENTS};
 use brama_core::event::DecidingRule;
 use brama_core::limits::MAX_EXPIRY_MS;
+use brama_core::name::cut;
 use brama_core::shedding::MAX_PAUSE_MS;
 
 use crate::client::Client;
@@ -15,6 +16,10 @@ const ADAPTIVE_PROBE_MS: u64 = 150;
 const MIN_ADAPTIVE_PAUSE_MS: u64 = 1000;
 /// With `adaptive`, each pause has a decision for this long, in milliseconds.
 const ANNOUNCED_MS: u64 = 60_000;
+/// From this many suspensions on, a circuit stores only the first bytes of a reason. With whole
+/// reasons, it would take 4 MiB, and a node of 0.9.0 could not write its snapshot.
+const WHOLE_REASONS: usize = 256;
+const SHORT_REASON_BYTES: usize = 64;
 
 impl Judge<'_> {
     /// In the grace period, no new suspension begins: the successes are still on their way.
@@ -71,11 +76,15 @@ impl Judge<'_> {
         let Some(pause_ms) = pause_ms.map(|ms| ms.min(age_ms + first_ms)) else {
             return;
         };
+        let mut reason = client.run.as_ref().and_then(|run| run.reason.clone());
+        if self.circuit.suspended.len() + self.actions.len() >= WHOLE_REASONS {
+            reason = reason.map(|reason| cut(&reason, SHORT_REASON_BYTES).into());
+        }
         self.actions.push(Action::Suspend {
             client: id,
             pause_ms,
             rule,
-            reason: client.run.as_ref().and_then(|run| run.reason.clone()),
+            reason,
         });
     }
 
@@ -99,12 +108,13 @@ impl Judge<'_> {
 
     /// Ends the suspensions of the clients that were only the first to notice the outage.
     pub(crate) fn resume_after_opening(&mut self) {
-        for (id, client) in self.clients() {
-            let suspended = self.circuit.suspended.get(&id).zip(self.table.run.began_at);
-            if suspended.is_some_and(|(own, began_at)| own.since >= began_at)
-                && !self.others_succeeded(client)
-            {
-                self.actions.push(Action::Resume { client: id });
+        let Some(began_at) = self.table.run.began_at else {
+            return;
+        };
+        for (id, suspended) in self.circuit.suspended {
+            let client = self.table.clients.get(id);
+            if suspended.since >= began_at && client.is_some_and(|client| !self.others_succeeded(client)) {
+                self.actions.push(Action::Resume { client: *id });
             }
         }
     }

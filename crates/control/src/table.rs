@@ -1,5 +1,7 @@
 //! The table of the clients of one circuit.
 
+mod room;
+
 use std::collections::BTreeMap;
 
 use brama_core::ClusterTime;
@@ -8,6 +10,7 @@ use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 use brama_core::observation::{Observation, ReportedCalls};
 
+use self::room::ProvenClients;
 use crate::Tuning;
 use crate::adaptive::Adaptive;
 use crate::client::Client;
@@ -20,7 +23,12 @@ const SWEEP_MS: u64 = 60_000;
 pub(crate) struct Table {
     /// By session.
     pub(crate) clients: BTreeMap<u128, Box<Client>>,
-    /// When the circuit is judged next.
+    /// The sum of [`Client::bytes`].
+    row_bytes: usize,
+    proven: ProvenClients,
+    /// Its reports. Each sweep halves the count.
+    reports: u64,
+    /// When the circuit is judged next. Only a new table has no such time.
     pub(crate) due_at: Option<ClusterTime>,
     sweep_at: ClusterTime,
     generation: u64,
@@ -57,8 +65,8 @@ pub(crate) struct FleetRun {
 }
 
 impl Table {
-    /// Returns whether the circuit must be judged. The table keeps at most `capacity` rows.
-    pub(crate) fn observe(&mut self, seen: &Observation, capacity: usize, tuning: &Tuning) -> bool {
+    /// Returns whether the circuit must be judged.
+    pub(crate) fn observe(&mut self, seen: &Observation, tuning: &Tuning) -> bool {
         let has_changed = std::mem::replace(&mut self.generation, seen.generation) != seen.generation;
         if seen.state != StateName::Closed {
             self.outage_since.get_or_insert(seen.at);
@@ -67,8 +75,11 @@ impl Table {
         }
         let Some(calls) = &seen.calls else { return true };
         self.window.count_clients(&self.clients, calls, tuning, seen.at);
-        let is_new = calls.client.is_some_and(|id| !self.clients.contains_key(&id));
+        self.reports += 1;
+        let is_new = calls.client.is_some_and(|id| self.take_row(id));
         let mut is_suspect = self.count(calls, seen.at, tuning);
+        let row = calls.client.and_then(|id| self.clients.get(&id));
+        self.row_bytes += row.map_or(0, |client| client.bytes());
         if let Some(more) = &calls.adaptive {
             is_suspect |=
                 self.adaptive
@@ -76,25 +87,32 @@ impl Table {
                     .count(calls, more, self.clients.len(), seen.at);
             is_suspect |= calls.summary.trailing_failures > 0 && self.run.failures >= tuning.witnesses as u64;
         }
-        if self.clients.len() > capacity {
-            let mut rows: Vec<_> = std::mem::take(&mut self.clients).into_iter().collect();
-            rows.sort_by_key(|(_, client)| client.reported_at);
-            // With some room, so that not every new client causes this.
-            self.clients = rows.into_iter().rev().take(capacity - capacity / 8).collect();
-        }
         has_changed
+            || self.due_at.is_none()
             || seen.is_waiting
             || (is_suspect && seen.state == StateName::Closed)
             || (is_new && seen.state == StateName::HalfOpen)
     }
 
+    /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether it is new.
+    fn take_row(&mut self, id: u128) -> bool {
+        if let Some(client) = self.clients.get(&id) {
+            self.row_bytes -= client.bytes();
+            return false;
+        }
+        let client = self.clients.entry(id).or_default();
+        client.is_proven = self.proven.contains(id);
+        !client.is_proven
+    }
+
     /// Each client begins again, unless the state machine still has its suspension.
     fn on_closed(&mut self) {
-        (self.outage_since, self.run) = Default::default();
+        (self.outage_since, self.run, self.proven) = Default::default();
         for client in self.clients.values_mut() {
             (client.run, client.suspension, client.recent) = Default::default();
             (client.is_proven, client.needs_pause) = (false, false);
         }
+        self.count_row_bytes();
     }
 
     /// Returns whether the calls can lead to a suspension or an opening.
@@ -170,6 +188,7 @@ impl Table {
     ) -> Option<ClusterTime> {
         for (id, suspended) in circuit.suspended {
             if let Some(client) = self.clients.get_mut(id) {
+                self.row_bytes -= client.bytes();
                 client.suspension.take_if(|last| last.0 != suspended.since);
                 client
                     .suspension
@@ -177,6 +196,7 @@ impl Table {
                 // A failure during a pause is that of an earlier call. Clocks differ a little.
                 let early_ms = tuning.round_trip_ms.min(suspended.pause_ms / 2);
                 client.needs_pause &= !suspended.is_paused(client.failed_at.plus_ms(early_ms));
+                self.row_bytes += client.bytes();
             }
         }
         if now >= self.sweep_at {
@@ -184,6 +204,9 @@ impl Table {
             self.clients
                 .retain(|_, client| now < client.reported_at.plus_ms(SESSION_IDLE_MS));
             self.clients.values_mut().for_each(|client| client.age());
+            self.proven.age();
+            self.reports /= 2;
+            self.count_row_bytes();
         }
         (!self.clients.is_empty()).then_some(self.sweep_at)
     }

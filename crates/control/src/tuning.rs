@@ -39,6 +39,8 @@ pub struct Tuning {
     pub spare_probes: u32,
     /// Fewer failed or slow calls say nothing about the rate of one client.
     pub min_bad_calls: u64,
+    /// The memory of all tables, in bytes. The default holds about 400,000 rows.
+    pub max_bytes: usize,
 }
 
 impl Default for Tuning {
@@ -59,6 +61,7 @@ impl Default for Tuning {
             head_start: 0.03,
             spare_probes: 2,
             min_bad_calls: 3,
+            max_bytes: 96 * 1024 * 1024,
         }
     }
 }

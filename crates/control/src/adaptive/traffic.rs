@@ -10,6 +10,8 @@ use super::seconds;
 /// The history has this many slices. Each has at least this time, and an eighth of the latency.
 const SLICES: usize = 64;
 const SLICE_TIME: f64 = 0.05;
+/// A controller that is short of memory drops only slices of this age, so a busy circuit keeps all.
+const OLD_SLICE_TIME: f64 = 10.0;
 /// Up to this many clients report so often that all their calls count as picked.
 const FEW_CLIENTS: usize = 24;
 /// The current latency is that of about this many successes.
@@ -300,6 +302,27 @@ impl Traffic {
             last_at: at,
             calls: Calls::default(),
         });
+    }
+
+    pub(super) fn slices(&self) -> usize {
+        self.slices.len()
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.slices.capacity() * size_of::<Slice>() + self.tolerated.as_deref().map_or(0, size_of_val)
+    }
+
+    /// Drops old slices until fewer than `max` are left, so that the next one needs no allocation.
+    pub(super) fn trim(&mut self, max: usize, now: ClusterTime) {
+        if max >= SLICES {
+            return;
+        }
+        let old = (self.slices).partition_point(|slice| seconds(slice.last_at, now) > OLD_SLICE_TIME);
+        self.slices
+            .drain(..old.min((self.slices.len() + 1).saturating_sub(max)));
+        if self.slices.len() < max {
+            self.slices.shrink_to(max);
+        }
     }
 
     /// The last calls before `until`: at least those of this time, and at least these picks.

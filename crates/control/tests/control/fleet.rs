@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use brama_control::Controller;
 use brama_core::circuit::StateName;
@@ -28,11 +29,10 @@ pub(crate) struct Fleet {
     pub(crate) actions: Vec<Action>,
     /// The client of each call with a permit.
     pub(crate) probes: Vec<u128>,
+    /// The circuit that is called, and the reason of its failures.
+    pub(crate) name: CircuitName,
+    pub(crate) reason: Option<Arc<str>>,
     sequences: BTreeMap<u128, u64>,
-}
-
-fn name() -> CircuitName {
-    CircuitName::new(None, "a").unwrap()
 }
 
 impl Fleet {
@@ -45,13 +45,22 @@ impl Fleet {
             clients: 1..clients + 1,
             actions: Vec::new(),
             probes: Vec::new(),
+            name: CircuitName::new(None, "a").unwrap(),
+            reason: None,
             sequences: BTreeMap::new(),
         };
         fleet.apply(Command::RaiseFeatureLevel {
             level: FeatureLevel::NEWEST,
         });
-        fleet.apply(Command::Register(Box::new(Register {
-            name: name(),
+        fleet.register("a", policy);
+        fleet
+    }
+
+    /// Registers the circuit that is called from now on.
+    pub(crate) fn register(&mut self, circuit: &str, policy: Policy) {
+        self.name = CircuitName::new(None, circuit).unwrap();
+        self.apply(Command::Register(Box::new(Register {
+            name: self.name.clone(),
             policy,
             metadata: Default::default(),
             if_exists: IfExists::Refuse,
@@ -59,7 +68,6 @@ impl Fleet {
             caller: Default::default(),
             is_restricted: false,
         })));
-        fleet
     }
 
     /// All clients have succeeded for six seconds.
@@ -135,9 +143,9 @@ impl Fleet {
     pub(crate) fn call(&mut self, client: u128, succeeds: bool) -> bool {
         let available = self
             .machine
-            .available_to(&name(), Some(client), self.now)
+            .available_to(&self.name, Some(client), self.now)
             .unwrap();
-        let suspension = self.machine.suspension(&name(), &[client], self.now);
+        let suspension = self.machine.suspension(&self.name, &[client], self.now);
         if !available.available || suspension.is_some_and(|own| own.ends_at > Some(self.now)) {
             self.report(
                 client,
@@ -153,7 +161,7 @@ impl Fleet {
             (available.state == StateName::HalfOpen).then_some(PermitId(self.probes.len() as u128 + 1));
         if let Some(permit) = permit {
             let reply = self.apply(Command::Acquire {
-                name: name(),
+                name: self.name.clone(),
                 permit,
                 session: Some(client),
             });
@@ -207,11 +215,11 @@ impl Fleet {
     ) {
         let sequence = *self.sequences.entry(id).and_modify(|n| *n += 1).or_insert(1);
         let item = ReportItem {
-            name: name(),
+            name: self.name.clone(),
             generation: None,
             permit,
             summary,
-            reason: None,
+            reason: self.reason.clone().filter(|_| summary.failures > 0),
             metadata: Default::default(),
             details,
         };
@@ -225,20 +233,18 @@ impl Fleet {
     }
 
     pub(crate) fn status(&self) -> CircuitStatus {
-        self.machine.status(&name()).unwrap()
+        self.machine.status(&self.name).unwrap()
     }
 
     pub(crate) fn suspended(&self) -> Vec<u128> {
-        let clients = self.machine.suspended_clients(&name(), self.now);
+        let clients = self.machine.suspended_clients(&self.name, self.now);
         clients.iter().map(|client| client.session).collect()
     }
 
     /// The length of each opening so far, in milliseconds.
     pub(crate) fn periods(&self) -> Vec<u64> {
-        let events = self.machine.events_after(0, usize::MAX).unwrap();
-        let openings = events
-            .iter()
-            .filter(|event| event.kind == EventKind::CircuitOpened);
+        let events = self.machine.kept_events_after(0);
+        let openings = events.filter(|event| event.kind == EventKind::CircuitOpened);
         openings
             .map(|event| event.time.ms_until(event.expires_at.unwrap()))
             .collect()

@@ -7,3 +7,6 @@ mod closed;
 mod fleet;
 mod memory;
 mod outage;
+#[allow(unreachable_pub, reason = "it is public in the harness")]
+#[path = "../../../../tests/harness/src/size.rs"]
+mod size;

@@ -1,0 +1,132 @@
+//! Keeps a table within its part of the memory.
+//!
+//! A fleet can have more clients than a table has rows. If the oldest report lost its row, clients
+//! that report in turn would all lose theirs, and none would ever be steady. So half of the rows
+//! are a fixed sample of the fleet, and clients with failures come first for the other half.
+
+use std::cmp::Reverse;
+
+use brama_core::ClusterTime;
+
+use super::Table;
+use crate::Tuning;
+use crate::client::Client;
+
+/// A client keeps its claim to a row for this long after a report, in milliseconds. An overloaded
+/// node asks for a report every 80 s.
+const CLAIM_MS: u64 = 90_000;
+/// The first node of a table's map, and the entries that the controller has for the table.
+const TABLE_OVERHEAD_BYTES: usize = 448;
+/// The bits of a [`ProvenClients`] for each row of its table: a million for a full table.
+const BITS_PER_ROW: usize = 256;
+
+/// The proven clients that have lost their rows, as two Bloom filters that take turns. Without it,
+/// most failures of a large fleet would seem to come from new processes. Of 100,000 clients, it
+/// takes 3 % of the unproven ones for proven.
+#[derive(Debug, Default)]
+pub(super) struct ProvenClients {
+    current: Vec<u64>,
+    previous: Vec<u64>,
+}
+
+impl ProvenClients {
+    /// The words and the masks of a client in a filter with this many words.
+    fn bits(id: u128, words: usize) -> [(usize, u64); 2] {
+        // Fibonacci hashing, because not every client has a random session.
+        let hash = (id as u64 ^ (id >> 64) as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        let other = (hash ^ hash >> 32).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+        [hash >> 32, other >> 32].map(|bit| ((bit / 64) as usize % words, 1 << (bit % 64)))
+    }
+
+    fn insert(&mut self, id: u128, max_rows: usize) {
+        if self.current.is_empty() {
+            self.current = vec![0; max_rows * BITS_PER_ROW / 64];
+        }
+        for (word, mask) in Self::bits(id, self.current.len()) {
+            self.current[word] |= mask;
+        }
+    }
+
+    pub(super) fn contains(&self, id: u128) -> bool {
+        let has = |filter: &[u64]| {
+            !filter.is_empty()
+                && (Self::bits(id, filter.len()).iter()).all(|(word, mask)| filter[*word] & mask != 0)
+        };
+        has(&self.current) || has(&self.previous)
+    }
+
+    /// Forgets the clients that were inserted before the last call.
+    pub(super) fn age(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
+    }
+
+    fn bytes(&self) -> usize {
+        8 * (self.current.len() + self.previous.len())
+    }
+}
+
+impl Table {
+    /// An estimate of its memory. O(1).
+    pub(crate) fn bytes(&self) -> usize {
+        let adaptive = self.adaptive.as_ref().map_or(0, |adaptive| adaptive.bytes());
+        size_of::<Self>() + TABLE_OVERHEAD_BYTES + self.row_bytes + self.proven.bytes() + adaptive
+    }
+
+    pub(super) fn count_row_bytes(&mut self) {
+        self.row_bytes = self.clients.values().map(|client| client.bytes()).sum();
+    }
+
+    /// Whether [`Table::trim`] may free anything.
+    pub(crate) fn exceeds(&self, max_rows: usize) -> bool {
+        self.clients.len() > max_rows
+            || (self.adaptive.as_ref()).is_some_and(|adaptive| adaptive.slices() >= max_rows)
+    }
+
+    /// Keeps at most `max_rows` rows, and as many old slices of a circuit that admits all calls.
+    pub(crate) fn trim(&mut self, max_rows: usize, tuning: &Tuning, now: ClusterTime) {
+        if let Some(adaptive) = &mut self.adaptive {
+            adaptive.trim(max_rows, now);
+        }
+        if self.clients.len() <= max_rows {
+            return;
+        }
+        let has_claim = |client: &Client| {
+            now < client
+                .present_until(tuning)
+                .max(client.reported_at.plus_ms(CLAIM_MS))
+        };
+        let mut rows: Vec<_> = std::mem::take(&mut self.clients).into_iter().collect();
+        // The sample has the clients with the earliest successes, so a newcomer displaces none.
+        rows.sort_by_cached_key(|(_, client)| {
+            let first_success = client
+                .succeeded
+                .filter(|_| has_claim(client))
+                .map(|(first, _)| first);
+            (first_success.is_none(), first_success)
+        });
+        let sample = rows.iter().take(max_rows / 2);
+        let sample = sample
+            .filter(|(_, client)| client.successes > 0 && has_claim(client))
+            .count();
+        rows[sample..].sort_by_cached_key(|(_, client)| {
+            Reverse((has_claim(client).then(|| client.trouble()), client.reported_at))
+        });
+        // With some room, so that not every new client causes this.
+        for (id, client) in rows.drain(max_rows - max_rows / 8..) {
+            if client.is_proven {
+                self.proven.insert(id, max_rows);
+            }
+        }
+        self.clients = rows.into_iter().collect();
+        self.count_row_bytes();
+    }
+
+    /// Of two tables, the controller keeps the one with the higher value: that of a circuit in
+    /// trouble, or else the one with more reports. O(n).
+    pub(crate) fn worth(&self) -> (bool, u64) {
+        let has_trouble = self.outage_since.is_some()
+            || self.adaptive.as_ref().is_some_and(|adaptive| !adaptive.is_free())
+            || self.clients.values().any(|client| client.failures() > 0);
+        (has_trouble, self.reports)
+    }
+}
