@@ -4,6 +4,7 @@
 //! decisions beside its [timers](crate::timers).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 
 use brama_control::Controller;
 pub use brama_control::Tuning;
-use brama_core::command::{CircuitId, ReportBatch};
+use brama_core::command::{CircuitId, Due, ReportBatch};
 use brama_core::decision::{Action, Decision};
 use brama_core::{ClusterTime, Machine};
 use brama_raft::{ProposeError, Replica};
@@ -31,8 +32,16 @@ pub struct Control {
     replica: Replica,
     /// Locked before the state machine.
     controller: Arc<Mutex<Controller>>,
-    /// Held until the proposed decisions are applied, so that none is proposed twice.
-    proposing: Arc<tokio::sync::Mutex<()>>,
+    figures: Arc<Figures>,
+}
+
+/// What others read of the controller without its lock.
+#[derive(Default)]
+struct Figures {
+    /// All decisions that were due at this cluster time are applied. In microseconds.
+    decided_until: AtomicU64,
+    bytes: AtomicU64,
+    panics: AtomicU64,
 }
 
 impl Control {
@@ -42,13 +51,49 @@ impl Control {
         Self {
             replica,
             controller,
-            proposing: Arc::default(),
+            figures: Arc::default(),
         }
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut Controller, &Machine, ClusterTime) -> T) -> T {
         let (mut controller, now) = (self.controller.lock(), self.replica.now());
-        self.replica.read(|machine| work(&mut controller, machine, now))
+        let result = self.replica.read(|machine| work(&mut controller, machine, now));
+        self.figures.bytes.store(controller.bytes() as u64, Relaxed);
+        let panics = controller.panics();
+        if self.figures.panics.swap(panics, Relaxed) != panics {
+            tracing::error!(
+                panics,
+                "the controller has panicked, and has forgotten the clients of one circuit. The node continues. \
+                 Please report this bug, with the message of the panic"
+            );
+        }
+        result
+    }
+
+    /// The memory of the controller, in bytes.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.figures.bytes.load(Relaxed)
+    }
+
+    /// How often the controller has panicked.
+    pub(crate) fn panics(&self) -> u64 {
+        self.figures.panics.load(Relaxed)
+    }
+
+    /// Removes the timers that must wait for the decisions about their circuits. On a new or a busy
+    /// leader, the timer of a wait would otherwise open the circuit for the whole expiry. A timer
+    /// waits for at most one call of [`Control::propose`] that begins after its deadline.
+    pub(crate) fn defer_timers(&self, due: &mut Vec<Due>) {
+        let decided_until = ClusterTime::from_micros(self.figures.decided_until.load(Relaxed));
+        self.with(|controller, machine, now| {
+            controller.follow(machine);
+            due.retain(|due| match *due {
+                Due::Expiry { circuit, .. } if controller.is_due(circuit, now) => {
+                    machine.rules_due_at(circuit).is_none_or(|at| at <= decided_until)
+                }
+                _ => true,
+            });
+        });
     }
 
     fn decide(&self, circuit: CircuitId) -> Vec<Decision> {
@@ -79,9 +124,10 @@ impl Control {
         }
     }
 
-    /// Proposes the decisions that are due, and returns when they are applied.
+    /// Proposes the decisions that are due, and returns when they are applied. Only one task may
+    /// call it, so that no decision is proposed twice.
     pub(crate) async fn propose(&self, term: u64) -> Result<(), ProposeError> {
-        let _proposing = self.proposing.lock().await;
+        let began = self.replica.now();
         let (mut decisions, mut named) = (Vec::new(), 0);
         for circuit in self.with(Controller::due) {
             for decision in self.decide(circuit) {
@@ -97,10 +143,11 @@ impl Control {
             }
             tokio::task::consume_budget().await;
         }
-        if decisions.is_empty() {
-            return Ok(());
+        if !decisions.is_empty() {
+            self.replica.decide(term, decisions).await?;
         }
-        self.replica.decide(term, decisions).await
+        self.figures.decided_until.store(began.as_micros(), Relaxed);
+        Ok(())
     }
 
     /// The circuits for which a batch can cause a decision.

@@ -14,11 +14,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use brama_core::circuit::StateName;
+use brama_core::ClusterTime;
 use brama_core::command::Due;
 use brama_core::limits::MAX_FIRE;
 use brama_core::mutants::{self, Mutant};
-use brama_core::{ClusterTime, Machine};
 use brama_raft::Replica;
 use brama_raft::failpoints::{self, Point};
 
@@ -72,31 +71,14 @@ async fn decide_while_leading(replica: &Replica, control: &Control, term: u64) {
         applied.borrow_and_update();
         if wait_until_due(replica, control.next_due(), &mut applied).await {
             applied.borrow_and_update();
-            if propose(control, term).await && matches!(applied.has_changed(), Ok(false) | Err(_)) {
+            if let Err(error) = control.propose(term).await {
+                tracing::debug!(term, %error, "cannot propose decisions; retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+            } else if matches!(applied.has_changed(), Ok(false) | Err(_)) {
                 tokio::time::sleep(TIMER_RESOLUTION).await;
             }
         }
     }
-}
-
-/// Proposes the decisions that are due. False: that has failed, and it is time to retry.
-async fn propose(control: &Control, term: u64) -> bool {
-    let Err(error) = control.propose(term).await else {
-        return true;
-    };
-    tracing::debug!(term, %error, "cannot propose decisions; retrying");
-    tokio::time::sleep(RETRY_DELAY).await;
-    false
-}
-
-/// Whether a timer ends a wait, a grace period or a shedding, about which the controller decides.
-fn is_of_closed_circuit(machine: &Machine, due: &Due) -> bool {
-    let Due::Expiry { circuit, .. } = due else {
-        return false;
-    };
-    machine
-        .controlled(*circuit)
-        .is_some_and(|circuit| circuit.state == StateName::Closed)
 }
 
 async fn fire_while_leading(replica: &Replica, control: &Control, term: u64) {
@@ -116,15 +98,10 @@ async fn fire_while_leading(replica: &Replica, control: &Control, term: u64) {
             continue;
         }
         let now = replica.now();
-        let (mut due, changes) =
-            replica.read(|machine| (machine.due(now, MAX_TIMERS), machine.bulk_changes()));
-        // Otherwise the timer of a wait would overtake the decisions on a new or a busy leader, and
-        // open the circuit for the whole expiry.
-        let awaits_decisions =
-            replica.read(|machine| due.iter().any(|due| is_of_closed_circuit(machine, due)));
-        if awaits_decisions && !propose(control, term).await {
-            continue;
-        }
+        // More than one command takes, so that deferred timers do not hide the others.
+        let (mut due, changes) = replica.read(|machine| (machine.due(now, MAX_FIRE), machine.bulk_changes()));
+        control.defer_timers(&mut due);
+        due.truncate(MAX_TIMERS);
         let began = Instant::now();
         due.retain(|due| began >= if *due == Due::Bulk { next_bulk } else { next_timers });
         if mutants::active(Mutant::TimerForgottenWhenDue) {

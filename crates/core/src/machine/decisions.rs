@@ -57,6 +57,11 @@ impl Machine {
         Some(&self.circuits.get(id)?.name)
     }
 
+    /// When a timer ends the wait, the grace period or the shedding of a closed circuit.
+    pub fn rules_due_at(&self, id: CircuitId) -> Option<ClusterTime> {
+        self.circuits.get(id)?.rules_due_at()
+    }
+
     /// `None`: the circuit does not exist, or needs no controller.
     pub fn controlled(&self, id: CircuitId) -> Option<ControlledCircuit<'_>> {
         let circuit = self.circuits.get(id)?;

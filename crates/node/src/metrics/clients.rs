@@ -87,6 +87,16 @@ pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet) -> fmt::Resu
         fleet.watch_bytes(),
     )?;
     encoder.gauge(
+        "brama_controller_bytes",
+        "Memory of the controller, which has a fixed limit",
+        fleet.control.bytes(),
+    )?;
+    encoder.counter(
+        "brama_controller_panics_total",
+        "Bugs after which the controller has forgotten the clients of one circuit",
+        fleet.control.panics(),
+    )?;
+    encoder.gauge(
         "brama_fleet_report_interval_seconds",
         "Shortest interval of regular reports that this node asks for",
         f64::from(fleet.pace().report_ms) / 1000.0,
