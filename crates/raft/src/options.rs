@@ -94,6 +94,11 @@ pub struct Timing {
 }
 
 impl Timing {
+    /// How long a majority's response lets the leader lead.
+    pub(crate) fn lease(&self) -> Duration {
+        self.election_max / 2
+    }
+
     /// Checks that consensus can work with these intervals.
     ///
     /// # Errors

@@ -3,10 +3,14 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::types::Member;
+
+/// A link is slow after this many slow round trips in a row. Fewer can be a pause of a node.
+const SLOW_ROUND_TRIPS: u32 = 10;
 
 /// What a log line about a node is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,6 +34,8 @@ pub(crate) enum Subject {
 pub(crate) struct PeerLog {
     /// Nodes that did not accept log entries at the last attempt.
     unreachable: Arc<Mutex<HashSet<u64>>>,
+    /// For each node: its slow round trips in a row.
+    slow: Arc<Mutex<HashMap<u64, u32>>>,
     logged: Arc<Mutex<HashMap<(u64, Subject), String>>>,
 }
 
@@ -55,6 +61,23 @@ impl PeerLog {
                 );
             }
             _ => {}
+        }
+    }
+
+    /// Logs when the round trips to a node have begun to exceed `max`.
+    pub(crate) fn round_trip(&self, id: u64, member: &Member, took: Duration, max: Duration) {
+        let mut slow = self.slow.lock();
+        let in_a_row = slow.entry(id).or_default();
+        *in_a_row = if took > max { in_a_row.saturating_add(1) } else { 0 };
+        if *in_a_row == SLOW_ROUND_TRIPS {
+            tracing::warn!(
+                node = id,
+                address = member.peer_address,
+                ?took,
+                ?max,
+                "a node responds too slowly, or not at all. If its link is that slow, raise \
+                 raft.election_timeout_max on all nodes to at least four times the round trip"
+            );
         }
     }
 

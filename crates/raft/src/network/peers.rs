@@ -20,7 +20,8 @@ use crate::types::Member;
 /// Largest message between nodes. A full append request is much smaller.
 pub(crate) const MAX_PEER_MESSAGE_BYTES: usize = 256 * 1024 * 1024;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// TCP and TLS need two round trips. The kernel would repeat a lost SYN only after a second.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Each kind of traffic has its own connection, because HTTP/2 shares one flow-control window among
 /// all streams of a connection.

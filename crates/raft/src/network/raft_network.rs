@@ -51,6 +51,8 @@ pub(crate) struct Network {
     pub(crate) quorum: Quorum,
     pub(crate) log: LogHandle,
     pub(crate) environment: Arc<dyn Environment>,
+    /// See [`Timing::lease`](crate::Timing::lease).
+    pub(crate) lease: Duration,
 }
 
 impl Network {
@@ -65,6 +67,7 @@ impl Network {
             quorum: self.quorum.clone(),
             log: self.log.clone(),
             environment: self.environment.clone(),
+            lease: self.lease,
         }
     }
 }
@@ -96,9 +99,31 @@ pub(crate) struct Connection {
     quorum: Quorum,
     log: LogHandle,
     environment: Arc<dyn Environment>,
+    lease: Duration,
 }
 
 impl Connection {
+    /// The time for a response. openraft suggests as little as one heartbeat interval, which a slow
+    /// link never meets, but it accepts a later response. One helps for as long as the lease lasts.
+    fn patience(&self, suggested: Duration) -> Duration {
+        suggested.max(self.lease.min(append_timeout::SHORTEST))
+    }
+
+    /// As [`Connection::request`], for a response that needs one round trip. Warns of a link that
+    /// is too slow for the lease: a heartbeat begins only after the last one, so two must fit.
+    async fn round_trip<T>(
+        &self,
+        timeout: Duration,
+        call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+    ) -> Result<T, RpcError> {
+        let began = Instant::now();
+        let response = self.request(timeout, call).await;
+        if response.is_ok() || began.elapsed() >= timeout {
+            (self.peers.log).round_trip(self.id, &self.member, began.elapsed(), self.lease / 2);
+        }
+        response
+    }
+
     fn client(&self, kind: ChannelKind) -> Result<Client, RpcError> {
         self.peers
             .client(self.id, &self.member, kind)
@@ -233,8 +258,9 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 append_to_pb(request, quorum.leader_has_it(), std::mem::take(&mut acknowledged))
             });
             // On a slow link, the new stream waits behind the data of the one that has timed out.
-            let timeout = self.timeout.raised().unwrap_or(option.hard_ttl());
-            let opened = self.request(timeout, client.append(requests)).await;
+            let patience = self.patience(option.hard_ttl());
+            let timeout = self.timeout.raised().unwrap_or(patience);
+            let opened = self.round_trip(timeout, client.append(requests)).await;
             self.peers
                 .log
                 .reachability(self.id, &self.member, opened.as_ref().err());
@@ -256,7 +282,7 @@ impl NetStreamAppend<TypeConfig> for Connection {
                 let _owned_by_results = &end_on_drop;
             });
             if this.kind == ChannelKind::Heartbeat {
-                return Ok(Box::pin(until(began + option.hard_ttl(), results)) as BoxStream<'s, _>);
+                return Ok(Box::pin(until(began + patience, results)) as BoxStream<'s, _>);
             }
             Ok(Box::pin(results) as BoxStream<'s, _>)
         })
@@ -271,7 +297,10 @@ impl NetVote<TypeConfig> for Connection {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(ChannelKind::Heartbeat)?;
         let response = self
-            .request(option.soft_ttl(), client.vote(self.vote_request_to_pb(&request)))
+            .request(
+                self.patience(option.soft_ttl()),
+                client.vote(self.vote_request_to_pb(&request)),
+            )
             .await;
         self.vote_result(response)
     }
@@ -283,8 +312,8 @@ impl NetVote<TypeConfig> for Connection {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(ChannelKind::Heartbeat)?;
         let response = self
-            .request(
-                option.soft_ttl(),
+            .round_trip(
+                self.patience(option.soft_ttl()),
                 client.pre_vote(self.vote_request_to_pb(&request)),
             )
             .await;
@@ -393,7 +422,7 @@ impl NetTransferLeader<TypeConfig> for Connection {
             last_log_id: request.last_log_id().map(log_id_to_pb),
         };
         let response = self
-            .request(option.soft_ttl(), client.transfer_leader(message))
+            .request(self.patience(option.soft_ttl()), client.transfer_leader(message))
             .await?;
         formats::decode_transfer_response(&response.result).map_err(|error| malformed(&error))
     }

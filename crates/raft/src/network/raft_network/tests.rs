@@ -57,6 +57,7 @@ async fn with_connection<F: Future<Output = ()> + Send + 'static>(
         quorum: Quorum::new(Duration::from_secs(1)),
         log: store.handle(),
         environment: Arc::new(System),
+        lease: Duration::from_millis(500),
     };
     test(network.connection(2, &member, ChannelKind::Append)).await;
     follower.abort();
