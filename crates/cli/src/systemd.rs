@@ -57,6 +57,9 @@ pub(crate) async fn report(node: &Node) -> Infallible {
             }
             (false, _) => "waiting for a majority of the cluster",
             (true, true) => "serving",
+            (true, false) if node.replica().stall().is_some() => {
+                "the cluster is stalled: serving only local reads"
+            }
             (true, false) => "no majority, or behind: serving only local reads",
         };
         if std::mem::replace(&mut reported_status, status) != status {

@@ -108,6 +108,12 @@ impl ApplyCounters {
         counts.map(|(name, [succeeded, refused])| (name, succeeded, refused))
     }
 
+    /// Commands that have fired timers.
+    pub fn timer_commands(&self) -> u64 {
+        let fire = self.commands().find(|(name, ..)| *name == "fire");
+        fire.map_or(0, |(_, succeeded, _)| succeeded)
+    }
+
     /// Outcomes of calls, from all report items that named a registered circuit.
     pub fn outcomes(&self) -> Totals {
         self.outcomes

@@ -48,11 +48,13 @@ pub enum Mutant {
     RetryOfUnknown,
     /// Only the node that receives a request checks its token, and the leader does not.
     NoLeaderTokenCheck,
+    /// A node claims a quorum although nothing is committed.
+    StallUnnoticed,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::AckBeforeFlush,
         Self::NoFdatasync,
         Self::VoteNotSynced,
@@ -70,6 +72,7 @@ impl Mutant {
         Self::WatchInTwoMoments,
         Self::RetryOfUnknown,
         Self::NoLeaderTokenCheck,
+        Self::StallUnnoticed,
     ];
 
     /// The name on the command line and in the variable `MUTANT`.
@@ -92,6 +95,7 @@ impl Mutant {
             Self::WatchInTwoMoments => "watch-in-two-moments",
             Self::RetryOfUnknown => "retry-of-unknown",
             Self::NoLeaderTokenCheck => "no-leader-token-check",
+            Self::StallUnnoticed => "stall-unnoticed",
         }
     }
 

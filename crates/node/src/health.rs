@@ -151,8 +151,10 @@ impl Health {
     }
 
     fn log(&self) -> Option<String> {
-        let problem = self.replica.log_is_writable().err()?;
-        Some(format!("the log cannot be written: {problem}"))
+        match self.replica.log_is_writable() {
+            Ok(()) => self.replica.stall().map(|stall| stall.to_string()),
+            Err(problem) => Some(format!("the log cannot be written: {problem}")),
+        }
     }
 
     fn disk(&self) -> Option<String> {

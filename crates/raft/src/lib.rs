@@ -37,6 +37,7 @@ mod time;
 pub mod types;
 
 pub use consensus::lag::Lag;
+pub use consensus::progress::Stall;
 pub use consensus::token_check::TokenId;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
 pub use membership::old_members::{running_members, serving_majority};

@@ -7,7 +7,7 @@ use brama_proto::v1;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 
-use super::connection::{Connection, EndpointError};
+use super::connection::{Connection, EndpointError, is_current};
 use super::json::print_json;
 use super::{format, limits};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
@@ -178,13 +178,13 @@ async fn status(connection: &Connection) -> CommandResult {
     }
     let has_leader = |(_, status): &NodeStatus<'_>| status.has_quorum && status.leader_id.is_some();
     if nodes.iter().any(has_leader) {
-        Ok(())
-    } else {
-        Err(CommandError::new(
-            ExitCode::Unavailable,
-            "the cluster has no leader",
-        ))
+        return Ok(());
     }
+    let problem = match nodes.iter().any(|(_, status)| is_current(status)) {
+        true => "the cluster is stalled",
+        false => "the cluster has no leader",
+    };
+    Err(CommandError::new(ExitCode::Unavailable, problem))
 }
 
 /// What needs the attention of an operator, each once. A text about nodes begins with their ids.
@@ -193,7 +193,7 @@ pub(super) fn warnings<'a>(statuses: impl Iterator<Item = &'a v1::ClusterStatusR
     let mut of_nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for status in statuses {
         let id = status.header.as_ref().map_or(0, |header| header.node_id);
-        let (backups, webhooks): (Vec<_>, Vec<_>) = status
+        let (of_node, webhooks): (Vec<_>, Vec<_>) = status
             .problems
             .iter()
             .partition(|problem| problem.subject.is_empty());
@@ -202,7 +202,7 @@ pub(super) fn warnings<'a>(statuses: impl Iterator<Item = &'a v1::ClusterStatusR
                 .iter()
                 .map(|problem| ([&*problem.subject, &*problem.kind], &*problem.message)),
         );
-        for text in backups
+        for text in of_node
             .iter()
             .map(|problem| &problem.message)
             .chain(&status.warnings)
@@ -266,9 +266,9 @@ fn print_status(out: &mut impl Write, nodes: &[NodeStatus<'_>], with_id: bool) -
     let best_informed = nodes
         .iter()
         .map(|(_, status)| *status)
-        .max_by_key(|status| (status.has_quorum, status.term));
+        .max_by_key(|status| (is_current(status), status.term));
     if let Some(status) = best_informed {
-        let leader = match (status.leader_id, status.has_quorum) {
+        let leader = match (status.leader_id, is_current(status)) {
             (Some(leader), true) => format!("node {leader} is the leader"),
             _ => "no leader".to_owned(),
         };

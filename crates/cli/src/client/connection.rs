@@ -463,7 +463,12 @@ impl<T> Attempt<T> {
 
 /// Whether a node is in contact with a majority. Without a status, it may be.
 fn has_quorum(status: Option<&v1::ClusterStatusResponse>) -> bool {
-    status.is_none_or(|status| status.has_quorum)
+    status.is_none_or(is_current)
+}
+
+/// Whether a node has the state of a majority. In a stalled cluster, a change is still worth a try.
+pub(super) fn is_current(status: &v1::ClusterStatusResponse) -> bool {
+    status.has_quorum || status.problems.iter().any(|problem| problem.kind == "stalled")
 }
 
 fn timed_out() -> Status {

@@ -66,7 +66,8 @@ export function ClusterPage({ live, isPaused, version }) {
 
 /** @param {ClusterNode[]} nodes */
 function leaderOf(nodes) {
-  return nodes.find(({ status }) => status?.role === "leader" && status.has_quorum)?.status;
+  const leaders = nodes.flatMap(({ status }) => (status?.role === "leader" ? [status] : []));
+  return leaders.find((status) => status.has_quorum || status.problems?.some(({ kind }) => kind === "stalled"));
 }
 
 /** @param {{ nodes: ClusterNode[] }} props */

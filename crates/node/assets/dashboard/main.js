@@ -12,6 +12,7 @@ import { clock, counted, number } from "./format.js";
 import { IncidentsPage } from "./incidents-page.js";
 import { Live } from "./live.js";
 import { Paused } from "./poll.js";
+import { STALLED } from "./problems.js";
 import { Actions } from "./rights.js";
 import { SignedIn, SignIn, useSession } from "./sign-in.js";
 import { html, render, useEffect, useMemo, useState } from "./ui.js";
@@ -119,7 +120,7 @@ function App() {
     </header>
     <div role="status">
       ${pausedAt !== 0 && html`<p class="banner">Paused at ${clock(pausedAt)}.</p>`}
-      ${update && html`<${Problem} connection=${update.connection} isLost=${isLost} />`}
+      ${update && html`<${Problem} connection=${update.connection} problems=${update.problems} isLost=${isLost} />`}
       ${update?.connection.cluster?.warnings.map((text) => html`<p class="banner">Warning: ${text}.</p>`)}
       ${notice && html`<p class="banner notice">${notice}</p>`}
     </div>
@@ -151,8 +152,8 @@ function lost({ status, updatedAt }, time) {
   return status === "lost" || (updatedAt !== undefined && time - updatedAt > SILENCE_MS);
 }
 
-/** @param {{ connection: Connection, isLost: boolean }} props */
-function Problem({ connection, isLost }) {
+/** @param {{ connection: Connection, problems: Update["problems"], isLost: boolean }} props */
+function Problem({ connection, problems, isLost }) {
   const { updatedAt, problem, hasQuorum, cluster } = connection;
   if (isLost) {
     const others = cluster?.others ?? [];
@@ -165,6 +166,9 @@ function Problem({ connection, isLost }) {
     `;
   }
   if (hasQuorum) return null;
+  if (problems.some(({ summary }) => summary === STALLED)) {
+    return html`<p class="banner problem">${STALLED}, so clients decide alone. The states here may not be theirs.</p>`;
+  }
   return html`
     <p class="banner problem">
       This node is not in contact with a majority of the cluster. Circuits may have changed meanwhile, and nothing can be

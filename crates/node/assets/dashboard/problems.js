@@ -4,6 +4,9 @@ import { visible } from "./format.js";
 
 /** @typedef {{ summary: string, message?: string }} Problem `summary` has a few words. */
 
+/** The summary of the problem that the cluster commits nothing, or fires no timers. */
+export const STALLED = "The cluster is stalled";
+
 /**
  * Each problem once, although several nodes list those of webhooks.
  * @param {import("./types.js").ClusterNode[]} nodes
@@ -16,6 +19,7 @@ export function problemsOf(nodes) {
     if (!status) messages.set(`Node ${id} does not answer`, undefined);
     for (const { kind, subject, message } of status?.problems ?? []) {
       const summaries = new Map([
+        ["stalled", STALLED],
         ["webhook_failing", `Webhook ${visible(subject)} fails`],
         ["webhook_paused", `Webhook ${visible(subject)} is paused`],
         ["token_expiring", `Token ${visible(subject)} expires soon`],

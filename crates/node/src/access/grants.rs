@@ -166,7 +166,7 @@ impl Grants {
             .waiting
             .try_acquire()
             .map_err(|_| errors::tokens_not_known())?;
-        let patience = match self.replica.has_quorum() {
+        let patience = match self.replica.is_current() {
             true => CATCH_UP_TIME,
             false => CATCH_UP_TIME_WITHOUT_QUORUM,
         };

@@ -149,7 +149,7 @@ impl Api {
     fn header(&self, revision: u64) -> Option<v1::ResponseHeader> {
         Some(v1::ResponseHeader {
             cluster_time: Some(convert::timestamp(self.replica.now())),
-            stale: (!self.replica.has_quorum()).then_some(true),
+            stale: (!self.replica.is_current()).then_some(true),
             ..self.report_header(revision)
         })
     }

@@ -1,5 +1,5 @@
-//! Lists the webhooks and backups that do not work, and the tokens that expire soon, for the status
-//! of a node.
+//! Lists a stall, the webhooks and backups that do not work, and the tokens that expire soon, for
+//! the status of a node.
 
 use brama_core::webhook::Webhook;
 use brama_proto::convert::timestamp;
@@ -19,7 +19,17 @@ impl Api {
             message: format!("regular backups fail: {error}"),
         });
         let tokens = expiring_tokens(&self.replica);
-        webhooks.chain(backup).chain(tokens).collect()
+        let stall = self.replica.stall().map(|stall| v1::Problem {
+            kind: "stalled".to_owned(),
+            subject: String::new(),
+            message: stall.to_string(),
+        });
+        stall
+            .into_iter()
+            .chain(webhooks)
+            .chain(backup)
+            .chain(tokens)
+            .collect()
     }
 }
 

@@ -31,6 +31,11 @@ pub(super) fn write(encoder: &mut Encoder<'_>, replica: &Replica) -> fmt::Result
         "Whether this node reaches a majority, but sends clients away because its state is too old",
         reaches_majority && lag.is_behind,
     )?;
+    encoder.gauge(
+        "brama_raft_is_stalled",
+        "Whether this node is current, but sends clients away because writes or timers make no progress",
+        replica.stall().is_some(),
+    )?;
     encoder.gauges(
         "brama_raft_lag_seconds",
         "The state of this node has everything that was committed this long ago; up to 0.5 if it keeps up",

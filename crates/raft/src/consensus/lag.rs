@@ -3,7 +3,8 @@
 //! The node regularly asks the leader for a read index. Once it has applied that index, its state
 //! has everything that was committed when it *asked*. So a late answer makes the state look older,
 //! never newer. Heartbeats cannot show this: on a thin link, their commit index is as late as the
-//! entries. In an idle cluster, or one that commits slowly, the index stays and nobody lags.
+//! entries. In an idle cluster, or one that commits slowly, the index stays and nobody lags:
+//! [`progress`](super::progress) finds the latter.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -13,6 +13,7 @@ pub(crate) mod leader_setup;
 pub(crate) mod leadership_transfer;
 pub(crate) mod liveness;
 pub(crate) mod monitor;
+pub(crate) mod progress;
 pub(crate) mod proposer;
 pub(crate) mod quorum;
 pub(crate) mod read_index;

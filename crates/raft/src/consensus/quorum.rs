@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::lag::LagTracker;
+use super::progress::ProgressTracker;
 
 /// What this node knows about the majority. Cheap to clone.
 ///
@@ -22,6 +23,7 @@ pub(crate) struct Quorum {
     leader_has_it: Arc<AtomicBool>,
     heard: Arc<Mutex<Option<Instant>>>,
     lag: Arc<Mutex<LagTracker>>,
+    progress: Arc<Mutex<ProgressTracker>>,
 }
 
 impl Quorum {
@@ -32,6 +34,7 @@ impl Quorum {
             leader_has_it: Arc::default(),
             heard: Arc::default(),
             lag: Arc::new(Mutex::new(LagTracker::new(patience))),
+            progress: Arc::new(Mutex::new(ProgressTracker::new(Instant::now()))),
         }
     }
 
@@ -58,6 +61,11 @@ impl Quorum {
     /// What the leader has said about the committed log.
     pub(crate) fn lag(&self) -> MutexGuard<'_, LagTracker> {
         self.lag.lock()
+    }
+
+    /// What this node has seen of commits and timers.
+    pub(crate) fn progress(&self) -> MutexGuard<'_, ProgressTracker> {
+        self.progress.lock()
     }
 
     /// Whether this node is connected to a majority.

@@ -1,10 +1,13 @@
-//! Whether clients can rely on the state of this node. [`crate::consensus::lag`] has the rule.
+//! Whether clients can rely on the state of this node. [`crate::consensus::lag`] and
+//! [`crate::consensus::progress`] have the rules.
 
 use std::time::{Duration, Instant};
 
+use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use brama_core::mutants::{self, Mutant};
 use brama_proto::internal as pb;
 use pb::forward_request::Request;
 use pb::forward_response::Response;
@@ -12,6 +15,7 @@ use pb::forward_response::Response;
 use super::Replica;
 use crate::consensus::lag::{Lag, MAX_AGE, PROBE_EVERY};
 use crate::consensus::leader::KnownLeader;
+use crate::consensus::progress::{SAMPLE_EVERY, STALLED_SAMPLE_EVERY, Sample, Stall};
 use crate::consensus::read_index::ReadIndex;
 use crate::network::peers::ChannelKind;
 
@@ -19,10 +23,27 @@ use crate::network::peers::ChannelKind;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 impl Replica {
-    /// Whether clients can rely on the local state: this node reaches a majority, is not behind
-    /// (see [`Replica::lag`]), and has not failed.
+    /// Whether clients can rely on the local state: it [is current](Replica::is_current), and the
+    /// cluster has no [stall](Replica::stall).
     pub fn has_quorum(&self) -> bool {
+        self.is_current() && self.lack_of_progress().is_none()
+    }
+
+    /// Whether the local state has what the cluster has committed: this node reaches a majority, is
+    /// not behind (see [`Replica::lag`]), and has not failed.
+    pub fn is_current(&self) -> bool {
         self.reaches_majority() && !self.lag().is_behind && self.failure().is_none()
+    }
+
+    /// Why the cluster has not decided anything for 3 seconds, although this node
+    /// [is current](Replica::is_current). `None` on a node that is not.
+    pub fn stall(&self) -> Option<Stall> {
+        self.lack_of_progress().filter(|_| self.is_current())
+    }
+
+    fn lack_of_progress(&self) -> Option<Stall> {
+        let stall = self.parts.quorum.progress().stall(Instant::now());
+        stall.filter(|_| !mutants::active(Mutant::StallUnnoticed))
     }
 
     /// Whether this node leads a majority, or follows a leader that does. Becomes false at the
@@ -39,6 +60,37 @@ impl Replica {
         let accepts_entries = self.disk_state().serves() || self.parts.log.has_capacity();
         let mut tracker = self.parts.quorum.lag();
         tracker.update(applied, accepts_entries, Instant::now())
+    }
+
+    /// Samples the log and the timers until the node stops.
+    pub(super) async fn measure_progress(self) {
+        let measure = async {
+            loop {
+                let sample = self.sample();
+                self.parts.quorum.progress().record(sample, Instant::now());
+                let pause = self
+                    .lack_of_progress()
+                    .map_or(SAMPLE_EVERY, |_| STALLED_SAMPLE_EVERY);
+                tokio::time::sleep(pause).await;
+            }
+        };
+        self.parts.node.stop.run_until_cancelled(measure).await;
+    }
+
+    fn sample(&self) -> Sample {
+        let (timer_overdue, fired) = self.read(|machine| {
+            let overdue = machine.next_due().map(|due| machine.time().since(due));
+            (overdue, machine.apply_counters().timer_commands())
+        });
+        let applied = self.parts.state.applied().borrow().index;
+        let last_index = self.parts.raft.metrics().borrow_watched().last_log_index;
+        Sample {
+            last_index: last_index.unwrap_or(0),
+            applied,
+            reaches_majority: self.reaches_majority(),
+            timer_overdue,
+            fired,
+        }
     }
 
     /// Asks for the read index until the node stops. A new leader is asked at once.

@@ -89,6 +89,7 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         quorum: quorum.clone(),
         log: log.clone(),
         environment: environment.clone(),
+        lease: options.timing.lease(),
     };
     let raft = RaftHandle::new(options.node_id, raft_config, network, log_store, state_store)
         .await
@@ -202,6 +203,9 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         token: None,
     };
     replica.parts.spawn("lag", replica.clone().measure_lag());
+    replica
+        .parts
+        .spawn("progress", replica.clone().measure_progress());
     Ok(replica)
 }
 

@@ -130,8 +130,10 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
+          # In a stalled cluster, `log` and `disk` can fail on all nodes, and the Service would lead
+          # nowhere. A single node with such a problem is behind, and fails `quorum`.
           readinessProbe:
-            httpGet: {path: /readyz, port: client, scheme: {{ $scheme }}}
+            httpGet: {path: "/readyz?exclude=log&exclude=disk", port: client, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 3

@@ -3,13 +3,14 @@
 use brama_proto::v1;
 use comfy_table::{ContentArrangement, Table};
 
+use crate::client::connection::is_current;
 use crate::client::{cluster, format};
 use crate::unicode;
 
 /// The leader, if it is in contact with a majority.
 pub(super) fn leader(nodes: &[v1::Node]) -> Option<&v1::ClusterStatusResponse> {
     let mut statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-    statuses.find(|status| status.role() == v1::Role::Leader && status.has_quorum)
+    statuses.find(|status| status.role() == v1::Role::Leader && is_current(status))
 }
 
 pub(super) fn summary(nodes: &[v1::Node]) -> String {

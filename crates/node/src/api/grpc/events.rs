@@ -63,7 +63,7 @@ impl Events for Api {
         self.check_joined()?;
         // Before its recovery, a node may be behind the events that it has already sent.
         self.replica.recovered(deadline).await.map_err(errors::read)?;
-        if message.from.is_none() && self.replica.has_quorum() {
+        if message.from.is_none() && self.replica.is_current() {
             // "Now" is after all acknowledged changes. If the leader does not confirm them, the
             // subscription begins a little earlier.
             let _ = self

@@ -76,7 +76,7 @@ impl Fleet for Api {
             self.policy_warning(&circuits.ignored),
         ];
         // Before the views, so that they are at least as new as this says.
-        let has_quorum = self.replica.has_quorum();
+        let has_quorum = self.replica.has_quorum() || self.serves_modes(&circuits.wanted);
         let mut views = circuits.refused;
         views.extend(
             circuits
@@ -173,6 +173,17 @@ impl Api {
     pub(super) fn serves_fleet(&self) -> bool {
         self.replica
             .read(|machine| machine.feature_level().has_fleet_protocol())
+    }
+
+    /// Whether the views of these circuits hold although the cluster is stalled, because each has a
+    /// mode. So a process that starts during a stall still learns what an operator has decided.
+    fn serves_modes(&self, wanted: &[(Wanted, Option<v1::CircuitRegistration>)]) -> bool {
+        let now = self.replica.now();
+        let has_mode = |(wanted, _): &(Wanted, _)| {
+            let mode = self.replica.read(|machine| machine.status(&wanted.name)?.mode);
+            mode.is_some_and(|mode| mode.ends_at.is_none_or(|end| now < end))
+        };
+        !wanted.is_empty() && wanted.iter().all(has_mode) && self.replica.is_current()
     }
 
     /// Checks a request, and waits until this node can serve it. Returns it with its deadline.
