@@ -98,7 +98,7 @@ func (r *replacement) discard() {
 // after the end of ctx.
 func (w *watcher) openNext(ctx context.Context, current *watch) *watch {
 	c := w.client
-	sleep(ctx, time.Duration(current.circuits)*lifePerCircuit, nil)
+	sleep(ctx, max(time.Duration(current.circuits)*lifePerCircuit, c.pace.Load().Keep.duration()), nil)
 	route, returnAt := route{client: c, current: current.node}, clock().add(returnDelay())
 	for polledAt := clock(); ctx.Err() == nil; {
 		if added := w.watched()[current.circuits:]; len(added) > 0 {

@@ -155,6 +155,7 @@ type pace struct {
 	MaxShare  float64 `json:"max_share"`
 	Heartbeat millis  `json:"heartbeat_ms"`
 	Spread    millis  `json:"spread_ms"`
+	Keep      millis  `json:"keep_ms"`
 }
 
 type permitResult struct {

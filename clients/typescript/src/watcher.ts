@@ -24,6 +24,7 @@ export class Watcher extends Feed {
   private current: Stream | undefined;
   private opening: Stream | undefined;
   private spread = 0;
+  private keep = 0;
   /** When the next heartbeat is due. */
   private expectedAt = 0;
   private extendAt = 0;
@@ -91,7 +92,7 @@ export class Watcher extends Feed {
     this.current = stream;
     this.route.use(node);
     this.context.nodes.preferred = this.context.nodes.streaming = node;
-    this.extendAt = clock() + stream.circuits * TIME_PER_CIRCUIT;
+    this.extendAt = clock() + Math.max(stream.circuits * TIME_PER_CIRCUIT, this.keep);
     this.returnAt = clock() + between(5000, 30_000);
     this.onCurrent(node);
     return undefined;
@@ -122,6 +123,7 @@ export class Watcher extends Feed {
       const heartbeat = Math.min(wire.limit(message.pace?.heartbeat_ms ?? 1000), 10_000);
       leaveAt = Infinity;
       this.spread = message.pace?.spread_ms ?? 0;
+      this.keep = message.pace?.keep_ms ?? 0;
       this.expectedAt = now + heartbeat;
       connection.silence = 2 * heartbeat + this.spread;
       this.cluster.apply(message, true);

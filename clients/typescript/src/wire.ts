@@ -148,7 +148,13 @@ export interface SyncResponse {
   header: { cluster_id: string };
   has_quorum?: boolean;
   more?: boolean;
-  pace?: { report_ms?: number; max_share?: number; heartbeat_ms?: number; spread_ms?: number };
+  pace?: {
+    report_ms?: number;
+    max_share?: number;
+    heartbeat_ms?: number;
+    spread_ms?: number;
+    keep_ms?: number;
+  };
   views?: View[];
   results?: { error?: Problem }[];
   permits?: Permit[];

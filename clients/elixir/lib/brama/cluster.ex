@@ -37,6 +37,7 @@ defmodule Brama.Cluster do
   def create_table do
     :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
     put(id: nil, offline: false, node: 0, sessions: [], report_ms: 0, max_share: 1, feed_by: nil)
+    put(keep_ms: 0)
     # `patience` is what each timeout gets in addition; it is 0 unless the node is crowded. After
     # the loss of such a node, reports that can wait do so until `reconnect_at`.
     put(patience: 0, reconnect_at: Clock.now(), stream_node: nil, dropped: 0)

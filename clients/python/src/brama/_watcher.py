@@ -27,7 +27,7 @@ class Stream:
 
     def __init__(self, link: Link, node: Node, gates: list[Gate]) -> None:
         self.connection, self.size = link.connect(node), len(gates)
-        self.spread = self.expected_at = 0.0
+        self.spread = self.keep = self.expected_at = 0.0
         self._link = link
         circuits = [
             {
@@ -65,7 +65,7 @@ class Stream:
                 continue
             pace = message.get("pace", {})
             heartbeat, self.spread = seconds(pace, "heartbeat_ms") or 1, seconds(pace, "spread_ms")
-            leave_at, self.expected_at = inf, now + heartbeat
+            leave_at, self.expected_at, self.keep = inf, now + heartbeat, seconds(pace, "keep_ms")
             connection.allow_silence(2 * heartbeat + self.spread)
             self._link.apply(message, streamed=True)
             if not message.get("more"):
@@ -144,7 +144,7 @@ class Watcher(Feed):
                 self._current.connection.stop()
             self._current, self._loss = stream, None
             self._link.node, self._link.streaming = stream.connection.node, True
-            self._reopen_at = real_time() + stream.size * _SECONDS_PER_CIRCUIT
+            self._reopen_at = real_time() + max(stream.size * _SECONDS_PER_CIRCUIT, stream.keep)
             self._go_home_at = inf
             self._plan_return(stream)
             self._set_offline_at(inf)

@@ -6,6 +6,7 @@ pub(crate) mod client_state;
 mod cluster_clock;
 pub(crate) mod connectivity;
 mod counters;
+pub(crate) mod declared;
 pub(crate) mod fast_path;
 pub(crate) mod registry;
 mod short_interval;

@@ -6,12 +6,14 @@
 //! When the map is full, the half that was used least recently leaves it. A circuit of which the
 //! program has a handle stays.
 
+use std::collections::HashSet;
 use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use brama_core::CircuitName;
+use brama_core::limits::MAX_REPORT_ITEMS;
 use brama_core::policy::EffectivePolicy;
 use brama_proto::{convert, v1};
 use hashbrown::{Equivalent, HashMap};
@@ -21,6 +23,7 @@ use tokio::sync::Notify;
 
 use super::CachedCircuit;
 use super::client_state::ClientState;
+use super::declared::Declared;
 use crate::logic::{CircuitLogic, Source, View};
 use crate::types::error::Error;
 
@@ -43,6 +46,7 @@ pub(crate) struct Registry {
     additions: AtomicU64,
     /// Notified when a circuit was added.
     pub(crate) added: Notify,
+    pub(crate) declared: Declared,
     client: Arc<ClientState>,
 }
 
@@ -96,6 +100,7 @@ impl Registry {
             current: Mutex::default(),
             additions: AtomicU64::new(0),
             added: Notify::new(),
+            declared: Declared::default(),
             client,
         }
     }
@@ -167,6 +172,23 @@ impl Registry {
         }
         self.added.notify_one();
         Ok(circuit)
+    }
+
+    /// Adds the declared circuits, as far as they fit into one stream. Returns their number. It
+    /// leaves out scopes that are not in use, because the token may lack them.
+    pub(crate) fn add_declared(&self) -> usize {
+        let (used, scopes) = {
+            let map = &self.current.lock().map;
+            let scopes: HashSet<_> = map.keys().map(|name| name.scope.clone()).collect();
+            (map.len(), scopes)
+        };
+        let declared = self.declared.take(|name| scopes.contains(&name.scope));
+        let unused = declared.iter().filter(|name| self.get(*name).is_none());
+        let room = MAX_REPORT_ITEMS.saturating_sub(used);
+        unused
+            .take(room)
+            .filter(|name| self.get_or_insert(name).is_ok())
+            .count()
     }
 
     /// Removes and returns circuits if the map is full.
@@ -267,6 +289,18 @@ impl Registry {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn declared_circuits_are_added_while_they_have_a_handle_and_a_scope_in_use() {
+        let registry = Registry::new(Arc::default());
+        let name = |scope, id| CircuitName::new(Some(scope), id).unwrap();
+        let names = [("shop", "used"), ("shop", "kept"), ("mail", "foreign")];
+        let _handles = names.map(|(scope, id)| registry.declared.add(&name(scope, id)));
+        drop(registry.declared.add(&name("shop", "dropped")));
+        registry.get_or_insert(&name("shop", "used")).unwrap();
+        assert_eq!([registry.add_declared(), registry.add_declared()], [1, 0]);
+        assert!(registry.get(&name("shop", "kept")).is_some());
+    }
 
     #[test]
     fn a_circuit_is_found_by_scope_and_identifier() {

@@ -13,7 +13,7 @@ use super::CachedCircuit;
 use super::client_state::ClientState;
 use super::registry::{MAX_CIRCUITS, Registry};
 use crate::logic::tests::{TIME, event, status, view};
-use crate::logic::{Ending, ReportKind};
+use crate::logic::{Ending, ReportKind, Source};
 use crate::outcome::failure::Failure;
 use crate::types::error::Error;
 
@@ -50,6 +50,21 @@ fn take_items(circuit: &CachedCircuit) -> Vec<ReportItem> {
         true
     }));
     items
+}
+
+#[test]
+fn an_opening_in_the_response_to_an_offline_client_ends_without_a_stream() {
+    let client = Arc::new(ClientState::default());
+    let registry = Registry::new(client.clone());
+    let circuit = closed(&registry, "payment_api");
+    let go_offline = || registry.change_all(|logic, now| logic.go_offline(now));
+    client.connectivity.enter_degraded(go_offline);
+    let mut open = status(StateName::Open, 4, 2);
+    open.expires_at = Some(TIME.plus_ms(1));
+    circuit.update(view(&open), Source::Sync);
+    std::thread::sleep(std::time::Duration::from_millis(5));
+    let verdict = circuit.change(|logic, now| logic.decide(false, now));
+    assert!(matches!(verdict, Some(Ok(_))));
 }
 
 proptest! {

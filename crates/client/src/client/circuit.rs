@@ -16,6 +16,7 @@ use brama_proto::v1;
 use tokio::time::Instant;
 
 use crate::cache::CachedCircuit;
+use crate::cache::declared::Declaration;
 use crate::cache::registry::Handle;
 use crate::client::Client;
 use crate::client::standalone;
@@ -36,12 +37,14 @@ pub struct Circuit {
     name: CircuitName,
     /// Set at the first decision.
     cached: OnceLock<Handle>,
+    _declaration: Option<Declaration>,
     follows_deployment: bool,
 }
 
 impl Circuit {
     pub(crate) fn new(client: Client, name: CircuitName) -> Self {
         Self {
+            _declaration: client.registry().declared.add(&name),
             client,
             name,
             cached: OnceLock::new(),
@@ -56,6 +59,7 @@ impl Circuit {
             client,
             name: cached.name().clone(),
             cached: OnceLock::from(Handle::new(cached)),
+            _declaration: None,
             follows_deployment: false,
         }
     }

@@ -30,7 +30,7 @@ const SILENCE_GRACE: Duration = Duration::from_millis(100);
 const RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// Streams last for this long for each of their circuits, before new circuits replace them.
 const LIFETIME_PER_CIRCUIT: Duration = Duration::from_millis(2);
-/// That of 1,000 circuits. A new circuit misses changes for this long at most.
+/// That of 1,000 circuits. Only the `keep_ms` of a crowded node can be longer.
 const MAX_LIFETIME: Duration = Duration::from_secs(2);
 /// Calls wait for a first view. If `Sync` takes longer than this, new streams bring it.
 const MAX_FETCH_TIME: Duration = Duration::from_millis(500);
@@ -125,6 +125,11 @@ impl ViewSync<'_> {
 
     fn plan_new_circuits(&mut self) {
         self.has_new_circuits = false;
+        // A program that uses many circuits will probably use its other handles too.
+        let uses_many = (self.streams.as_ref()).is_some_and(|streams| streams.circuits >= FEW_CIRCUITS);
+        if uses_many && self.sync.registry.add_declared() > FEW_CIRCUITS {
+            self.keep_until = Instant::now();
+        }
         let wait = self.keep_until.saturating_duration_since(Instant::now());
         let Some(streams) = self.streams.as_ref().filter(|_| wait > REFRESH_DELAY) else {
             return self.plan.open_within(REFRESH_DELAY);
@@ -201,9 +206,15 @@ impl ViewSync<'_> {
             return;
         };
         let (node, claimed) = (streams.node, streams.tags.clone());
+        let keep_ms = first
+            .last()
+            .and_then(|message| message.pace)
+            .map_or(0, |pace| pace.keep_ms);
         let lifetime = match streams.circuits {
             ..=FEW_CIRCUITS => Duration::ZERO,
-            circuits => (LIFETIME_PER_CIRCUIT * circuits as u32).min(MAX_LIFETIME),
+            circuits => (LIFETIME_PER_CIRCUIT * circuits as u32)
+                .min(MAX_LIFETIME)
+                .max(Duration::from_millis(keep_ms.into())),
         };
         self.keep_until = Instant::now() + lifetime;
         let before = self.streams.replace(streams).filter(|before| before.node == node);

@@ -16,6 +16,7 @@ const PACE: v1::Pace = v1::Pace {
     // Heartbeats come more often. But a test can block the runtime, and with it this node.
     heartbeat_ms: 60_000,
     spread_ms: 0,
+    keep_ms: 0,
 };
 
 #[tonic::async_trait]

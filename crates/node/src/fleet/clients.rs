@@ -43,6 +43,8 @@ impl ClientId {
 pub(super) struct Crowd {
     /// Also those without circuits.
     pub(super) streams: usize,
+    /// The circuits of all streams together.
+    pub(super) watched: usize,
     /// Clients that watch a circuit.
     pub(super) watching: usize,
     /// Other clients that report regularly.
@@ -58,9 +60,10 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn crowd(&self, streams: usize) -> Crowd {
+    pub(super) fn crowd(&self, streams: usize, watched: usize) -> Crowd {
         Crowd {
             streams,
+            watched,
             watching: self.watching.len(),
             syncing: self.syncing.len(),
         }

@@ -55,6 +55,8 @@ pub(super) type FeedMap = HashMap<Arc<CircuitName>, Feed>;
 pub(super) struct Feeds {
     circuits: FeedMap,
     streams: HashMap<StreamId, Watcher>,
+    /// The circuits of all `streams` together.
+    watched: usize,
     clients: Clients,
     shares: Shares,
     calm: Calm,
@@ -106,6 +108,7 @@ impl Feeds {
         Self {
             circuits: HashMap::new(),
             streams: HashMap::new(),
+            watched: 0,
             clients: Clients::default(),
             shares: Shares::new(),
             calm: Calm::default(),
@@ -160,6 +163,7 @@ impl Feeds {
         };
         let circuits: Box<[_]> = wanted.iter().map(watch).collect();
         let names: Vec<_> = circuits.iter().map(|watched| watched.name.clone()).collect();
+        self.watched += circuits.len();
         if !circuits.is_empty() {
             self.clients.add_stream(client, id);
         }
@@ -191,6 +195,7 @@ impl Feeds {
             return;
         };
         self.clients.remove_stream(watcher.client, id);
+        self.watched -= watcher.circuits.len();
         let mut freed = watcher.circuits.len() * WATCHED_BYTES;
         for Watched { name, .. } in &watcher.circuits {
             let Some(feed) = self.circuits.get_mut(name) else {
@@ -208,7 +213,7 @@ impl Feeds {
     }
 
     pub(super) fn crowd(&self) -> Crowd {
-        self.clients.crowd(self.streams.len())
+        self.clients.crowd(self.streams.len(), self.watched)
     }
 
     /// The limit for all shares during a flood of picks.

@@ -40,6 +40,14 @@ const PERMIT_REQUESTS: Budget = Budget {
     per_second: 200,
     max_ms: 5000,
 };
+/// A client adds circuits by replacing its stream, and names all of them again. This budget counts
+/// those circuits. With its longest time, a client still obeys an opening within 5 s.
+const REPLACED_CIRCUITS: Budget = Budget {
+    per_second: 2000,
+    max_ms: 3500,
+};
+/// Streams with up to this many circuits on average are cheap to replace.
+const FEW_CIRCUITS: usize = 16;
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
 /// So many clients learn at once that their node has no quorum.
 const CLIENTS_WITHOUT_GRACE: usize = 100;
@@ -125,6 +133,10 @@ impl Pace {
         if self.has_calm {
             pace.report_ms = self.report_ms(&CALM_REPORTS);
         }
+        let Crowd { streams, watched, .. } = self.crowd;
+        if self.watchers() > SMALL_FLEET && watched > streams * FEW_CIRCUITS {
+            pace.keep_ms = REPLACED_CIRCUITS.interval_ms(watched);
+        }
         pace
     }
 
@@ -139,6 +151,7 @@ impl Pace {
             },
             heartbeat_ms: HEARTBEATS.interval_ms(self.watchers()),
             spread_ms: RECONNECTS.interval_ms(self.watchers()),
+            keep_ms: 0,
         }
     }
 
@@ -203,6 +216,19 @@ mod tests {
         assert_eq!([0, 100, 200, 5000].map(grace_ms), [0, 0, 1000, 5000]);
     }
 
+    #[test]
+    fn only_many_clients_with_many_circuits_keep_their_streams_for_longer() {
+        let keep_ms = |(clients, circuits): (usize, usize)| {
+            let now = Instant::now();
+            let mut pace = Pace::new(now);
+            (pace.crowd.streams, pace.crowd.watching) = (clients, clients);
+            pace.crowd.watched = clients * circuits;
+            pace.of_stream(0, now).keep_ms
+        };
+        let fleets = [(8, 1000), (5000, 16), (20, 50), (83, 200)];
+        assert_eq!(fleets.map(keep_ms), [0, 0, 500, 3500]);
+    }
+
     /// The reports of a client without a stream also fetch its views.
     #[test]
     fn a_calm_slows_down_only_the_clients_with_a_stream() {
@@ -223,7 +249,7 @@ mod tests {
                 crowd: Crowd {
                     streams: clients,
                     watching: clients,
-                    syncing: 0,
+                    ..Crowd::default()
                 },
                 latency: Duration::from_millis(latency_ms),
                 ..Pace::new(now)

@@ -86,7 +86,7 @@ defmodule Brama.Cluster.ViewStream do
     Cluster.set_spread(spread)
     Cluster.deliver(message, state.circuits, source)
     faster? = report < Cluster.get(:report_ms)
-    Cluster.put(report_ms: report)
+    Cluster.put(report_ms: report, keep_ms: Map.get(pace, "keep_ms", 0))
     if faster?, do: Reporter.reschedule(Cluster.report_interval())
 
     if spread > 0 and rem(state.node, Nodes.count()) != 0,

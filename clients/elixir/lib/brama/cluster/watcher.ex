@@ -65,7 +65,7 @@ defmodule Brama.Cluster.Watcher do
     chunks = Enum.chunk_every(Gate.circuits(), @circuits_per_stream)
     streams = Map.new(chunks, &{ViewStream.start_link(&1, node), false})
     # The more circuits a stream has to name, the longer further changes are gathered.
-    state = start_timer(state, :pause, 2 * Gate.size())
+    state = start_timer(state, :pause, max(2 * Gate.size(), Cluster.get(:keep_ms)))
     %{state | streams: streams, old: state.streams, stale: false}
   end
 

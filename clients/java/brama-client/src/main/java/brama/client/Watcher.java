@@ -22,6 +22,7 @@ final class Watcher extends Feed {
   private volatile @Nullable Watch current;
   private volatile @Nullable Watch opening;
   private volatile long spread;
+  private volatile long keep;
 
   /** When the next heartbeat is due. */
   private volatile long expectedAt;
@@ -114,7 +115,7 @@ final class Watcher extends Feed {
     }
     route.use(node);
     context.nodes.streaming = node;
-    extendAt = now + watch.size * TIME_PER_CIRCUIT;
+    extendAt = now + Math.max(watch.size * TIME_PER_CIRCUIT, keep);
     returnAt = now + Clock.between(5, 30, SECOND);
     onCurrent(node);
     return null;
@@ -175,6 +176,7 @@ final class Watcher extends Feed {
       heartbeat = heartbeat > 0 ? Math.min(heartbeat, 10 * SECOND) : SECOND;
       leaveAt = NEVER;
       spread = Clock.millis(message.object("pace"), "spread_ms", 0);
+      keep = Clock.millis(message.object("pace"), "keep_ms", 0);
       expectedAt = now + heartbeat;
       connection.silence = 2 * heartbeat + spread;
       context.cluster.apply(message, true);
