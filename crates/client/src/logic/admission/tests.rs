@@ -215,17 +215,17 @@ fn a_circuit_is_offline_while_its_requests_get_no_answer() {
     circuit.on_status(&half_open);
     (0..3).for_each(|_| miss_answer(&mut circuit, NoAnswer::NotApplied));
     circuit.call(Outcome::Failure);
-    circuit.on_status(&half_open);
-    assert_eq!(circuit.reject().cause, RejectionCause::Offline);
     assert!(!circuit.logic.take_effects().wants_permit, "it pauses");
-    circuit.pass(5000);
+    circuit.pass(1000);
     assert!(
         circuit.logic.request_in_background(circuit.now).is_none(),
         "only calls ask"
     );
-    circuit.call(Outcome::Success);
+    circuit.on_status(&half_open);
+    assert_eq!(circuit.reject().cause, RejectionCause::Offline);
     assert!(circuit.logic.take_effects().wants_permit);
     let (permit, _) = circuit.logic.request_in_background(circuit.now).unwrap();
+    circuit.pass(4000);
     circuit.call(Outcome::Success);
     assert!(!circuit.logic.take_effects().wants_permit, "one at a time");
 
