@@ -81,7 +81,9 @@ impl ProgressTracker {
     pub(crate) fn record(&mut self, sample: Sample, now: Instant) {
         let has_applied = std::mem::replace(&mut self.applied, sample.applied) < sample.applied;
         let has_fired = std::mem::replace(&mut self.fired, sample.fired) != sample.fired;
-        let is_late = self.waiting.is_some_and(|(_, since)| now > since + MAX_WAIT);
+        // An entry that is applied beyond the waiting one began after it, and was quick.
+        let is_late =
+            (self.waiting).is_some_and(|(index, since)| now > since + MAX_WAIT && sample.applied <= index);
         // The time of an election says nothing about the next leader.
         self.waiting.take_if(|(index, _)| {
             !sample.reaches_majority || (*index).min(sample.last_index) <= sample.applied
