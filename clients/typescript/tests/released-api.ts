@@ -47,7 +47,8 @@ function* program(released: string): Generator<string> {
         // `#private` would make a class compatible only with itself.
         yield text.replace(new RegExp(`\\b${name}\\b`), `Old_${name}`).replace("#private;", "");
         yield* assignments(statement, name, !exported.isTypeOnly && !element.isTypeOnly);
-      } else if (!text.startsWith("export")) {
+      } else if (!text.startsWith("export") || isUnionOfLiterals(statement)) {
+        // The package does not export it, but a public signature may name it.
         yield text;
       }
     }
@@ -105,6 +106,14 @@ function isDeclaration(node: ts.Node): node is Declaration {
     ts.isFunctionDeclaration(node) ||
     ts.isInterfaceDeclaration(node) ||
     ts.isTypeAliasDeclaration(node)
+  );
+}
+
+function isUnionOfLiterals(node: ts.Node): boolean {
+  return (
+    ts.isTypeAliasDeclaration(node) &&
+    ts.isUnionTypeNode(node.type) &&
+    node.type.types.every(ts.isLiteralTypeNode)
   );
 }
 
