@@ -26,7 +26,6 @@ pub(super) async fn measure(sizes: &Sizes, data: &Path) -> anyhow::Result<Findin
             adaptive: Some(true),
             ..Default::default()
         }),
-        vocabulary: brama_proto::VOCABULARY,
         ..Default::default()
     };
     let mut circuits = CircuitsClient::new(test_cluster.channels[0].clone());
