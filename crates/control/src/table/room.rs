@@ -17,12 +17,15 @@ use crate::client::Client;
 const CLAIM_MS: u64 = 90_000;
 /// The first node of a table's map, and the entries that the controller has for the table.
 const TABLE_OVERHEAD_BYTES: usize = 448;
-/// The bits of a [`ProvenClients`] for each row of its table: a million for a full table.
-const BITS_PER_ROW: usize = 256;
+/// The bits of a [`ProvenClients`] for each row of its table: 2 million for a full table.
+const BITS_PER_ROW: usize = 512;
+/// The bits that stand for one client.
+const HASHES: usize = 8;
 
 /// The proven clients that have lost their rows, as two Bloom filters that take turns. Without it,
-/// most failures of a large fleet would seem to come from new processes. Of 100,000 clients, it
-/// takes 3 % of the unproven ones for proven.
+/// most failures of a large fleet would seem to come from new processes. With 100,000 clients, it
+/// takes one in 10,000 unproven ones for proven. That must be rare, because the failures of one
+/// such process let a broken release open the circuit.
 #[derive(Debug, Default)]
 pub(super) struct ProvenClients {
     current: Vec<u64>,
@@ -31,11 +34,14 @@ pub(super) struct ProvenClients {
 
 impl ProvenClients {
     /// The words and the masks of a client in a filter with this many words.
-    fn bits(id: u128, words: usize) -> [(usize, u64); 2] {
+    fn bits(id: u128, words: usize) -> [(usize, u64); HASHES] {
         // Fibonacci hashing, because not every client has a random session.
-        let hash = (id as u64 ^ (id >> 64) as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        let other = (hash ^ hash >> 32).wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        [hash >> 32, other >> 32].map(|bit| ((bit / 64) as usize % words, 1 << (bit % 64)))
+        let mut hash = id as u64 ^ (id >> 64) as u64;
+        std::array::from_fn(|_| {
+            hash = (hash ^ hash >> 32).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+            let bit = hash >> 32;
+            ((bit / 64) as usize % words, 1 << (bit % 64))
+        })
     }
 
     fn insert(&mut self, id: u128, max_rows: usize) {
@@ -128,5 +134,21 @@ impl Table {
             || self.adaptive.as_ref().is_some_and(|adaptive| !adaptive.is_free())
             || self.clients.values().any(|client| client.failures() > 0);
         (has_trouble, self.reports)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use brama_core::decision::MAX_CLIENTS;
+
+    use super::ProvenClients;
+
+    #[test]
+    fn a_large_fleet_proves_hardly_any_new_client() {
+        let mut proven = ProvenClients::default();
+        (1..=100_000).for_each(|id| proven.insert(id, MAX_CLIENTS));
+        assert!((1..=100_000).all(|id| proven.contains(id)));
+        let wrong = (100_001..=200_000).filter(|id| proven.contains(*id)).count();
+        assert!(wrong <= 25, "{wrong}");
     }
 }

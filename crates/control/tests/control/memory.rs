@@ -99,22 +99,25 @@ fn decisions_for(clients: u128) -> (Vec<u128>, Vec<u64>) {
     let suspended = fleet.suspended().into_iter();
     let suspended = suspended.map(|client| places(client).unwrap_or_else(|| 10 + client - clients));
     let suspended = suspended.collect();
-    assert_eq!(fleet.periods(), []);
+    // The reports of a large fleet remove the event of an opening.
+    let opens = |action: &Action| matches!(action, Action::Open { .. });
+    assert!(!fleet.actions.iter().any(opens));
 
     // The dependency dies. The first calls come from clients that a full table has no row for.
     fleet.fail((0..5).map(|n| clients * 3 / 4 + 10 * n + 5));
-    for call in 0..80 {
+    for call in 0..180 {
         fleet.pass(100);
         fleet.call(clients * 4 / 5 + call, false);
     }
-    (suspended, fleet.periods())
+    // The wait for a probe depends on who calls, so the fleets need not have as many periods.
+    (suspended, fleet.periods()[..5].to_vec())
 }
 
 #[test]
 fn a_fleet_with_more_clients_than_rows_gets_the_decisions_of_a_small_one() {
     let expected = decisions_for(1000);
     assert_eq!(expected.0, [0, 1, 2, 11, 12, 13, 14, 15, 16]);
-    assert_eq!(expected.1[..4], [1000, 1250, 1562, 1952]);
+    assert_eq!(expected.1, [1000, 1250, 1562, 1952, 2440]);
     assert_eq!(decisions_for(size(10_000, 100_000)), expected);
 }
 
