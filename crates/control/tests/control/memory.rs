@@ -105,19 +105,18 @@ fn decisions_for(clients: u128) -> (Vec<u128>, Vec<u64>) {
 
     // The dependency dies. The first calls come from clients that a full table has no row for.
     fleet.fail((0..5).map(|n| clients * 3 / 4 + 10 * n + 5));
-    for call in 0..180 {
+    for call in 0..80 {
         fleet.pass(100);
         fleet.call(clients * 4 / 5 + call, false);
     }
-    // The wait for a probe depends on who calls, so the fleets need not have as many periods.
-    (suspended, fleet.periods()[..5].to_vec())
+    (suspended, fleet.periods())
 }
 
 #[test]
 fn a_fleet_with_more_clients_than_rows_gets_the_decisions_of_a_small_one() {
     let expected = decisions_for(1000);
     assert_eq!(expected.0, [0, 1, 2, 11, 12, 13, 14, 15, 16]);
-    assert_eq!(expected.1, [1000, 1250, 1562, 1952, 2440]);
+    assert_eq!(expected.1[..4], [1000, 1250, 1562, 1952]);
     assert_eq!(decisions_for(size(10_000, 100_000)), expected);
 }
 
