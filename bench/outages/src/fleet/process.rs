@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use brama_client::logic::{
-    self, Call, CircuitLogic, Due, Next, NoAnswer, Outcomes, ReportKind, ReportSchedule, Settings, Source,
-    Stalled, Verdict, View, Wait,
+    self, Call, CircuitLogic, Due, Inside, Next, NoAnswer, Outcomes, ReportKind, ReportSchedule, Settings,
+    Source, Stalled, Verdict, View, Wait,
 };
 use brama_core::command::{PermitId, ReportBatch, SessionStamp};
 use brama_proto::v1;
@@ -126,7 +126,7 @@ impl Process {
         let now = network::instant(clock);
         self.logic
             .on_time_limit(clock.load.time_limit(self.index).map(Duration::from_secs_f64));
-        match self.logic.decide(false, now) {
+        match self.logic.decide(Inside::Nothing, now) {
             Some(verdict) => self.obey(request, verdict, clock),
             None => self.poll(request, Wait::new(None, now), clock),
         }

@@ -85,7 +85,7 @@ struct StoredCall {
 
 impl State {
     fn store(&mut self, call: StoredCall) -> CallKey {
-        CallKey::of_stored(self.calls.insert(call), call.call.is_probe())
+        CallKey::of_stored(self.calls.insert(call), call.call.lends())
     }
 
     fn take(&mut self, key: CallKey) -> StoredCall {
@@ -361,7 +361,8 @@ impl CachedCircuit {
             .fast_path()
             .filter(|_| client.hooks.on_call.is_none() && !is_evicted);
         state.generation = fast_path.map_or(state.generation, |(generation, _)| generation);
-        let fast_path = fast_path.and_then(|(generation, matters)| FastPath::new(generation, matters));
+        let fast_path = fast_path
+            .and_then(|(generation, matters)| FastPath::new(generation, matters, logic.has_places()));
         let (fast_path, threshold) = (fast_path.unwrap_or(FastPath::OFF), logic.picker().threshold);
         // A write would take them from the caches of all processors.
         if self.fast_path.load(Ordering::Relaxed) != fast_path.0 {

@@ -1,21 +1,23 @@
 //! What a call of a closed circuit needs to know, in 64 bits: so one atomic read is enough.
 //!
 //! ```text
-//!  63        44 43              2          1           0
-//! ┌────────────┬─────────────────┬─────────────────┬─────┐
-//! │            │ generation      │ success matters │  1  │  FastPath
-//! │ tick       │ generation      │        0        │  1  │  CallKey of such a call
-//! │            │ index           │ is a probe      │  0  │  CallKey of a stored call
-//! └────────────┴─────────────────┴─────────────────┴─────┘
+//!  63  44 43         3        2                1           0
+//! ┌──────┬────────────┬───────────────┬─────────────────┬─────┐
+//! │      │ generation │ lends a place │ success matters │  1  │  FastPath
+//! │ tick │ generation │ lends a place │        0        │  1  │  CallKey of such a call
+//! │      │ index      │ lends a place │ is a probe      │  0  │  CallKey of a stored call
+//! └──────┴────────────┴───────────────┴─────────────────┴─────┘
 //! ```
 //! A call reads the state when it begins and again when it ends. If it has not changed, a success
 //! cannot change a decision.
 
+use crate::logic::Inside;
 use crate::process::stalls::Tick;
 
 const IS_FAST: u64 = 1;
 const FLAG: u64 = 2;
-const SHIFT: u32 = 2;
+const LENDS: u64 = 4;
+const SHIFT: u32 = 3;
 const STATE_BITS: u32 = u64::BITS - Tick::BITS;
 const STATE: u64 = (1 << STATE_BITS) - 1;
 
@@ -39,9 +41,9 @@ impl FastPath {
     pub(super) const OFF: Self = Self(!IS_FAST);
 
     /// `None`: a key has no room for the generation.
-    pub(super) fn new(generation: u64, success_matters: bool) -> Option<Self> {
-        let flag = if success_matters { FLAG } else { 0 };
-        (generation <= STATE >> SHIFT).then_some(Self(generation << SHIFT | flag | IS_FAST))
+    pub(super) fn new(generation: u64, success_matters: bool, has_places: bool) -> Option<Self> {
+        let flags = if success_matters { FLAG } else { 0 } | if has_places { LENDS } else { 0 };
+        (generation <= STATE >> SHIFT).then_some(Self(generation << SHIFT | flags | IS_FAST))
     }
 
     /// Admits a call now, unless it needs the lock.
@@ -62,8 +64,23 @@ impl FastPath {
 
 impl CallKey {
     /// An index in memory fits into a key.
-    pub(super) fn of_stored(index: usize, is_probe: bool) -> Self {
-        Self((index as u64) << SHIFT | if is_probe { FLAG } else { 0 })
+    pub(super) fn of_stored(index: usize, lends: Inside) -> Self {
+        let flags = match lends {
+            Inside::Nothing => 0,
+            Inside::Call => LENDS,
+            Inside::Probe => LENDS | FLAG,
+        };
+        Self((index as u64) << SHIFT | flags)
+    }
+
+    /// See [`Call::lends`](crate::logic::Call::lends).
+    #[inline]
+    pub(crate) fn lends(self) -> Inside {
+        match self.0 & LENDS {
+            0 => Inside::Nothing,
+            _ if self.is_probe() => Inside::Probe,
+            _ => Inside::Call,
+        }
     }
 
     #[inline]
@@ -87,21 +104,22 @@ mod tests {
     #[test]
     fn only_an_unchanged_state_lets_a_success_pass() {
         for generation in [0, 1, 77, STATE >> SHIFT] {
-            let [quiet, failing] = [false, true].map(|matters| FastPath::new(generation, matters).unwrap());
+            let [quiet, failing] =
+                [false, true].map(|matters| FastPath::new(generation, matters, true).unwrap());
             for key in [quiet, failing].map(|state| state.admit().unwrap()) {
                 assert!(matches!(key.place(), Place::Key(own, _) if own == generation));
-                assert!(quiet.only_counts(key) && !key.is_probe());
+                assert!(quiet.only_counts(key) && key.lends() == Inside::Call);
                 let others = [
                     failing,
                     FastPath::OFF,
-                    FastPath::new(generation ^ 1, false).unwrap(),
+                    FastPath::new(generation ^ 1, false, true).unwrap(),
                 ];
                 assert!(!others.iter().any(|state| state.only_counts(key)));
             }
-            for is_probe in [false, true] {
-                let key = CallKey::of_stored(generation as usize, is_probe);
+            for lends in [Inside::Nothing, Inside::Call, Inside::Probe] {
+                let key = CallKey::of_stored(generation as usize, lends);
                 assert!(matches!(key.place(), Place::Stored(index) if index == generation as usize));
-                assert_eq!(key.is_probe(), is_probe);
+                assert_eq!((key.lends(), key.is_probe()), (lends, lends == Inside::Probe));
                 assert!(
                     ![quiet, failing, FastPath::OFF]
                         .iter()
@@ -109,7 +127,7 @@ mod tests {
                 );
             }
         }
-        assert!(FastPath::OFF.admit().is_none() && FastPath::new(1 << 42, false).is_none());
+        assert!(FastPath::OFF.admit().is_none() && FastPath::new(1 << 41, false, false).is_none());
         assert_eq!(size_of::<crate::Permit<'_>>(), 2 * size_of::<u64>());
     }
 }

@@ -63,7 +63,7 @@ fn an_opening_in_the_response_to_an_offline_client_ends_without_a_stream() {
     open.expires_at = Some(TIME.plus_ms(1));
     circuit.update(view(&open), Source::Sync);
     std::thread::sleep(std::time::Duration::from_millis(5));
-    let verdict = circuit.change(|logic, now| logic.decide(false, now));
+    let verdict = circuit.change(|logic, now| logic.decide(crate::logic::Inside::Nothing, now));
     assert!(matches!(verdict, Some(Ok(_))));
 }
 

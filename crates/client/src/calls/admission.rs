@@ -17,7 +17,7 @@ use crate::cache::CachedCircuit;
 use crate::cache::fast_path::CallKey;
 use crate::cache::registry::Key;
 use crate::calls::permit::{OwnedPermit, Permit};
-use crate::calls::running::is_inside_probe;
+use crate::calls::running::inside;
 use crate::calls::waiting::ask_cluster;
 use crate::client::Client;
 use crate::client::circuit::Circuit;
@@ -176,16 +176,27 @@ impl Circuit {
         let cached = self.cached().map_err(CallError::Cluster)?;
         Ok(Permit::new(
             cached,
-            ask_cluster(self.client(), cached, limit).await?,
+            ask_cluster(self.client(), cached, limit, inside(cached)).await?,
         ))
+    }
+
+    /// Asks the cluster for a call of the current thread, in a future that another one can poll.
+    #[cfg(feature = "macros")]
+    pub(crate) fn acquire_elsewhere(&self) -> impl Future<Output = Result<OwnedPermit, NotMade>> + use<> {
+        let client = self.client().clone();
+        let asking = self.cached().map(|cached| (cached.clone(), inside(cached)));
+        async move {
+            let (cached, inside) = asking.map_err(CallError::Cluster)?;
+            let key = ask_cluster(&client, &cached, None, inside).await?;
+            Ok(OwnedPermit::new(cached, key))
+        }
     }
 
     /// Decides without the cluster, for callers that cannot wait for it.
     #[cfg(feature = "macros")]
     pub(crate) fn acquire_without_cluster(&self) -> Result<OwnedPermit, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
-        let verdict =
-            cached.decide(|logic, now| logic.decide_at_once(is_inside_probe(cached), now).ok_or(()));
+        let verdict = cached.decide(|logic, now| logic.decide_at_once(inside(cached), now).ok_or(()));
         let verdict =
             verdict.map_err(|()| CallError::Cluster(crate::types::error::not_registered(cached.name())))?;
         Ok(OwnedPermit::new(cached.clone(), verdict?))
@@ -234,7 +245,7 @@ impl Client {
         let key = match cached.admit_if_closed().map(Ok).or_else(|| decide(&cached, None)) {
             Some(verdict) => verdict?,
             // Boxed, so that the future of a closed circuit is small.
-            None => ask_cluster(self, &cached, None).boxed().await?,
+            None => ask_cluster(self, &cached, None, inside(&cached)).boxed().await?,
         };
         Ok(OwnedPermit::new(cached, key))
     }
@@ -243,11 +254,11 @@ impl Client {
 /// Decides without waiting. `None`: the cache is not enough.
 #[cold]
 fn decide(cached: &CachedCircuit, limit: Option<Duration>) -> Option<Result<CallKey, Rejection>> {
-    let is_nested = is_inside_probe(cached);
+    let inside = inside(cached);
     cached
         .decide(|logic, now| {
             logic.on_time_limit(limit);
-            logic.decide(is_nested, now).ok_or(())
+            logic.decide(inside, now).ok_or(())
         })
         .ok()
 }

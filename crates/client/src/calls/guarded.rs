@@ -43,7 +43,8 @@ impl Circuit {
     /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for
     ///   the cluster, or over half of it by that and by stalls of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
-    ///   outcome counts in the totals only.
+    ///   outcome counts in the totals only. Inside any other call of an adaptive circuit, it shares
+    ///   the place of that call, so neither a limit nor shedding rejects it.
     /// - The outcome belongs to the generation in which the call was admitted, so a late result
     ///   does not change a circuit that has changed its state since.
     ///

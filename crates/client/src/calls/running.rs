@@ -1,5 +1,5 @@
-//! Runs the work of an admitted call: lends the permit of a probe to the calls inside it, and
-//! measures the stalls of the runtime.
+//! Runs the work of an admitted call: lends its place, and the permit of a probe, to the calls
+//! inside it, and measures the stalls of the runtime.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -8,36 +8,42 @@ use std::time::Instant;
 
 use crate::cache::CachedCircuit;
 use crate::cache::fast_path::CallKey;
+use crate::logic::Inside;
 
 thread_local! {
-    /// The addresses of the circuits whose probes this thread is running now, innermost last.
-    static PROBES: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+    /// The calls that this thread is running now, innermost last: the address of the circuit, and
+    /// what the call lends.
+    static OUTER_CALLS: RefCell<Vec<(usize, Inside)>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Whether the current code runs inside a probe of this circuit.
-pub(crate) fn is_inside_probe(cached: &CachedCircuit) -> bool {
-    let contains = |probes: &RefCell<Vec<usize>>| probes.borrow().contains(&address(cached));
-    PROBES.try_with(contains).unwrap_or(false)
+/// Inside what the current code runs, for a call of this circuit.
+pub(crate) fn inside(cached: &CachedCircuit) -> Inside {
+    let most = OUTER_CALLS.try_with(|calls| {
+        let calls = calls.borrow();
+        let own = calls.iter().filter(|(circuit, _)| *circuit == address(cached));
+        own.map(|(_, lends)| *lends).max()
+    });
+    most.ok().flatten().unwrap_or(Inside::Nothing)
 }
 
 fn address(cached: &CachedCircuit) -> usize {
     std::ptr::from_ref(cached).addr()
 }
 
-/// An entry of [`PROBES`].
-struct ProbeScope;
+/// An entry of [`OUTER_CALLS`].
+struct Scope;
 
-impl ProbeScope {
+impl Scope {
     #[cold]
-    fn enter(cached: &CachedCircuit) -> Option<Self> {
-        let entered = PROBES.try_with(|probes| probes.borrow_mut().push(address(cached)));
+    fn enter(cached: &CachedCircuit, lends: Inside) -> Option<Self> {
+        let entered = OUTER_CALLS.try_with(|calls| calls.borrow_mut().push((address(cached), lends)));
         entered.ok().map(|()| Self)
     }
 }
 
-impl Drop for ProbeScope {
+impl Drop for Scope {
     fn drop(&mut self) {
-        PROBES.with_borrow_mut(Vec::pop);
+        OUTER_CALLS.with_borrow_mut(Vec::pop);
     }
 }
 
@@ -57,17 +63,17 @@ impl<P: Admitted> Admitted for &mut P {
 /// A call whose work has begun. Work that is ready at its first poll reads no clock.
 pub(crate) struct Running<P: Admitted> {
     pub(crate) permit: P,
-    is_probe: bool,
+    lends: Inside,
     pending_since: Option<Instant>,
 }
 
 impl<P: Admitted> Running<P> {
     #[inline]
     pub(crate) fn new(mut permit: P) -> Self {
-        let is_probe = permit.call().is_some_and(|(_, key)| key.is_probe());
+        let lends = permit.call().map_or(Inside::Nothing, |(_, key)| key.lends());
         Self {
             permit,
-            is_probe,
+            lends,
             pending_since: None,
         }
     }
@@ -75,8 +81,8 @@ impl<P: Admitted> Running<P> {
     /// Runs code of the call.
     #[inline]
     pub(crate) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
-        let probe = self.permit.call().filter(|_| self.is_probe);
-        let _scope = probe.and_then(|(cached, _)| ProbeScope::enter(cached));
+        let outer = self.permit.call().filter(|_| self.lends != Inside::Nothing);
+        let _scope = outer.and_then(|(cached, _)| Scope::enter(cached, self.lends));
         work()
     }
 

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use crate::cache::CachedCircuit;
 use crate::cache::fast_path::CallKey;
 use crate::client::Client;
-use crate::logic::{Next, NoAnswer, Verdict, Wait};
+use crate::logic::{Inside, Next, NoAnswer, Verdict, Wait};
 use crate::process::time::{self, sleep_until};
 use crate::session::permits::{Answer, send_acquire, why_unanswered};
 use crate::session::registration::register_again;
@@ -25,10 +25,11 @@ pub(super) async fn ask_cluster(
     client: &Client,
     cached: &Arc<CachedCircuit>,
     limit: Option<Duration>,
+    inside: Inside,
 ) -> Result<CallKey, NotMade> {
     // The circuit may have been looked up outside of a runtime.
     client.start_tasks();
-    let mut wait = Wait::new(limit, time::now());
+    let mut wait = Wait::new(limit, time::now()).inside(inside);
     let mut answered = None;
     loop {
         let (changed, is_down) = (cached.changed.notified(), client.pool().is_down());

@@ -127,7 +127,7 @@ pub fn acquire_blocking(
 
 /// Asks the cluster, and blocks the thread meanwhile.
 fn wait_for_permit(client: Option<&Client>, circuit: &Circuit) -> Result<OwnedPermit, NotMade> {
-    // On this thread, because a probe that it runs lends its permit.
+    // On this thread, because a call that it runs lends its place or its permit.
     match circuit.decide() {
         Decision::Pass(permit) => return Ok(permit.into_owned()),
         Decision::Reject(rejection) => return Err(rejection.into()),
@@ -151,11 +151,11 @@ fn wait_for_permit(client: Option<&Client>, circuit: &Circuit) -> Result<OwnedPe
     }
     let timeout = circuit.client().state().settings.acquire_timeout + TIMEOUT_MARGIN;
     let (sender, receiver) = mpsc::sync_channel(1);
-    let acquiring = circuit.clone();
+    let acquiring = circuit.acquire_elsewhere();
     runtime.spawn(async move {
         // After the timeout, the receiver is gone. The permit is then dropped here, which returns
         // it.
-        let _ = sender.send(acquiring.try_acquire_owned().await);
+        let _ = sender.send(acquiring.await);
     });
     let wait = || receiver.recv_timeout(timeout);
     let acquired = match current.map(|current| current.runtime_flavor()) {

@@ -3,6 +3,7 @@
 //! | state of the circuit | decision |
 //! | --- | --- |
 //! | closed | allowed, unless a ramp, shedding or a suspension stops the call |
+//! | closed, inside an admitted call of the circuit | the same, but shedding does not stop it |
 //! | closed, but the failures of this client would open it | waits, see [`super::hold`] |
 //! | open | rejected |
 //! | half-open | the cluster grants or refuses a permit, see [`super::probes`] |
@@ -41,6 +42,17 @@ const MAX_SIBLING_WAIT: Duration = Duration::from_secs(30);
 /// An admitted call, or why it is not allowed.
 pub type Verdict = Result<Call, Rejection>;
 
+/// Inside what a call begins, as its own context shows. Only calls of its circuit matter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Inside {
+    /// It is an ordinary call.
+    Nothing,
+    /// A call that has not ended. It shares the place of that call, so shedding does not apply.
+    Call,
+    /// A probe that has not ended. It also shares the permit.
+    Probe,
+}
+
 /// What a call needs before it has a verdict.
 enum Need {
     View,
@@ -59,6 +71,7 @@ pub struct Wait {
     /// When the acquire timeout began.
     since: Instant,
     limit: Option<Duration>,
+    inside: Inside,
     may_register: bool,
     waits_for_probe: bool,
 }
@@ -102,9 +115,16 @@ impl Wait {
             began: now,
             since: now,
             limit,
+            inside: Inside::Nothing,
             may_register: true,
             waits_for_probe: false,
         }
+    }
+
+    /// The same for a call that has begun inside another one.
+    #[must_use]
+    pub fn inside(self, inside: Inside) -> Self {
+        Self { inside, ..self }
     }
 
     /// When the call has waited for this part of its limit, or `latest` if that is earlier.
@@ -124,9 +144,9 @@ impl Wait {
 
 impl CircuitLogic {
     /// Decides about a call without waiting. `None`: the call needs [`CircuitLogic::poll`].
-    /// `is_nested`: it runs inside a probe of this circuit.
-    pub fn decide(&mut self, is_nested: bool, now: Instant) -> Option<Verdict> {
-        self.by_state(is_nested, now, now).ok()
+    pub fn decide(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
+        let verdict = self.by_state(inside, now, now).ok()?;
+        Some(verdict.map(|call| self.give_place(call, inside, now)))
     }
 
     /// Decides about a call that can wait. `is_down`: the latest attempt on every node has failed.
@@ -136,7 +156,7 @@ impl CircuitLogic {
             wait.since = now;
         }
         let (began, deadline) = (wait.began, wait.since + self.settings.acquire_timeout);
-        let mut decision = self.by_state(false, began, now);
+        let mut decision = self.by_state(wait.inside, began, now);
         loop {
             decision = match decision {
                 Ok(verdict) => return Next::Decided(self.after_wait(verdict, wait, now)),
@@ -190,13 +210,15 @@ impl CircuitLogic {
 
     /// Decides about a call that cannot wait. `None`: the circuit is not registered.
     #[cfg(feature = "macros")]
-    pub(crate) fn decide_at_once(&mut self, is_nested: bool, now: Instant) -> Option<Verdict> {
+    pub(crate) fn decide_at_once(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
         let is_declared = self.registration.get().is_some() || self.registration.has_invalid_policy;
-        Some(match self.by_state(is_nested, now, now) {
-            Ok(verdict) => verdict,
+        Some(match self.by_state(inside, now, now) {
+            Ok(verdict) => verdict.map(|call| self.give_place(call, inside, now)),
             Err(Need::Registration) if !is_declared => return None,
             // The report of the outcome registers the circuit.
-            Err(Need::View | Need::Registration) => self.decide_offline(&Wait::new(None, now), now),
+            Err(Need::View | Need::Registration) => {
+                self.decide_offline(&Wait::new(None, now).inside(inside), now)
+            }
             Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
             Err(Need::Permit | Need::Probe) => Err(self.give_up(now)),
         })
@@ -292,9 +314,9 @@ impl CircuitLogic {
     }
 
     /// `began`: when the call began to wait.
-    fn by_state(&mut self, is_nested: bool, began: Instant, now: Instant) -> Result<Verdict, Need> {
+    fn by_state(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.view.end_ramp(now);
-        if !self.allows_all() && (is_nested || self.probes.lends_permit()) {
+        if !self.allows_all() && (inside == Inside::Probe || self.probes.lends_permit()) {
             return Ok(Ok(Call::nested(now)));
         }
         match self.phase {
@@ -302,7 +324,7 @@ impl CircuitLogic {
                 Some(hold) if now < hold.until => Err(Need::Answer(hold.until)),
                 Some(_) => self.offline_decision(began, now),
                 None if self.offline.is_suspended => self.by_local_breaker(began, now),
-                None => match self.reject_by_load(now) {
+                None => match self.reject_by_load(inside, now) {
                     Some(rejection) => self.refuse(rejection, began),
                     None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
                 },
@@ -328,7 +350,10 @@ impl CircuitLogic {
     }
 
     /// Obeys a ramp, the share of a shedding, or its limit.
-    fn reject_by_load(&mut self, now: Instant) -> Option<Rejection> {
+    fn reject_by_load(&mut self, inside: Inside, now: Instant) -> Option<Rejection> {
+        if inside != Inside::Nothing && self.view.shedding.is_some() {
+            return None;
+        }
         let draw = match &self.view.limit {
             Some(limit) if self.load.admits(limit, &mut self.random, now) => return None,
             // Above any share of a shedding.
@@ -427,7 +452,8 @@ impl CircuitLogic {
         }
     }
 
-    fn after_wait(&self, verdict: Verdict, wait: &Wait, now: Instant) -> Verdict {
+    fn after_wait(&mut self, verdict: Verdict, wait: &Wait, now: Instant) -> Verdict {
+        let verdict = verdict.map(|call| self.give_place(call, wait.inside, now));
         match self.settings.is_patient {
             true => verdict,
             false => verdict.map(|call| call.after(now.saturating_duration_since(wait.began))),

@@ -12,6 +12,7 @@ use brama_core::command::PermitId;
 use brama_core::reply::Admission;
 use brama_core::report::Outcome;
 
+use super::admission::Inside;
 use super::circuit::CircuitLogic;
 use super::outcomes::Outcomes;
 use super::probes::Abort;
@@ -34,8 +35,17 @@ pub struct Call {
     waited: Duration,
     /// Its number among the [`WatchedCalls`].
     number: Option<u64>,
-    /// Set if it counts as running: see [`super::load`].
-    turn: Option<u32>,
+    /// Set if it is measured for the [load](super::load).
+    place: Option<Place>,
+}
+
+/// The place of a call among the running calls.
+#[derive(Clone, Copy, Debug)]
+enum Place {
+    /// It counts as running, in this turn.
+    Own(u32),
+    /// It has that of the call inside which it has begun.
+    Shared,
 }
 
 /// Which permit an admitted call holds.
@@ -109,7 +119,7 @@ impl Call {
             admitted_at,
             waited: Duration::ZERO,
             number: None,
-            turn: None,
+            place: None,
         }
     }
 
@@ -128,6 +138,16 @@ impl Call {
             HeldPermit::None | HeldPermit::TotalsOnly => false,
             HeldPermit::Cluster(_) => true,
             HeldPermit::LocalBreaker { permit, .. } => permit.is_some(),
+        }
+    }
+
+    /// What the calls inside this one are inside of. A shared place is not passed on, so that it
+    /// ends with the call that owns it.
+    pub(crate) fn lends(&self) -> Inside {
+        match self.place {
+            _ if self.is_probe() => Inside::Probe,
+            Some(Place::Own(_)) => Inside::Call,
+            Some(Place::Shared) | None => Inside::Nothing,
         }
     }
 
@@ -165,7 +185,6 @@ impl CircuitLogic {
         if call.is_probe() {
             self.probes.begin(now);
         }
-        call.turn = self.reporting.load.then(|| self.load.begin(now));
         let watched = &mut self.watched_calls;
         if let Some(limit) = watched.limit {
             call.number = Some(watched.next_number);
@@ -174,6 +193,16 @@ impl CircuitLogic {
             watched.check_at = watched.check_at.or(now.checked_add(limit));
         }
         call
+    }
+
+    /// The last step of each admission.
+    pub(super) fn give_place(&mut self, call: Call, inside: Inside, now: Instant) -> Call {
+        let is_measured = self.reporting.load && call.permit != HeldPermit::TotalsOnly;
+        let place = is_measured.then(|| match inside {
+            Inside::Nothing => Place::Own(self.load.begin(now)),
+            Inside::Call | Inside::Probe => Place::Shared,
+        });
+        Call { place, ..call }
     }
 
     /// Counts the calls that have become slow, and returns a spare permit whose time is over.
@@ -206,8 +235,10 @@ impl CircuitLogic {
         now: Instant,
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
-        if let Some((turn, took)) = call.turn.and_then(|turn| Some((turn, call.age(now)?))) {
-            self.load.end(turn, took, &mut self.random);
+        if let Some((place, took)) = call.place.and_then(|place| Some((place, call.age(now)?))) {
+            if let Place::Own(turn) = place {
+                self.load.end(turn, took, &mut self.random);
+            }
             match &ending {
                 Ending::Success => self.load.on_success(took),
                 Ending::Failure(failure) if failure.class == Some(class::TIMEOUT) => {

@@ -225,6 +225,11 @@ impl CircuitLogic {
         (self.allows_all() && !measures_calls).then_some((self.generation, self.success_matters))
     }
 
+    /// Whether the cluster can limit the running calls.
+    pub(crate) fn has_places(&self) -> bool {
+        self.reporting.load
+    }
+
     pub(crate) fn picker(&self) -> Picker {
         self.picker
     }

@@ -31,6 +31,7 @@ pub(super) struct LoadMeter {
     quick: u32,
     success: Duration,
     time_limit: Option<Duration>,
+    /// The guess for an unknown time limit. A success that takes longer refutes it.
     timed_out_after: Duration,
     /// Decides whether the fraction of the limit gives a place.
     draw: f64,
@@ -83,6 +84,9 @@ impl LoadMeter {
 
     pub(super) fn on_success(&mut self, took: Duration) {
         self.success = took;
+        if took > self.timed_out_after {
+            self.timed_out_after = Duration::ZERO;
+        }
     }
 
     pub(super) fn on_timeout(&mut self, took: Duration) {

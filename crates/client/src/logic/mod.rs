@@ -50,7 +50,7 @@ pub(crate) mod tests;
 mod update;
 mod view;
 
-pub use self::admission::{Next, Verdict, Wait};
+pub use self::admission::{Inside, Next, Verdict, Wait};
 pub use self::call::{Call, Stalled};
 pub(crate) use self::call::{MIN_LOST, MIN_PAUSE};
 pub use self::circuit::{CircuitLogic, Effects, OnUnreachable, Settings};

@@ -84,7 +84,7 @@ impl Test {
     }
 
     pub(super) fn decide(&mut self) -> Option<Verdict> {
-        self.logic.decide(false, self.now)
+        self.logic.decide(Inside::Nothing, self.now)
     }
 
     #[track_caller]

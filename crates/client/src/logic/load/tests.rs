@@ -3,8 +3,8 @@ use brama_core::report::Outcome;
 use brama_core::shedding::{self, Shedding, SheddingCause};
 
 use super::*;
-use crate::logic::Call;
 use crate::logic::tests::{TIME, Test, closed, status};
+use crate::logic::{Call, Inside, Next};
 use crate::outcome::ending::Ending;
 
 fn adaptive() -> Test {
@@ -73,6 +73,34 @@ fn a_call_that_never_ends_gives_its_place_back_once() {
         assert_eq!(fill(&mut circuit).len(), 2);
         circuit.end(abandoned[0], Outcome::Success);
         circuit.reject();
+    }
+}
+
+#[test]
+fn an_inner_call_shares_the_place_also_after_a_wait_and_passes_none_on() {
+    let mut circuit = adaptive();
+    let outer = circuit.admit();
+    set_limit(&mut circuit, Some((1.0, 0.0)));
+    let mut wait = circuit.wait().inside(Inside::Call);
+    let Next::Decided(Ok(inner)) = circuit.poll(&mut wait) else {
+        panic!("the inner call is not admitted");
+    };
+    assert_eq!((outer.lends(), inner.lends()), (Inside::Call, Inside::Nothing));
+    circuit.end(outer, Outcome::Success);
+    assert_eq!(fill(&mut circuit).len(), 1);
+    circuit.end(inner, Outcome::Success);
+    assert_eq!(reported(&mut circuit).running, 1);
+}
+
+#[test]
+fn a_longer_success_refutes_a_guessed_timeout() {
+    let mut circuit = adaptive();
+    circuit.logic.load.on_timeout(Duration::from_millis(500));
+    for (takes_ms, timeout_ms) in [(500, 500), (501, 0), (1, 0)] {
+        let call = circuit.admit();
+        circuit.pass(takes_ms);
+        circuit.end(call, Outcome::Success);
+        assert_eq!(reported(&mut circuit).timeout_ms, timeout_ms);
     }
 }
 
