@@ -19,7 +19,8 @@ const (
 type ticket struct {
 	*grant
 	timer  timerID
-	cohort *cohort // nil unless the call counts as running.
+	cohort *cohort    // nil unless the call counts as running, or sharedPlace.
+	outer  *outerCall // nil unless the calls inside this one share its place or its permit.
 	// Between these, the call has waited for the client.
 	askedAt, admittedAt instant
 	// The sum of the stalls of the process at admittedAt.
@@ -41,6 +42,8 @@ type caller struct {
 	waitLimits
 	// It waits for a probe of which it is a sibling until patientUntil at most.
 	askedAt, patientUntil instant
+	// The call inside which it has begun, or nil.
+	outer *outerCall
 }
 
 // availableTime takes 0 as no timeout.
@@ -72,21 +75,23 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 	}
 	if t.grant = g.fast.Load(); t.grant != nil {
 		if g.load.young.Load() != nil {
-			g.load.begin(ctx, &t, timeout)
+			g.takePlace(ctx, &t, g.outerOf(ctx), timeout)
 		}
 		return t, nil
-	} else if g.isInsideProbe(ctx) {
+	}
+	outer := g.outerOf(ctx)
+	if outer != nil && outer.isProbe {
 		t.grant = nestedGrant
 		return t, nil
 	} else if rejection := g.fastRejection.Load(); rejection != nil && now < instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
 		return ticket{}, rejection
 	}
-	call := caller{g.client.waitLimits(ctx, timeout, now), now, now.add(min(availableTime(ctx, timeout)/permitPart, probePatience))}
+	call := caller{g.client.waitLimits(ctx, timeout, now), now, now.add(min(availableTime(ctx, timeout)/permitPart, probePatience)), outer}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.quiet != nil {
-		return g.start(ctx, t, g.quiet, timeout), nil
+		return g.start(ctx, t, g.quiet, outer, timeout), nil
 	}
 	for {
 		if g.client.nodes.unreachable.Load() {
@@ -94,7 +99,7 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 		}
 		granted, waitUntil := g.decide(now, &call)
 		if granted != nil {
-			return g.start(ctx, t, granted, timeout), nil
+			return g.start(ctx, t, granted, outer, timeout), nil
 		} else if waitUntil == 0 {
 			g.rejections.Add(1)
 			if cause := g.rejection.cause; cause != causeForced && cause != causeRamp && cause != causeShedding {
@@ -118,12 +123,27 @@ func (g *gate) admit(ctx context.Context, timeout time.Duration) (ticket, error)
 }
 
 // start needs the lock.
-func (g *gate) start(ctx context.Context, t ticket, granted *grant, timeout time.Duration) ticket {
-	g.load.begin(ctx, &t, timeout)
-	if t.grant = granted; g.view.slow != 0 {
+func (g *gate) start(ctx context.Context, t ticket, granted *grant, outer *outerCall, timeout time.Duration) ticket {
+	t.grant = granted
+	if g.takePlace(ctx, &t, outer, timeout); t.outer != nil {
+		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)
+	}
+	if g.view.slow != 0 {
 		slowAt := t.admittedAt.add(g.view.slow)
 		g.checkSlowCallsAt(slowAt)
 		t.timer = g.timed.start(granted, slowAt.add(-t.stalled))
 	}
 	return t
+}
+
+// takePlace counts an admitted call as running, unless it shares the place of outer. A shared place
+// is not passed on, so that it ends with the call that owns it.
+func (g *gate) takePlace(ctx context.Context, t *ticket, outer *outerCall, timeout time.Duration) {
+	if outer.isRunning() {
+		t.cohort = sharedPlace
+	}
+	g.load.begin(ctx, t, timeout)
+	if isProbe := t.probing.Load(); isProbe || (t.cohort != nil && t.cohort != sharedPlace) {
+		t.outer = &outerCall{Context: ctx, gate: g, isProbe: isProbe}
+	}
 }

@@ -31,8 +31,8 @@ func ExecuteWithFallback[T any](
 		return result, err
 	}
 	defer call.failIfRunning()
-	if call.isProbe() {
-		defer circuit.gate.markGoroutine()()
+	if outer := call.ticket.outer; outer != nil && outer.hasGoroutine {
+		defer outer.markGoroutine()()
 	}
 	result, err = work(call.ctx)
 	call.Done(err)
@@ -86,8 +86,8 @@ func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
 		}
 		return err
 	}
-	if c.circuit, c.ctx = circuit, ctx; c.isProbe() {
-		c.ctx = context.WithValue(ctx, probeKey{circuit.gate}, c.ticket.grant)
+	if c.circuit, c.ctx = circuit, ctx; c.ticket.outer != nil {
+		c.ctx = c.ticket.outer
 	}
 	if circuit.timeout > 0 {
 		c.startLimit()
@@ -112,7 +112,8 @@ func (c *Call) isProbe() bool { return c.ticket.grant != nil && c.ticket.probing
 
 // Context is the context for the work of the call. It has the deadline of [Settings.Timeout], and
 // then it ends with the call. During a probe, calls of the same circuit that have this context are
-// admitted, and count in the totals only.
+// admitted, and count in the totals only. During any other call of an adaptive circuit, they share
+// its place, so neither a limit nor shedding rejects them.
 func (c *Call) Context() context.Context { return c.ctx }
 
 // Done ends the call with its error. The first of these rules that applies decides:

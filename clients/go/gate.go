@@ -26,9 +26,8 @@ type gate struct {
 	// From this instant on, a rejection takes the lock, because it counts for own.
 	fastRejectionUntil atomic.Int64
 	// The last pause of the process that the fast paths have taken into account.
-	lastPause atomic.Pointer[pause]
-	// The goroutines that run the function of a probe, or nil.
-	probeGoroutines atomic.Pointer[[]uint64]
+	lastPause  atomic.Pointer[pause]
+	goroutines markedGoroutines
 
 	mu sync.Mutex
 	// The grant of ordinary calls.
@@ -166,6 +165,8 @@ func (g *gate) decide(now instant, call *caller) (*grant, instant) {
 		return nil, 0
 	case v.admit == admitAsk:
 		return g.decideProbe(now, call)
+	case v.shedding != nil && call.outer.isRunning():
+		return g.current, 0
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:
 		return g.reject(causeShedding, v.shedding.Reason, retryHint{pause: retrySoon})
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):

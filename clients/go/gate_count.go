@@ -30,6 +30,9 @@ func (g *gate) end(t *ticket, o outcome) kind {
 	if t.probing.Load() {
 		t.probing.Store(false)
 	}
+	if t.outer != nil {
+		t.outer.ended.Store(true)
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if t.cohort != nil {

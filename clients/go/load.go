@@ -21,6 +21,9 @@ type cohort struct {
 	ended int64
 }
 
+// sharedPlace is the cohort of a call inside another one. It is timed, but does not count.
+var sharedPlace = new(cohort)
+
 // A load counts and limits the running calls of a gate: "Limit" in docs/internals/protocol.md.
 // All but begin need the lock of the gate.
 type load struct {
@@ -85,10 +88,12 @@ func (l *load) admits(now instant) bool {
 }
 
 func (l *load) begin(ctx context.Context, t *ticket, timeout time.Duration) {
-	if t.cohort = l.young.Load(); t.cohort == nil {
-		return
+	if t.cohort != sharedPlace {
+		if t.cohort = l.young.Load(); t.cohort == nil {
+			return
+		}
+		t.cohort.began.Add(1)
 	}
-	t.cohort.began.Add(1)
 	if deadline, hasDeadline := ctx.Deadline(); hasDeadline {
 		timeout = min(cmp.Or(timeout, forever), deadline.Sub(clockStart)-t.askedAt.since(clockOrigin))
 	}
@@ -98,12 +103,18 @@ func (l *load) begin(ctx context.Context, t *ticket, timeout time.Duration) {
 }
 
 func (l *load) end(t *ticket, o *outcome) {
-	if t.cohort.ended++; l.limit.Running > 0 {
-		l.rounding = rand.Float64()
+	if t.cohort != sharedPlace {
+		if t.cohort.ended++; l.limit.Running > 0 {
+			l.rounding = rand.Float64()
+		}
 	}
 	if o.kind == succeeded {
-		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 {
-			l.success = max(time.Microsecond, clock().since(t.admittedAt))
+		// Any success can refute a guessed timeout.
+		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0
+		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 || guesses {
+			if l.success = max(time.Microsecond, clock().since(t.admittedAt)); l.success > l.timedOut {
+				l.timedOut = 0
+			}
 		}
 	} else if o.class == classTimeout {
 		l.timedOut = clock().since(t.admittedAt)

@@ -34,6 +34,41 @@ func TestALimitReplacesTheShareWhileTheClientIsOnline(t *testing.T) {
 	must(t, circuit.Do(background, succeed))
 }
 
+func TestOnlyCallsInsideARunningCallShareItsPlace(t *testing.T) {
+	circuit := limited(t, &viewLimit{Running: 1, Share: 1}, true)
+	other := limited(t, nil, true)
+	elsewhere := func(ctx context.Context) error {
+		result := make(chan error)
+		go func() { result <- circuit.Do(ctx, succeed) }()
+		return <-result
+	}
+	var inner Call
+	must(t, circuit.Do(background, func(ctx context.Context) (err error) {
+		must(t, circuit.Do(background, func(context.Context) error { return circuit.Do(background, succeed) }))
+		must(t, other.Do(ctx, elsewhere))
+		equal(t, elsewhere(background) != nil, true)
+		equal(t, other.Do(background, elsewhere) != nil, true)
+		inner, err = circuit.Allow(ctx)
+		return err
+	}))
+	defer inner.Ignore()
+	_, err := circuit.Allow(background)
+	must(t, err)
+	equal(t, circuit.Do(inner.Context(), succeed) != nil, true)
+}
+
+func TestAnInnerCallPassesALaterLimitButNoOpening(t *testing.T) {
+	circuit := limited(t, nil, true)
+	outer, err := circuit.Allow(background)
+	must(t, err)
+	view := circuitView{Admit: admitAll, State: StateClosed, Generation: 1, Report: &reporting{Load: true}}
+	view.Limit, view.Shedding = &viewLimit{Running: 1}, &shedding{0, "overload"}
+	circuit.gate.onView(&view, true)
+	must(t, circuit.Do(outer.Context(), succeed))
+	circuit.gate.onView(&circuitView{Admit: admitNone, State: StateOpen, Generation: 2}, true)
+	equal(t, circuit.Do(outer.Context(), succeed) != nil, true)
+}
+
 func TestACallThatNeverEndsCountsForOneToTwoTurns(t *testing.T) {
 	const second = instant(time.Second)
 	var l load

@@ -5,55 +5,76 @@ import (
 	"context"
 	"math"
 	"runtime"
-	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 )
 
-// A call inside a probe of the same circuit needs no permit. If it were rejected, the probe could
-// never succeed.
+// A call inside a probe of the same circuit needs no permit, and one inside a call that counts as
+// running needs no place. If it were rejected, the outer call could never succeed.
 
-// The value of a probeKey in a context is the grant of a probe.
-type probeKey struct{ gate *gate }
+// An outerCall is a probe, or a call with a place of its own. It is the context of its work.
+type outerCall struct {
+	context.Context
+	gate    *gate
+	isProbe bool
+	// Whether its goroutine is marked. That takes microseconds, so it needs a probe or shedding.
+	hasGoroutine bool
+	ended        atomic.Bool
+}
+
+// The value of an outerKey in a context is the innermost *outerCall of that gate.
+type outerKey struct{ gate *gate }
+
+func (o *outerCall) Value(key any) any {
+	if key == (outerKey{o.gate}) {
+		return o
+	}
+	return o.Context.Value(key)
+}
+
+func (o *outerCall) isRunning() bool { return o != nil && !o.ended.Load() }
 
 // nestedGrant belongs to no epoch, so its calls count in the totals only.
 var nestedGrant = &grant{epoch: math.MaxUint64}
 
-// isInsideProbe reports whether the caller has the context or the goroutine of a running probe.
-func (g *gate) isInsideProbe(ctx context.Context) bool {
-	if probe, ok := ctx.Value(probeKey{g}).(*grant); ok && probe.probing.Load() {
-		return true
-	}
-	goroutines := g.probeGoroutines.Load()
-	return goroutines != nil && slices.Contains(*goroutines, goroutineID())
+// markedGoroutines has the outer calls by the ids of the goroutines that run their functions.
+type markedGoroutines struct {
+	count atomic.Int64
+	calls sync.Map
 }
 
-// markGoroutine makes the calls of this goroutine a part of its probe, until unmark. So a function
-// that does not pass its context on is covered, too.
-func (g *gate) markGoroutine() (unmark func()) {
-	id := goroutineID()
-	g.changeProbeGoroutines(func(ids []uint64) []uint64 { return append(ids, id) })
+// outerOf returns the call whose context or goroutine the caller has, or nil. A probe comes first.
+func (g *gate) outerOf(ctx context.Context) *outerCall {
+	outer, _ := ctx.Value(outerKey{g}).(*outerCall)
+	if !outer.isRunning() {
+		outer = nil
+	}
+	if g.goroutines.count.Load() > 0 && (outer == nil || !outer.isProbe) {
+		marked, _ := g.goroutines.calls.Load(goroutineID())
+		if own, ok := marked.(*outerCall); ok && (own.isProbe || own.isRunning()) {
+			return own
+		}
+	}
+	return outer
+}
+
+// markGoroutine makes the calls of this goroutine a part of o, until unmark. So a function that
+// does not pass its context on is covered, too.
+func (o *outerCall) markGoroutine() (unmark func()) {
+	marked, id := &o.gate.goroutines, any(goroutineID())
+	marked.count.Add(1)
+	before, wasMarked := marked.calls.Swap(id, o)
 	return func() {
-		g.changeProbeGoroutines(func(ids []uint64) []uint64 {
-			return slices.DeleteFunc(ids, func(other uint64) bool { return other == id })
-		})
+		if marked.count.Add(-1); wasMarked {
+			marked.calls.Store(id, before)
+		} else {
+			marked.calls.Delete(id)
+		}
 	}
 }
 
-func (g *gate) changeProbeGoroutines(change func([]uint64) []uint64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	var ids []uint64
-	if before := g.probeGoroutines.Load(); before != nil {
-		ids = slices.Clone(*before)
-	}
-	if ids = change(ids); len(ids) > 0 {
-		g.probeGoroutines.Store(&ids)
-	} else {
-		g.probeGoroutines.Store(nil)
-	}
-}
-
-// goroutineID takes microseconds, so only the calls beside a probe of this process use it.
+// goroutineID takes microseconds, so only marked calls and the calls beside them use it.
 func goroutineID() uint64 {
 	var head [40]byte
 	text := bytes.TrimPrefix(head[:runtime.Stack(head[:], false)], []byte("goroutine "))

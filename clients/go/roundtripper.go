@@ -58,8 +58,8 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		return t.base().RoundTrip(request)
 	}
 	defer call.failIfRunning()
-	if call.isProbe() {
-		defer call.circuit.gate.markGoroutine()()
+	if outer := call.ticket.outer; outer != nil && outer.hasGoroutine {
+		defer outer.markGoroutine()()
 	}
 	sent, isOwnFault := t.prepare(call.ctx, request)
 	response, err := t.base().RoundTrip(sent)
