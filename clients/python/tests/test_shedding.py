@@ -1,9 +1,11 @@
 """A view with `shedding`."""
 
+import asyncio
 from contextlib import suppress
+from contextvars import Context, copy_context
 from math import inf
 
-from brama import Client, Rejected
+from brama import Circuit, Client, Rejected
 
 
 def test_a_share_of_the_calls_is_admitted_while_the_client_is_online(brama_client: Client) -> None:
@@ -52,3 +54,32 @@ def test_a_result_after_the_timeout_is_no_success_of_the_load(brama_client: Clie
     attempt.succeed()
     load = gate.load.state(0, gate.shared.now())
     assert (load["running"], load["success_us"]) == (0, 0)
+
+
+def passes(circuit: Circuit) -> bool:
+    return bool(circuit.with_fallback(lambda _: False)(lambda: True)())
+
+
+def test_only_calls_inside_a_running_call_share_its_place(brama_client: Client) -> None:
+    circuit, other = brama_client.circuit("pay"), brama_client.circuit("mail")
+    view = {"admit": "all", "generation": 1, "report": {"load": True}}
+    limit = {"shedding": {"share": 0}, "limit": {"running": 1, "share": 1}}
+    for each in circuit, other:
+        each._gate().set_offline_at(inf)
+        each._gate().on_view(view, streamed=True)
+
+    @circuit
+    async def outer() -> Context:
+        circuit._gate().on_view(view | limit, streamed=True)
+        assert all(await asyncio.gather(*(asyncio.to_thread(passes, circuit) for _ in range(3))))
+        assert other(passes)(circuit)
+        assert circuit(passes)(circuit)
+        assert not Context().run(other(passes), circuit)
+        return circuit(copy_context)()
+
+    leaked = asyncio.run(outer())
+    with circuit.guard():
+        assert passes(circuit)
+        assert not leaked.run(passes, circuit)
+        circuit._gate().on_view({"admit": "none", "state": "open", "generation": 2}, streamed=True)
+        assert not passes(circuit)

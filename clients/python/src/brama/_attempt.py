@@ -10,7 +10,7 @@ from math import inf
 from ._errors import CallTimeout, Rejected, log
 from ._failure import is_interruption, is_rejection_by
 from ._gate import Gate
-from ._load import Cohort
+from ._load import SHARED_PLACE
 from ._loops import (
     AsyncWakeup,
     Wakeup,
@@ -33,8 +33,8 @@ _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
 _LONGEST_SIBLING_WAIT = 30
 _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "failure"}
 _UNLIMITED = nullcontext()
-# The probes inside which the current code runs.
-_probes: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_probes", default=())
+# The calls inside which the current code runs, if they lend a permit or a place.
+_outer: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
 
 
 def view_seconds(shared: Shared) -> float:
@@ -72,6 +72,8 @@ class Attempt(Running):
     """Admit it once. Then end it; only its first end counts."""
 
     ended = False
+    # Whether it is a probe or has a place of its own. A shared place is not passed on.
+    lends = False
     _is_async = False
     _patience: Patience
 
@@ -88,20 +90,36 @@ class Attempt(Running):
         if (ticket := gate.fast) and now < gate.shared.ticker.trusted_until and not self.timeout:
             self.ticket = ticket
             if gate.standing.report.load:
-                self._count_as_running()
+                self.take_place()
             if gate.standing.view.slow:
                 self._start_timers()
             return True
-        if any(probe.gate is gate and not probe.ended for probe in _probes.get()):
+        if self._join_outer_calls():
+            self.cohort = None
             return True
         if not gate.watched:
             self._runtime.watch(gate)
         self._patience = patience_of(gate, min(self.timeout or inf, visible_deadline()), now)
         return self._decide(first=True) is None
 
-    def resume(self, ticket: Ticket, began: float, cohort: Cohort | None = None) -> "Attempt":
+    def take_place(self) -> "Attempt":
+        """For a call of an adaptive circuit that has needed no decision."""
+        self._join_outer_calls()
+        self._count_as_running()
+        return self
+
+    def _join_outer_calls(self) -> bool:
+        """Shares the place of a running call of its circuit. Returns whether that is a probe."""
+        for call in _outer.get():
+            if call.gate is self.gate and not call.ended:
+                self.cohort = SHARED_PLACE
+                if call.ticket.probe:
+                    return True
+        return False
+
+    def resume(self, ticket: Ticket, began: float) -> "Attempt":
         """Takes over a call that the fast path of a decorator has admitted."""
-        self.ticket, self.began, self.cohort = ticket, began, cohort
+        self.ticket, self.began = ticket, began
         return self
 
     def wait(self) -> None:
@@ -134,7 +152,7 @@ class Attempt(Running):
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
-        self.ticket, self.began = answer, now
+        self.ticket, self.began, self.lends = answer, now, answer.probe
         if gate.standing.report.load:
             self._count_as_running()
         if self.timeout or gate.standing.view.slow:
@@ -144,6 +162,8 @@ class Attempt(Running):
     def _count_as_running(self) -> None:
         if self.cohort is None:
             self.cohort = self.gate.load.begin()
+        if self.cohort is not SHARED_PLACE:
+            self.lends = True
         if self.timeout or (self._is_async and not self.loop):
             limit = min(self.timeout or inf, visible_deadline())
             if limit < inf:
@@ -169,13 +189,15 @@ class Attempt(Running):
             )
 
     def enter(self) -> None:
-        """Until `leave`, calls of the same circuit in this context share the permit of a probe."""
-        if self.ticket.probe:
-            _probes.set((*(probe for probe in _probes.get() if not probe.ended), self))
+        """Until `leave`, calls of the same circuit in this context share its place or permit."""
+        if self.lends:
+            calls = _outer.get()
+            _outer.set((*[call for call in calls if not call.ended], self) if calls else (self,))
 
     def leave(self) -> None:
-        if self.ticket.probe:
-            _probes.set(tuple(probe for probe in _probes.get() if probe is not self))
+        if self.lends:
+            calls = _outer.get()
+            _outer.set(() if calls == (self,) else tuple(call for call in calls if call is not self))
 
     def limit(self, awaits: bool) -> AbstractContextManager[None]:
         """Ends its block with `CallTimeout` at the `timeout`, unless a thread runs the block."""

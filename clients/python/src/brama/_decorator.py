@@ -36,14 +36,19 @@ class Guard(Protocol):
 
 def run(attempt: Attempt, function: Function, args: Any, kwargs: Any) -> Any:
     """Makes an admitted call."""
-    if attempt.timeout or attempt.ticket.probe:
+    if attempt.timeout:
         result = run_part(attempt, lambda: function(*args, **kwargs))
     else:
+        if lends := attempt.lends:
+            attempt.enter()
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
             attempt.raised(error)
             raise
+        finally:
+            if lends:
+                attempt.leave()
     if type(result) not in FINISHED:
         return follow(attempt, result)
     attempt.succeed()
@@ -105,7 +110,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         return noted(run(attempt, function, args, kwargs))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        # A call of a steady circuit gets an `Attempt` only if its end needs one.
+        # A call of a steady circuit gets an `Attempt` only if its place or its end needs one.
         nonlocal returned
         runtime, gate, rules = circuit._runtime(), circuit._cached, circuit._rules
         shared = runtime.shared
@@ -120,13 +125,13 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             or runtime.needs_caller
         ):
             return admit_and_run(args, kwargs)
-        cohort = gate.load.begin() if gate.standing.report.load else None
+        if gate.standing.report.load:
+            attempt = Attempt(circuit, runtime, gate, rules).resume(ticket, began).take_place()
+            return noted(run(attempt, function, args, kwargs))
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
             kind, failure = rules.judge(error, shared.now() - began)
-            if cohort is not None:
-                gate.load.end(cohort, began, kind, failure)
             if not (failure and gate.fail_quietly(ticket, began, failure)):
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure)
             raise
@@ -134,10 +139,8 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             returned, draw = object, shared.random()
             with shared.lock:
                 if began >= shared.ticker.resumed_at and gate.recorder.count_quietly(ticket, draw):
-                    if cohort is not None:
-                        gate.load.end(cohort, began, "successes")
                     return result
-        return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began, cohort), result))
+        return noted(follow(Attempt(circuit, runtime, gate, rules).resume(ticket, began), result))
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:
         attempt = circuit._begin()

@@ -12,6 +12,7 @@ from ._errors import Rejected
 from ._failure import TIMEOUT
 from ._half_open import HalfOpen
 from ._json import Json, key_of
+from ._load import SHARED_PLACE
 from ._outcomes import Kind
 from ._permits import Permits
 from ._policy import offline_view
@@ -73,6 +74,8 @@ class Gate:
                 raise self._reject(view.state, view.reason, view.retry_at - now, now, cause)
             if view.admit == "ask":
                 return self._decide_probe(patience, now)
+            if call.cohort is SHARED_PLACE and view.shed_share is not None:
+                return standing.ticket
             if view.limit is not None:
                 if not self.load.admits(now):
                     raise self._reject(view.state, view.shed_reason, _RETRY_SOON, now, "shedding")

@@ -14,6 +14,8 @@ _LARGEST = 2**32 - 1
 # An entry for each running call that began in one turn. Calls that never end are forgotten with it.
 # Unlike a number, it changes safely without a lock.
 Cohort = deque[None]
+# That of a call inside another one. It stays empty: such a call is timed, but does not count.
+SHARED_PLACE = Cohort()
 
 
 class Load:
@@ -55,9 +57,12 @@ class Load:
     def end(self, cohort: Cohort, began: float, kind: Kind, failure: Failure | None = None) -> None:
         if cohort:  # Two threads can end one call at once.
             cohort.pop()
-        self._rounding = None
+        if cohort is not SHARED_PLACE:
+            self._rounding = None
         if kind == "successes":
-            self.success = self._shared.now() - began
+            took = self.success = self._shared.now() - began
+            if took > self.timed_out:  # That refutes the guess.
+                self.timed_out = 0.0
         elif failure and failure.error_class == TIMEOUT:
             self.timed_out = self._shared.now() - began
 

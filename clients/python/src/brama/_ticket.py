@@ -54,7 +54,7 @@ class Running:
     cancelled = rejected_inside = False
     # How it has counted. It counts once.
     counted: Kind | None = None
-    # Set if it counts as running.
+    # Set if it counts as running, or shares the place of an outer call.
     cohort: Cohort | None = None
     # Its event loop, and the id of its task.
     loop: Ticks | None = None
