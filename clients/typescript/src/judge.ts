@@ -53,9 +53,9 @@ export class Judge {
 
   /** Records the end of a call, and tells the hook. */
   end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
+    if (ticket.lends) gate.admission.nesting.end();
     const recorded = gate.recorder.end(ticket, outcome);
     if (ticket.probes) {
-      gate.admission.nesting.end(ticket);
       ticket.probes.onEnd(ticket);
       gate.state.changed();
     }

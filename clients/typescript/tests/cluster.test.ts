@@ -1,7 +1,7 @@
 /** What the conformance suite does not cover, with a real node. */
 
 import assert from "node:assert/strict";
-import { AsyncLocalStorage } from "node:async_hooks";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import { getEventListeners, once } from "node:events";
 import { createServer as createHttpServer } from "node:http";
 import { connect, createServer } from "node:net";
@@ -122,6 +122,30 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const rejections = answers.filter((answer) => answer instanceof RejectedError);
     assert(Math.abs(rejections.length - 3000) < 250);
     assert.deepEqual([rejections[0]?.reason, rejections[0]?.retryAfter], ["overloaded", 100]);
+  });
+
+  test("only calls inside a running call share its place", async () => {
+    const client = new Client({ standalone: true });
+    const [circuit, other] = [client.circuit("pay"), client.circuit("mail")];
+    const view = { name: circuit.gate.name, admit: "all", report: { load: true } } as const;
+    const limit = { shedding: { share: 0, reason: "overloaded" }, limit: { running: 1, share: 1 } };
+    for (const { gate } of [circuit, other]) {
+      gate.state.feed = { offlineAt: Infinity, need: () => 0 };
+      gate.onView(view, true);
+    }
+    const passes = (): Promise<boolean> => circuit.call(() => true).catch(() => false);
+    const stranger = AsyncResource.bind(() => other.call(passes));
+    const leaked = await circuit.call(async () => {
+      circuit.gate.onView({ ...view, ...limit }, true);
+      const inner = [passes(), other.call(passes), circuit.call(passes), stranger()];
+      assert.deepEqual(await Promise.all(inner), [true, true, true, false]);
+      return AsyncResource.bind(passes);
+    });
+    await circuit.call(async () => {
+      assert.equal(await leaked(), false);
+      circuit.gate.onView({ name: view.name, admit: "none", state: "open" }, true);
+      assert.equal(await passes(), false);
+    });
   });
 
   test("background work has no context of a request", async (t) => {

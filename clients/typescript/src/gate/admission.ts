@@ -25,6 +25,8 @@ export type Decision = Ticket | RejectedError;
 /** A call that asks for admission. */
 interface Caller {
   readonly askedAt: number;
+  /** It has begun inside a running call of its circuit, whose place it shares. */
+  readonly isInner: boolean;
   /** It waits for a probe of which it is a sibling until this time at most. */
   patientUntil: number;
   /** Its other waits are parts of `deadline`, and begin at `since`. */
@@ -54,11 +56,12 @@ export class Admission {
     obeysSignal: boolean,
   ): Decision | Promise<Decision> {
     const now = this.context.clock.now();
-    if (this.nesting.isInsideProbe) return this.start(0, "", now);
+    const { outer } = this.nesting;
+    if (outer?.probes) return this.start(true, 0, "", now);
     if (timeout < Infinity) this.recorder.load.timeout = timeout;
     const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
     const patientUntil = signal?.aborted ? now : now + Math.min(timeout * PERMIT_PART, PROBE_PATIENCE);
-    const caller = { askedAt: now, patientUntil, since: now, deadline };
+    const caller = { askedAt: now, isInner: !!outer, patientUntil, since: now, deadline };
     const answer = this.decide(now, caller);
     if (typeof answer !== "number") return answer;
     return awaited(this.wait(answer, caller, signal, obeysSignal));
@@ -129,21 +132,22 @@ export class Admission {
     if (view.admit === "ask") return this.decideProbe(now, caller);
     if (view.shedding) {
       const { load } = this.recorder;
-      if (load.limit ? !load.admits(now) : Math.random() >= view.shedding.share)
+      if (!caller.isInner && (load.limit ? !load.admits(now) : Math.random() >= view.shedding.share))
         return this.reject(now, view.state, view.shedding.reason, RETRY_SOON, "shedding");
     } else if (now < view.rampUntil && Math.random() >= view.admittedShare(now)) {
       return this.reject(now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
     }
-    return this.start(view.generation, state.cluster, now);
+    return this.start(caller.isInner, view.generation, state.cluster, now);
   }
 
   private decideProbe(now: number, caller: Caller): Decision | number {
     const { permits } = this;
     const { view, probes } = this.state;
-    if (probes.coversCall(now)) return this.start(0, "", now);
+    if (probes.coversCall(now)) return this.start(caller.isInner, 0, "", now);
     const grant = permits.take();
     if (grant)
       return this.start(
+        caller.isInner,
         grant.generation,
         grant.cluster,
         now,
@@ -163,7 +167,7 @@ export class Admission {
   private decideLocally(
     breaker: LocalBreaker,
     now: number,
-    { askedAt, patientUntil }: Caller,
+    { askedAt, isInner, patientUntil }: Caller,
   ): Decision | number {
     const { view, cluster, suspended, unansweredAt } = this.state;
     // The call does not wait for the answer.
@@ -174,18 +178,19 @@ export class Admission {
     }
     const state = this.state.at(now);
     const cause = suspended ? "suspended" : this.context.standalone ? undefined : "offline";
-    if (choice === "allow" || state === "closed") return this.start(view.generation, cluster, now);
+    if (choice === "allow" || state === "closed") return this.start(isInner, view.generation, cluster, now);
     if (state === "open") return this.reject(now, state, breaker.reason, breaker.retryAt - now, cause);
-    if (breaker.probes.coversCall(now)) return this.start(0, "", now);
+    if (breaker.probes.coversCall(now)) return this.start(isInner, 0, "", now);
     if (breaker.probe) {
       if (breaker.probes.detains(askedAt, now < patientUntil)) return patientUntil;
       return this.reject(now, state, breaker.reason, RETRY_SOON, cause);
     }
     breaker.retryAt = now + PROBE_PATIENCE;
-    return (breaker.probe = this.start(0, "", now, "", breaker.probes));
+    return (breaker.probe = this.start(isInner, 0, "", now, "", breaker.probes));
   }
 
   private start(
+    isInner: boolean,
     generation: number | undefined,
     cluster: string,
     now: number,
@@ -195,7 +200,8 @@ export class Admission {
     const ticket = new Ticket(generation, cluster, now, permit);
     ticket.probes = probes;
     probes?.begin(ticket);
-    this.recorder.begin(ticket);
+    this.recorder.begin(ticket, isInner);
+    if (ticket.lends) this.nesting.begin();
     return ticket;
   }
 

@@ -2,7 +2,7 @@
 
 import type { Failure } from "../failure.js";
 import type * as wire from "../wire.js";
-import type { Ticket } from "./ticket.js";
+import { SHARED_PLACE, type Ticket } from "./ticket.js";
 
 const TURN_WITHOUT_LIMIT = 600_000;
 const LARGEST = 2 ** 32 - 1;
@@ -21,6 +21,7 @@ export class Load {
   private tokens = 1;
   private filledAt = 0;
   private success = 0;
+  /** The guess for an unknown time limit. A success that takes longer refutes it. */
   private timedOut = 0;
 
   follow(limit: wire.Limit | undefined, now: number): void {
@@ -41,18 +42,23 @@ export class Load {
     return true;
   }
 
-  begin(ticket: Ticket): void {
-    ticket.cohort = this.young;
-    this.young.running++;
+  begin(ticket: Ticket, isInner: boolean): void {
+    ticket.cohort = isInner ? SHARED_PLACE : this.young;
+    if (!isInner) this.young.running++;
   }
 
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): void {
     if (!ticket.cohort) return;
-    ticket.cohort.running--;
+    if (ticket.cohort !== SHARED_PLACE) {
+      ticket.cohort.running--;
+      if (this.limit) this.rounding = Math.random();
+    }
     ticket.cohort = undefined;
-    if (this.limit) this.rounding = Math.random();
-    if (outcome === "success") this.success = Math.max(ticket.endedAt - ticket.began, 0.001);
-    else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = ticket.endedAt - ticket.began;
+    const took = ticket.endedAt - ticket.began;
+    if (outcome === "success") {
+      this.success = Math.max(took, 0.001);
+      if (took > this.timedOut) this.timedOut = 0;
+    } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;
   }
 
   state(share: number, now: number): wire.Load {

@@ -1,29 +1,42 @@
-/** Tells whether a call is made inside a running probe of its circuit. */
+/** Tells whether a call is made inside a running call of its circuit. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
 import type { Ticket } from "./ticket.js";
 
-/** The probes around the current task, of any circuits. */
-const around = new AsyncLocalStorage<readonly Ticket[]>();
-let allProbes = 0;
+interface Outer {
+  readonly nesting: Nesting;
+  readonly ticket: Ticket;
+}
+
+/** The calls around the current task that lend a permit or a place, of any circuits. */
+const around = new AsyncLocalStorage<readonly Outer[]>();
+let allLenders = 0;
 
 export class Nesting {
-  private readonly probes = new Set<Ticket>();
+  private lenders = 0;
 
-  get isInsideProbe(): boolean {
-    return this.probes.size > 0 && !!around.getStore()?.some((probe) => this.probes.has(probe));
+  /** The innermost running call of this circuit around the current task. */
+  get outer(): Ticket | undefined {
+    if (this.lenders === 0) return undefined;
+    return around.getStore()?.find(({ nesting, ticket }) => nesting === this && ticket.running)?.ticket;
   }
 
-  /** Runs the action of a probe. All that it starts is inside the probe, until `end`. */
-  run<T>(probe: Ticket, action: () => T): T {
-    if (!this.probes.has(probe)) allProbes++;
-    this.probes.add(probe);
-    return around.run([...(around.getStore() ?? []).filter((outer) => outer.running), probe], action);
+  /** Each admitted call that `lends` needs this and `end`, once. */
+  begin(): void {
+    this.lenders++;
+    allLenders++;
   }
 
-  end(probe: Ticket): void {
+  /** Runs the action of a call that `lends`. All that it starts is inside it, until it ends. */
+  run<T>(ticket: Ticket, action: () => T): T {
+    const running = around.getStore()?.filter((outer) => outer.ticket.running) ?? [];
+    return around.run([{ nesting: this, ticket }, ...running], action);
+  }
+
+  end(): void {
+    this.lenders--;
     // An enabled storage makes each promise of the process slower.
-    if (this.probes.delete(probe) && --allProbes === 0) around.disable();
+    if (--allLenders === 0) around.disable();
   }
 }

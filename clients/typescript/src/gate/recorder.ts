@@ -45,13 +45,13 @@ export class Recorder {
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
   }
 
-  begin(ticket: Ticket): void {
+  begin(ticket: Ticket, isInner = false): void {
     const { clock } = this.context;
     const { slow } = this.state.view;
     ticket.running = true;
     ticket.stalledBefore = clock.stalled;
     clock.beginCall();
-    if (this.state.report.load) this.load.begin(ticket);
+    if (this.state.report.load) this.load.begin(ticket, isInner);
     if (slow) this.slowCalls.add(ticket, slow);
   }
 

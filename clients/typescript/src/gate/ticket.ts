@@ -2,6 +2,9 @@
 
 import type { Probes } from "./probes.js";
 
+/** The cohort of a call inside another one. It is timed, but does not count as running. */
+export const SHARED_PLACE = { running: 0 };
+
 export class Ticket {
   /** From its admission until its end. */
   running = false;
@@ -24,4 +27,9 @@ export class Ticket {
     readonly began: number,
     readonly permit = "",
   ) {}
+
+  /** Whether it runs as a probe or with a place of its own. A shared place is not passed on. */
+  get lends(): boolean {
+    return this.running && (!!this.probes || (!!this.cohort && this.cohort !== SHARED_PLACE));
+  }
 }
