@@ -14,7 +14,10 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** States how long the call took, in the place of the time since its admission. */
   Call took(Duration duration);
 
-  /** Runs {@code work}. While a probe runs, calls of its circuit in there need no permit. */
+  /**
+   * Runs {@code work}. While this call runs, calls of its circuit in there share its place under a
+   * limit or shedding, and the permit of a probe.
+   */
   <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work) throws E;
 
   /** Ends the call as a success. */

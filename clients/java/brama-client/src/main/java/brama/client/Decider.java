@@ -27,6 +27,9 @@ final class Decider {
     final long askedAt;
     final long timeout;
 
+    /** It has begun inside a running call of its circuit, whose place it shares. */
+    final boolean isInner;
+
     /** The time that the call has, or 0 if it must not wait. */
     long deadline;
 
@@ -43,7 +46,8 @@ final class Decider {
     /** Of its rejection. Null if the state is the cause. */
     @Nullable RejectionCause cause;
 
-    Ask(Judge judge, long askedAt, long deadline, long timeout) {
+    Ask(Judge judge, long askedAt, long deadline, long timeout, boolean isInner) {
+      this.isInner = isInner;
       this.timeout = timeout;
       this.waitsSince = askedAt;
       this.judge = judge;
@@ -96,6 +100,8 @@ final class Decider {
       return reject(ask, view.state, view.reason, view.retryAt, now);
     } else if (view.admit == Admit.ASK) {
       return decideProbe(ask, now);
+    } else if (ask.isInner && view.json.has("shedding")) {
+      return start(ask, gate.origin(), now);
     } else if (view.limited
         ? !gate.load.admits(now)
         : ThreadLocalRandom.current().nextDouble() >= view.admittedShare(now)) {
@@ -204,7 +210,7 @@ final class Decider {
 
   private Ticket start(Ask ask, Origin origin, long now) {
     var ticket = new Ticket(gate, ask.judge, origin, now, gate.view.slow);
-    gate.load.begin(ticket, ask.timeout);
+    gate.load.begin(ticket, ask.timeout, ask.isInner);
     ticket.waited = now - ask.askedAt;
     if (ticket.slow > 0) {
       gate.running.add(ticket);

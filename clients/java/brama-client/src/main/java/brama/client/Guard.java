@@ -85,7 +85,7 @@ final class Guard implements Circuit {
       Work<? extends CompletionStage<T>, ?> work) {
     requireNonNull(work);
     var result = new CompletableFuture<T>();
-    var ask = new Ask(judge, context.clock.now(), timeout, timeout);
+    var ask = ask(context.clock.now(), timeout);
     CompletableFuture<Admission> admitted = admitAsync(ask);
     if (!admitted.isDone()) {
       whenDone(result, (value, error) -> admitted.cancel(false));
@@ -185,7 +185,7 @@ final class Guard implements Circuit {
     if (ticket != null) {
       return ticket;
     }
-    var ask = new Ask(judge, now, timeout, timeout);
+    var ask = ask(now, timeout);
     Admission admission = await(ask);
     if (admission instanceof Rejection rejection) {
       if (rejection.state() == State.HALF_OPEN) {
@@ -213,7 +213,15 @@ final class Guard implements Circuit {
   private Admission admit(long deadline) {
     long now = context.clock.now();
     Ticket ticket = takeLane(now);
-    return ticket != null ? ticket : await(new Ask(judge, now, deadline, timeout));
+    return ticket != null ? ticket : await(ask(now, deadline));
+  }
+
+  private Ask ask(long now, long deadline) {
+    return new Ask(judge, now, deadline, timeout, isInner());
+  }
+
+  private boolean isInner() {
+    return gate.report.load() && Scope.isInsideCall(gate);
   }
 
   private @Nullable Ticket takeLane(long now) {
@@ -222,7 +230,7 @@ final class Guard implements Circuit {
       return null;
     }
     var ticket = new Ticket(gate, judge, lane.origin(), now, lane.view().slow);
-    gate.load.begin(ticket, timeout);
+    gate.load.begin(ticket, timeout, isInner());
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -243,7 +251,7 @@ final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Admission> admitAsync() {
-    return admitAsync(new Ask(judge, context.clock.now(), timeout, timeout));
+    return admitAsync(ask(context.clock.now(), timeout));
   }
 
   private CompletableFuture<Admission> admitAsync(Ask ask) {
@@ -288,6 +296,9 @@ final class Guard implements Circuit {
   public Call pastCall(Duration duration) {
     long began = context.clock.now() - Checks.nanos(duration);
     var ticket = new Ticket(gate, judge, gate.originAt(began), began, gate.view.slow);
+    if (gate.report.load()) {
+      Scope.onPastCall(gate);
+    }
     return gate.load.resume(ticket).took(duration);
   }
 

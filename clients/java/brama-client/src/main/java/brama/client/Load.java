@@ -20,10 +20,17 @@ final class Load {
       this(since, new LongAdder(), new AtomicLong());
     }
 
+    boolean isShared() {
+      return since == Clock.NEVER;
+    }
+
     boolean attach() {
       return detached.getAndUpdate(count -> Math.max(count - 1, 0)) > 0;
     }
   }
+
+  /** That of a call inside another one. It is timed, but does not count as running. */
+  private static final Cohort SHARED_PLACE = new Cohort(Clock.NEVER);
 
   private volatile Cohort young = new Cohort(-Clock.NEVER);
   private volatile Cohort old = new Cohort(-Clock.NEVER);
@@ -75,10 +82,12 @@ final class Load {
     return Math.max(young.running.sum() + old.running.sum(), 0);
   }
 
-  void begin(Ticket ticket, long limitOfCall) {
+  void begin(Ticket ticket, long limitOfCall, boolean isInner) {
     if (ticket.gate.report.load()) {
-      ticket.cohort = young;
-      ticket.cohort.running.increment();
+      ticket.cohort = isInner ? SHARED_PLACE : young;
+      if (!isInner) {
+        ticket.cohort.running.increment();
+      }
       if (limitOfCall != Clock.NEVER && limitOfCall != timeout) {
         timeout = limitOfCall;
       }
@@ -96,7 +105,7 @@ final class Load {
   }
 
   void end(Ticket ticket, Outcome outcome, @Nullable Cause failure) {
-    if (ticket.cohort != null) {
+    if (ticket.cohort != null && !ticket.cohort.isShared()) {
       if (ticket.gate.view.limited) {
         rounding = current().nextDouble();
       }
@@ -104,9 +113,15 @@ final class Load {
     } else if (!ticket.gate.report.load()) {
       return; // Otherwise the time of a past call counts, also if it has no place.
     }
-    if (outcome == Outcome.SUCCESS && (timed < TIMED || current().nextInt(TIMED) == 0)) {
-      timed++;
-      success = Math.max(ticket.duration(Clock.read()), 1000);
+    // Any success can refute a guessed timeout.
+    boolean guesses = timedOut > 0 && timeout == 0;
+    if (outcome == Outcome.SUCCESS && (timed < TIMED || guesses || current().nextInt(TIMED) == 0)) {
+      timed = Math.min(timed + 1, TIMED);
+      long took = Math.max(ticket.duration(Clock.read()), 1000);
+      success = took;
+      if (guesses && took > timedOut) {
+        timedOut = 0;
+      }
     } else if (failure != null && failure.isTimeout()) {
       timedOut = ticket.duration(Clock.read());
     }

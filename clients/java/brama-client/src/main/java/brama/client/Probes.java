@@ -62,7 +62,7 @@ final class Probes {
   boolean includeCaller(long now) {
     current.removeIf(
         probe -> now >= probe.ticket.began + TIMEOUT || !period().equals(probe.ticket.period));
-    return Ticket.isInsideProbe(gate) || (wide && current.stream().anyMatch(probe -> !probe.ended));
+    return Scope.isInsideProbe(gate) || (wide && current.stream().anyMatch(probe -> !probe.ended));
   }
 
   /**

@@ -1,10 +1,6 @@
 package brama.client;
 
-import static java.util.Objects.requireNonNullElse;
-
 import java.time.Duration;
-import java.util.ArrayList;
-import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
 import org.jspecify.annotations.Nullable;
@@ -16,9 +12,6 @@ final class Ticket implements Call {
   private static final int ENDED = 2;
   private static final AtomicIntegerFieldUpdater<Ticket> PHASE =
       AtomicIntegerFieldUpdater.newUpdater(Ticket.class, "phase");
-
-  /** The probes around the code of a thread, and of the threads that it starts. */
-  private static final ThreadLocal<@Nullable List<Ticket>> PROBES = new InheritableThreadLocal<>();
 
   final Gate gate;
   final Origin origin;
@@ -54,14 +47,12 @@ final class Ticket implements Call {
     this.slow = slow;
   }
 
-  static boolean isInsideProbe(Gate gate) {
-    List<Ticket> probes = PROBES.get();
-    return probes != null
-        && probes.stream().anyMatch(probe -> probe.gate == gate && probe.isRunning());
-  }
-
   boolean isRunning() {
     return phase != ENDED;
+  }
+
+  private boolean hasOwnPlace() {
+    return cohort != null && !cohort.isShared();
   }
 
   long duration(long now) {
@@ -94,20 +85,8 @@ final class Ticket implements Call {
   @Override
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
-    if (!probe) {
-      return work.call();
-    }
-    List<Ticket> outer = PROBES.get();
-    var probes = new ArrayList<>(List.of(this));
-    requireNonNullElse(outer, List.<Ticket>of()).stream()
-        .filter(Ticket::isRunning)
-        .forEach(probes::add);
-    PROBES.set(probes);
-    try {
-      return work.call();
-    } finally {
-      PROBES.set(outer);
-    }
+    // A shared place is not passed on, so that it ends with the call that owns it.
+    return probe || hasOwnPlace() ? Scope.run(this, work) : work.call();
   }
 
   @Override
@@ -169,7 +148,10 @@ final class Ticket implements Call {
   @Override
   public void detach() {
     if (cohort != null && isRunning()) {
-      cohort.detached().incrementAndGet();
+      Scope.onDetach(this);
+      if (!cohort.isShared()) {
+        cohort.detached().incrementAndGet();
+      }
       cohort = null;
     }
     forget();

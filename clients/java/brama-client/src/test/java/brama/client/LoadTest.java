@@ -1,21 +1,70 @@
 package brama.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.concurrent.FutureTask;
 import java.util.function.LongSupplier;
+import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 class LoadTest {
+  private final Context context = new Context(new Settings(BramaClient.builder().standalone(true)));
+  private final CircuitBuilder options = new CircuitBuilder("a", builder -> null);
+  private final Gate gate = new Gate(context, options.name);
+  private final Guard circuit = new Guard(gate, new Judge(context, options), null);
+  private final LongSupplier running =
+      () -> gate.load.state(0, Clock.read()).integer("running", -1);
+
+  @BeforeEach
+  void countTheLoad() {
+    gate.report = View.Reporting.of(Json.of("load", true));
+  }
+
+  private long runningInACall() {
+    return circuit.call(running::getAsLong);
+  }
+
+  @Test
+  void onlyCallsInsideARunningCallShareItsPlace() throws Exception {
+    var strange = new FutureTask<>(this::runningInACall);
+    var stranger = new Thread(strange);
+    var late = new FutureTask<>(this::runningInACall);
+    Thread outliving =
+        circuit.call(
+            () -> {
+              assertEquals(1, circuit.call(this::runningInACall));
+              var child = new FutureTask<>(this::runningInACall);
+              new Thread(child).start();
+              assertEquals(1, child.get());
+              stranger.start();
+              assertEquals(2, strange.get());
+              return circuit.call(() -> new Thread(late));
+            });
+    outliving.start();
+    assertEquals(1, late.get());
+  }
+
+  @Test
+  void aDetachedCallLendsItsPlaceUntilItsThreadSeesItsEnd() {
+    Call outer = circuit.acquire();
+    outer.inside(
+        () -> {
+          outer.detach();
+          circuit.acquire().detach();
+          assertEquals(1, runningInACall());
+          circuit.pastCall(Duration.ZERO).succeed();
+          assertTrue(Scope.isInsideCall(gate));
+          circuit.pastCall(Duration.ZERO).succeed();
+          assertEquals(0, running.getAsLong());
+          assertEquals(1, runningInACall());
+          return true;
+        });
+  }
+
   @Test
   void aDetachedCallRunsUntilAPastCallEnds() {
-    var context = new Context(new Settings(BramaClient.builder().standalone(true)));
-    var options = new CircuitBuilder("a", builder -> null);
-    var gate = new Gate(context, options.name);
-    gate.report = View.Reporting.of(Json.of("load", true));
-    var circuit = new Guard(gate, new Judge(context, options), null);
-    LongSupplier running = () -> gate.load.state(0, Clock.read()).integer("running", -1);
-
     Call kept = circuit.acquire();
     circuit.acquire().detach();
     circuit.acquire().forget();

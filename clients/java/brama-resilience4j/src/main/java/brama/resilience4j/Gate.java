@@ -16,7 +16,7 @@ final class Gate {
     static final Decision ADMITTED = new Decision(true, null);
     static final Decision REJECTED = new Decision(false, null);
 
-    /** Runs the guarded work, so that the calls inside a probe need no permit. */
+    /** Runs the guarded work, so that the calls inside it share its place or its permit. */
     <T extends @Nullable Object, E extends Throwable> T run(Circuit.Work<T, E> work) throws E {
       return call == null ? work.call() : call.inside(work);
     }
