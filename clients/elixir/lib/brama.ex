@@ -62,6 +62,8 @@ defmodule Brama do
       default.
 
   Inside a probe, further calls of that circuit are admitted, also those of the caller's tasks.
+  Inside any other call of an adaptive circuit, they share its place, so neither a limit nor
+  shedding rejects them.
 
   Exceptions, throws and exits count as failures, and reach the caller unchanged.
   """

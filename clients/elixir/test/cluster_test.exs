@@ -309,7 +309,26 @@ defmodule Brama.ClusterTest do
     {_, ref} = spawn_monitor(fn -> Brama.call(id, fn -> Process.exit(self(), :kill) end) end)
     assert_receive {:DOWN, ^ref, _, _, :killed}, 30_000
     eventually(free?)
-    refute Brama.call(id, free?)
+  end
+
+  test "only calls inside a running call share its place", %{id: id} do
+    Brama.register(id <> " other")
+    limit(id, %{"running" => 1, "rate" => 0})
+    passes? = fn -> Brama.call(id, fn -> true end) == true end
+    {:ok, stranger} = Agent.start_link(fn -> nil end)
+
+    outliving =
+      Brama.call(id, fn ->
+        assert Brama.call(id, passes?) == true
+        assert Brama.call(id <> " other", passes?) == true
+        assert Enum.all?(Task.async_stream(1..3, fn _ -> passes?.() end), &(&1 == {:ok, true}))
+        refute Agent.get(stranger, fn _ -> passes?.() end, :infinity)
+        Task.async(fn -> receive do: (:go -> passes?.()) end)
+      end)
+
+    assert Brama.available?(id)
+    send(outliving.pid, :go)
+    refute Task.await(outliving, :infinity)
   end
 
   test "the place of `available?` returns after a restart of the monitor", %{id: id} do

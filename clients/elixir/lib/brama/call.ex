@@ -190,6 +190,7 @@ defmodule Brama.Call do
       epoch: gate.epoch,
       asked_at: now,
       started: asked,
+      place: if(gate.place && Callers.inside_call?(gate.pid), do: :shared),
       slow_at: gate.slow_ms && now + gate.slow_ms,
       options: CallOptions.merge(gate.options, opts)
     }

@@ -1,11 +1,13 @@
 defmodule Brama.Callers do
   @moduledoc false
-  # Tells the circuits of processes that exit during `Brama.call/3`.
+  # Tells the circuits of processes that exit during `Brama.call/3`, and which calls run around one.
   #
   # A process asks once to be monitored, and then keeps its running calls in a table. So a call
-  # sends no message. Probes and timed calls are not here: their circuit monitors them.
+  # sends no message. The circuit itself monitors probes and timed calls, so these are here only if
+  # they have a place.
   use GenServer
 
+  alias Brama.Circuit.Load
   alias Brama.Permit
 
   @typedoc "A call with the process of its circuit."
@@ -32,7 +34,11 @@ defmodule Brama.Callers do
           {starter(), []}
       end
 
-    own = if permit.monitor, do: [], else: [{permit.gate.pid, %{permit | gate: nil}}]
+    own =
+      if permit.monitor && !permit.place,
+        do: [],
+        else: [{permit.gate.pid, %{permit | gate: nil}}]
+
     put(server, starter, own ++ outer)
     outer
   end
@@ -41,6 +47,28 @@ defmodule Brama.Callers do
   def leave(outer) do
     {server, starter, _} = Process.get(__MODULE__, {nil, nil, []})
     put(server, starter, outer)
+  end
+
+  @doc """
+  Whether this process, or one for which it is a task, runs a call of the circuit with a place of
+  its own. A shared place is not passed on, so that it ends with the call that owns it.
+  """
+  @spec inside_call?(pid()) :: boolean()
+  def inside_call?(circuit) do
+    {_, _, own} = Process.get(__MODULE__, {nil, nil, []})
+
+    lends?(own, circuit) or
+      Enum.any?(Process.get(:"$callers", []), &lends?(calls_of(&1), circuit))
+  end
+
+  defp lends?(calls, circuit),
+    do: Enum.any?(calls, fn {pid, permit} -> pid == circuit and Load.own_place?(permit) end)
+
+  defp calls_of(pid) do
+    for {_, _, calls} <- :ets.lookup(__MODULE__, pid), call <- calls, do: call
+  rescue
+    # The application has stopped.
+    ArgumentError -> []
   end
 
   @doc "Notes the permit of `available?`, or `nil`, so that an exit frees its place."
@@ -91,10 +119,10 @@ defmodule Brama.Callers do
   def handle_info({:DOWN, _, :process, pid, reason}, nil) do
     for {_, held} <- :ets.take(__MODULE__, {:held, pid}),
         {_name, permit} <- held,
-        do: Brama.Circuit.Load.finish(permit, nil)
+        do: Load.finish(permit, nil)
 
     for {_, starter, calls} <- :ets.take(__MODULE__, pid),
-        {circuit, permit} <- calls,
+        {circuit, %{monitor: nil} = permit} <- calls,
         do: send(circuit, {:abandoned, permit, Brama.Failure.of_exit(reason, pid, starter)})
 
     {:noreply, nil}

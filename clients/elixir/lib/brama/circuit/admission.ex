@@ -156,6 +156,9 @@ defmodule Brama.Circuit.Admission do
   defp decide(circuit, :none, caller),
     do: reject(circuit, caller, Clock.left(circuit.gate.retry_at))
 
+  defp decide(%{view: %{shedding: %{}}} = circuit, :share, %{permit: %{place: :shared}} = caller),
+    do: admit(circuit, caller, [])
+
   defp decide(%{view: view} = circuit, :share, caller) do
     {passes?, circuit} =
       if view.limit,

@@ -4,13 +4,16 @@ defmodule Brama.Circuit.Load do
   #
   # `young` and `old` count the calls that began in this turn and in the last one. Older ones are
   # forgotten. Callers change these atomics and `last` themselves, through a place.
+  #
+  # A call inside another one asks with the place `:shared`. It gets a place without a counter, so
+  # it is timed, but does not count as running.
 
   alias Brama.{Clock, Outcome, Permit}
 
   defstruct [:young, :old, :last, :turned_at, :filled_at, :limit, tokens: 1]
 
   @type t :: %__MODULE__{}
-  @type place :: {:atomics.atomics_ref(), :atomics.atomics_ref()} | nil
+  @type place :: {:atomics.atomics_ref() | nil, :atomics.atomics_ref()} | nil
 
   @slots %{ends: 1, success_us: 2, timeout_ms: 3, timed_out_ms: 4}
   @range 2 ** 32 - 1
@@ -47,21 +50,34 @@ defmodule Brama.Circuit.Load do
   @spec begin(Permit.t(), place()) :: Permit.t()
   def begin(permit, nil), do: permit
 
+  def begin(%{place: :shared} = permit, {running, last}) when running != nil,
+    do: begin(permit, {nil, last})
+
   def begin(permit, {running, last} = place) do
-    :atomics.add(running, 1, 1)
+    if running, do: :atomics.add(running, 1, 1)
     if timeout = permit.options[:timeout], do: put(last, :timeout_ms, timeout)
     %{permit | place: place}
   end
 
+  @spec own_place?(Permit.t()) :: boolean()
+  def own_place?(permit), do: match?({running, _} when running != nil, permit.place)
+
   @spec finish(Permit.t(), Outcome.t() | nil) :: :ok
-  def finish(%{place: nil}, _outcome), do: :ok
+  def finish(%{place: place}, _outcome) when place in [nil, :shared], do: :ok
 
   def finish(%{place: {running, last}, started: started}, outcome) do
-    :atomics.add(last, @slots.ends, 1)
+    if running, do: :atomics.add(last, @slots.ends, 1)
     took = :erlang.convert_time_unit(:erlang.monotonic_time() - started, :native, :microsecond)
-    if match?(%{kind: :successes}, outcome), do: put(last, :success_us, max(took, 1))
+    if match?(%{kind: :successes}, outcome), do: succeed(last, took)
     if match?(%{class: "timeout"}, outcome), do: put(last, :timed_out_ms, div(took, 1000))
-    :atomics.sub(running, 1, 1)
+    if running, do: :atomics.sub(running, 1, 1), else: :ok
+  end
+
+  # A success that takes longer than a guessed timeout refutes it.
+  defp succeed(last, took) do
+    put(last, :success_us, max(took, 1))
+    guess = :atomics.get(last, @slots.timed_out_ms)
+    if guess > 0 and div(took, 1000) > guess, do: put(last, :timed_out_ms, 0)
   end
 
   @spec state(t() | nil, [{term(), map()}], number()) :: {[{term(), map()}], t() | nil}
