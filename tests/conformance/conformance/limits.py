@@ -53,6 +53,9 @@ def _limited_json(line: bytes, limit: Json) -> bytes:
         if view["admit"] == "all":
             view |= {"shedding": {"share": _SHARE, "cause": "overload", "reason": _REASON}, "limit": limit}
             view["ramp"] = {"elapsed_ms": 0, "total_ms": _RAMP_MS, "min": 0.0}
+            if share := limit.get("only_shedding"):
+                view["shedding"]["share"] = view["ramp"]["min"] = share
+                del view["limit"]
     return line[:start] + json.dumps(message).encode()
 
 
@@ -84,11 +87,14 @@ def _limited_view(view: bytes, limit: Json) -> bytes:
         view += _field(_REPORT, _BYTES, _field(_LOAD, _VARINT, b"\1"))
     if fields[_ADMIT] != b"\1":
         return view
-    view += _field(_RAMP, _BYTES, _field(2, _VARINT, _varint(_RAMP_MS)))
-    shedding = _doubles(_SHARE) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
+    least = _field(3, _DOUBLE, struct.pack("<d", limit.get("only_shedding", 0)))
+    view += _field(_RAMP, _BYTES, _field(2, _VARINT, _varint(_RAMP_MS)) + least)
+    share = limit.get("only_shedding", _SHARE)
+    shedding = _doubles(share) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
+    view += _field(_SHEDDING, _BYTES, shedding)
     numbers = _doubles(limit["running"], limit["rate"], limit["share"])
     numbers += _field(4, _VARINT, _varint(limit["max_call_ms"]))
-    return view + _field(_SHEDDING, _BYTES, shedding) + _field(_LIMIT, _BYTES, numbers)
+    return view if "only_shedding" in limit else view + _field(_LIMIT, _BYTES, numbers)
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, int, bytes]]:

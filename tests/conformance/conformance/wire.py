@@ -32,6 +32,7 @@ def inspect(requests: list[Json]) -> Json:
         "services": sorted({request["client"]["service"] for request in requests}),
         "items": len(items),
         "load": items[-1].get("load") if items else None,
+        "most_running": max((item.get("load", {}).get("running", 0) for item in items), default=0),
         "acquires": sum(bool(request.get("acquire")) for request in requests),
         "empty_samples": sum(map(_has_empty_sample, items)),
         "picked": picked,
