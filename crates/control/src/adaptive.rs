@@ -4,7 +4,7 @@
 //!
 //! | phase | begins when | what passes |
 //! | --- | --- | --- |
-//! | free | the limit is well above the demand, or does not help | all calls |
+//! | free | the limit is well above the demand, or fails the check | all calls |
 //! | limited | there is a sign of too much load, or a stop ends | a rate (`limit.rs`) |
 //! | stopped | nothing succeeds (`stop.rs`) | a trickle, until its first success (`outage.rs`) |
 //!
@@ -16,31 +16,46 @@
 //! | calls get a 429, or suddenly most fail | a few calls are refused (`refusals.rs`) |
 //! | clients before 0.9.0 have slow calls | cut below the answers, then rise slowly (`ramp.rs`) |
 //!
+//! One check above all laws ends a limit that costs successes or lacks evidence (`check.rs`).
+//!
 //! The rate is divided so that no client gets more than another that wants more. Each gets its part
 //! as a limit of running calls, which slows it as soon as the answers slow down (`demand.rs`).
 //!
 //! Times are seconds, and rates are calls a second without the ignored ones.
 
+mod answers;
+mod check;
 mod demand;
 mod limit;
+mod numbers;
 mod outage;
 mod queue;
 mod ramp;
 mod refusals;
 mod stop;
+mod streak;
+mod tally;
+#[cfg(test)]
+mod tests;
 mod traffic;
 
 use brama_core::ClusterTime;
 use brama_core::decision::{Action, Shed};
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
+use brama_core::shedding::{ALL_CALLS, MAX_PAUSE_MS, RunningLimit, Shedding, SheddingCause};
 
+use self::check::Check;
 pub(crate) use self::demand::ClientLoad;
 use self::demand::Demand;
 use self::limit::{Limit, Step};
+pub(crate) use self::numbers::REPORT_TIME;
 use self::outage::Outage;
+use self::refusals::Refusal;
+use self::streak::Streaks;
+use self::tally::Tally;
 use self::traffic::Traffic;
 use crate::judge::Judge;
+use crate::{Reason, Rule};
 
 /// A shedding outlasts an election, and ends soon if no controller renews it.
 const LEASE_MS: u64 = 20_000;
@@ -58,15 +73,33 @@ const TRICKLE_TOLERANCE: f64 = 1.4;
 #[derive(Debug, Default)]
 pub(crate) struct Adaptive {
     traffic: Traffic,
+    streaks: Streaks,
     phase: Phase,
+    check: Check,
     /// The successes a second at the last overload of this incident.
     capacity: Option<f64>,
     /// When the circuit was last not free.
     limited_at: ClusterTime,
     /// The replicated decision, as it was last seen.
     applied: Option<Shed>,
-    /// The decision that is not applied yet, and when it was made.
-    pending: Option<(Option<Shed>, ClusterTime)>,
+    pending: Option<Box<Pending>>,
+}
+
+/// A decision that is not applied yet.
+#[derive(Debug)]
+struct Pending {
+    /// `None`: the shedding ends.
+    shed: Option<Shed>,
+    reason: Reason,
+    decided_at: ClusterTime,
+}
+
+/// The client of a report.
+pub(crate) struct Reporter<'a> {
+    pub(crate) session: u128,
+    pub(crate) load: &'a mut ClientLoad,
+    /// Its report before this one.
+    pub(crate) reported_at: Option<ClusterTime>,
 }
 
 #[derive(Debug, Default)]
@@ -78,6 +111,7 @@ enum Phase {
 }
 
 /// What the laws decide by.
+#[derive(Clone, Copy)]
 struct Fleet<'a> {
     traffic: &'a Traffic,
     demand: &'a Demand,
@@ -98,20 +132,34 @@ impl Adaptive {
         &mut self,
         calls: &ReportedCalls,
         more: &AdaptiveCalls,
+        mut reporter: Option<Reporter>,
         clients: usize,
         at: ClusterTime,
     ) -> bool {
-        let has_trouble = self.traffic.count(calls, more, clients, self.is_free(), at);
+        let begun = reporter.as_mut().map_or(0.0, |reporter| {
+            let gap = reporter.reported_at.map(|last| seconds(last, at));
+            reporter.load.count(calls, more, gap)
+        });
+        let new = Tally::of(calls, more, begun, seconds(self.traffic.reported_at, at));
+        let client = reporter.map(|reporter| (reporter.session, reporter.load));
+        let has_trouble = self
+            .traffic
+            .count(calls, more, client, clients, self.is_free(), at);
+        if self.is_free() {
+            self.streaks.count(&new, clients, at);
+        }
+        let needs_check = self.check.count(&new, at);
         match &mut self.phase {
             Phase::Free => has_trouble,
             Phase::Limited(_) => false,
-            Phase::Stopped(outage) => outage.count(calls, at),
+            Phase::Stopped(outage) => outage.count(calls, more, at) || needs_check,
         }
     }
 
     /// An estimate of its memory.
     pub(crate) fn bytes(&self) -> usize {
-        size_of::<Self>() + self.traffic.heap_bytes()
+        let boxes = self.streaks.heap_bytes() + self.pending.as_deref().map_or(0, size_of_val);
+        size_of::<Self>() + self.traffic.heap_bytes() + self.check.heap_bytes() + boxes
     }
 
     /// The slices in its history of calls.
@@ -137,7 +185,11 @@ impl Adaptive {
     /// The share of failures that the load explains. A client with no more than that is not sick.
     pub(crate) fn failures_of_load(&self, now: ClusterTime) -> f64 {
         match &self.phase {
-            Phase::Free => 0.0,
+            // The first 429s can be those of a quota that all clients share.
+            Phase::Free => {
+                let streak = self.streaks.of(Refusal::Throttled);
+                f64::from(streak.is_some_and(|streak| now < streak.since.plus_ms(MAX_PAUSE_MS)))
+            }
             Phase::Limited(limit) => limit.failures_of_load(&self.traffic, now),
             Phase::Stopped(_) => 1.0,
         }
@@ -146,83 +198,156 @@ impl Adaptive {
     /// Adds the actions of an adaptive circuit that is closed.
     pub(crate) fn judge(&mut self, judge: &mut Judge) {
         self.follow(judge.circuit.shed.map(|(shed, _)| shed), judge.now);
-        self.pending
-            .take_if(|(_, at)| at.plus_ms(PENDING_MS) <= judge.now);
         if self.pending.is_none() && !judge.opens_for_single_client() {
             let demand = Demand::of(judge, &self.traffic);
-            self.step(judge, &demand);
-            let wanted = self.admit(judge, &demand);
-            self.pending = (!are_alike(wanted, self.applied)).then_some((wanted, judge.now));
+            let reason = self.step(judge, &demand);
+            let shed = self.admit(judge, &demand);
+            if !are_alike(shed, self.applied) {
+                let reason = reason.unwrap_or_else(|| self.usual_reason(&demand, judge.now));
+                self.pending = Some(Box::new(Pending {
+                    shed,
+                    reason,
+                    decided_at: judge.now,
+                }));
+            }
         }
         let renewed = judge.circuit.shed.filter(|(_, ends_at)| {
             judge.has_come(ClusterTime::from_micros(
                 ends_at.as_micros().saturating_sub(1000 * LEASE_MS / 2),
             ))
         });
-        match (self.pending, renewed) {
-            (Some((None, _)), _) => judge.actions.push(Action::EndShedding),
-            (Some((Some(shed), _)), _) | (None, Some((shed, _))) => judge.actions.push(Action::Shed {
-                shed,
-                lease_ms: LEASE_MS,
-            }),
-            (None, None) => {}
-        }
+        let (shed, reason) = match (self.pending.as_deref(), renewed) {
+            (Some(pending), _) => (pending.shed, pending.reason.clone()),
+            (None, Some((shed, _))) => (Some(shed), Rule::Renew.with([("share", shed.shedding.share())])),
+            (None, None) => return,
+        };
+        let lease_ms = LEASE_MS;
+        judge.act(
+            shed.map_or(Action::EndShedding, |shed| Action::Shed { shed, lease_ms }),
+            reason,
+        );
     }
 
-    /// Continues from a decision of another controller or of an operator.
+    /// Continues from the replicated decision if that is not its own: another controller or an
+    /// operator has made it, or the own decision was never applied.
     fn follow(&mut self, applied: Option<Shed>, now: ClusterTime) {
-        if std::mem::replace(&mut self.applied, applied) == applied {
+        let has_changed = std::mem::replace(&mut self.applied, applied) != applied;
+        let own = self
+            .pending
+            .take_if(|own| has_changed || own.decided_at.plus_ms(PENDING_MS) <= now);
+        if !has_changed && own.is_none() {
             return;
         }
-        let own = self.pending.take().and_then(|(own, _)| own);
         let Some(shed) = applied else {
-            (self.phase, self.capacity) = (Phase::Free, None);
-            return;
+            self.capacity = None;
+            return self.free();
         };
-        if are_alike(own, applied) {
+        if own.is_some_and(|own| are_alike(own.shed, applied)) {
             return;
         }
-        (self.capacity, self.limited_at) = (shed.shedding.capacity.map(|calls| calls as f64), now);
+        self.capacity = shed.shedding.capacity.map(|calls| calls as f64);
+        if has_changed {
+            self.limited_at = now;
+        }
         match &mut self.phase {
             Phase::Stopped(_) if shed.is_stopped => {}
-            _ if shed.is_stopped => self.phase = Phase::Stopped(Outage::new(true, now)),
-            _ if !shed.shedding.rejects_calls() => self.phase = Phase::Free,
+            _ if shed.is_stopped => self.enter(
+                Phase::Stopped(Outage::new(true, now)),
+                Rule::NothingSucceeds,
+                None,
+                now,
+            ),
+            _ if !shed.shedding.rejects_calls() => self.free(),
             Phase::Limited(limit) => limit.rate = shed.rate,
-            _ => self.phase = Phase::Limited(Limit::resume(shed.rate, self.capacity, &self.traffic, now)),
+            _ => {
+                let limit = Limit::resume(shed.rate, self.capacity, &self.traffic, now);
+                self.enter(Phase::Limited(limit), Rule::Recovery, None, now);
+            }
         }
     }
 
-    /// Moves to the next phase or rate.
-    fn step(&mut self, judge: &mut Judge, demand: &Demand) {
+    /// Begins a limit or a stop. See [`Check::begin`].
+    fn enter(&mut self, phase: Phase, rule: Rule, baseline: Option<Tally>, now: ClusterTime) {
+        self.phase = phase;
+        self.check
+            .begin(rule, baseline, self.traffic.counted_share(), now);
+    }
+
+    fn free(&mut self) {
+        self.phase = Phase::Free;
+        self.check.end();
+    }
+
+    /// Moves to the next phase or rate. Returns the reason if the phase changes.
+    fn step(&mut self, judge: &mut Judge, demand: &Demand) -> Option<Reason> {
         let (traffic, now) = (&self.traffic, judge.now);
         let fleet = &Fleet { traffic, demand, now };
         let limit = match &mut self.phase {
-            Phase::Stopped(outage) => {
-                if outage.has_success && self.applied.is_some_and(|shed| shed.is_stopped) {
-                    self.phase = Phase::Limited(Limit::after_stop(self.capacity, fleet));
+            Phase::Stopped(outage) if outage.has_success => {
+                let limit = Limit::after_stop(self.capacity, fleet);
+                let reason = Rule::Recovery.with([("stopped_for", outage.age(now)), ("rate", limit.rate)]);
+                match self.check.allows(Rule::Recovery, fleet.last_yield(), now) {
+                    true => self.enter(Phase::Limited(limit), Rule::Recovery, None, now),
+                    false => self.free(),
                 }
-                return;
+                return Some(reason);
+            }
+            Phase::Stopped(outage) => {
+                return self
+                    .check
+                    .objection(outage.claim(), fleet)
+                    .inspect(|_| self.free());
             }
             Phase::Limited(limit) => Some(limit),
             Phase::Free => None,
         };
-        if let Some(mut next) = Limit::begin(limit.as_deref(), fleet, judge) {
-            next.step(fleet);
-            self.capacity = Some(next.rate);
-            self.phase = Phase::Limited(next);
-        } else if judge.nothing_succeeds(limit.as_deref(), fleet) {
+        if let Some(start) = Limit::propose(limit.as_deref(), &self.streaks, &self.check, fleet, judge) {
+            let mut limit = Limit::begin(&start, now);
+            limit.step(fleet);
+            self.capacity = Some(limit.rate);
+            self.enter(Phase::Limited(limit), start.reason.rule, start.baseline, now);
+            return Some(start.reason);
+        }
+        if judge.nothing_succeeds(limit.as_deref(), self.limited_at, fleet) {
             let (capacity, hangs) = stop::cause(limit.as_deref(), fleet);
-            (self.capacity, self.phase) = (capacity, Phase::Stopped(Outage::new(hangs, now)));
-        } else if let Some(limit) = limit {
-            match limit.step(fleet) {
-                Step::Moves => {}
-                Step::IsFull { capacity } => self.capacity = Some(capacity),
-                Step::IsUnused => self.phase = Phase::Free,
-                Step::IsFutile => {
-                    self.traffic.tolerate(now);
-                    self.phase = Phase::Free;
-                }
+            (self.capacity, self.streaks) = (capacity, Streaks::default());
+            self.enter(
+                Phase::Stopped(Outage::new(hangs, now)),
+                Rule::NothingSucceeds,
+                None,
+                now,
+            );
+            return Some(Rule::NothingSucceeds.with([
+                ("failures", judge.table.run.length() as f64),
+                ("usual_failure_rate", judge.table.usual_failures.highest()),
+                ("clients", demand.clients),
+            ]));
+        }
+        let limit = limit?;
+        let step = limit.step(fleet);
+        if let Step::IsFull { capacity } = step {
+            self.capacity = Some(capacity);
+        }
+        let end = match step {
+            Step::IsUnused => Some(limit.reason(Rule::Unused, fleet)),
+            // Only a limit that has passed the check can begin again without a new measurement.
+            _ => (self.check.objection(limit.claim(fleet), fleet))
+                .inspect(|_| self.streaks = Streaks::default()),
+        };
+        end.inspect(|_| self.free())
+    }
+
+    /// The reason for a decision within a phase.
+    fn usual_reason(&self, demand: &Demand, now: ClusterTime) -> Reason {
+        let (traffic, calm) = (&self.traffic, seconds(self.limited_at, now));
+        match &self.phase {
+            Phase::Limited(limit) if demand.clients > 0.0 => {
+                limit.reason(Rule::Adjust, &Fleet { traffic, demand, now })
             }
+            Phase::Stopped(outage) if demand.clients > 0.0 => {
+                Rule::Adjust.with([("stopped_for", outage.age(now)), ("demand", demand.total)])
+            }
+            _ => Rule::Calm.with([("calm", calm), ("clients", demand.clients)]),
         }
     }
 
@@ -231,6 +356,7 @@ impl Adaptive {
         let (traffic, now) = (&self.traffic, judge.now);
         let fleet = &Fleet { traffic, demand, now };
         if demand.clients == 0.0 && traffic.reported_at.plus_ms(IDLE_MS) <= now {
+            self.free();
             return None;
         }
         let (cause, calm_ms) = match self.capacity {

@@ -43,9 +43,13 @@ pub(crate) struct Client {
 /// The consecutive failures of one client.
 #[derive(Debug, Default)]
 pub(crate) struct Run {
+    pub(crate) began_at: ClusterTime,
     pub(crate) failures: u64,
     /// Those of each class with a rule of its own, and of all others (`None`).
     by_class: Vec<(Option<Name>, u64)>,
+    /// With `adaptive`: those that answer a wrong request, and whether the last ones do.
+    pub(crate) invalid: u64,
+    pub(crate) ends_invalid: bool,
     /// Those with a permit.
     pub(crate) probes: u64,
     /// The rule that they meet.
@@ -66,11 +70,6 @@ impl Client {
             self.gaps_ms += self.reported_at.ms_until(at) as f64;
             self.wanted_calls += summary.calls() as f64 + summary.rejected as f64;
         }
-        if let Some(more) = &calls.adaptive {
-            let gap =
-                (self.reported_at != ClusterTime::ZERO).then(|| at.since(self.reported_at).as_secs_f64());
-            self.load.count(calls, more, gap);
-        }
         self.reported_at = at;
         self.is_rejecting = summary.rejected > 0 && summary.successes == 0;
         if summary.successes > 0 {
@@ -83,9 +82,10 @@ impl Client {
     }
 
     /// Continues its run with the last failures of a report. `successes`: those of the table.
-    pub(crate) fn on_failures(&mut self, calls: &ReportedCalls, successes: u64) -> &mut Run {
+    pub(crate) fn on_failures(&mut self, calls: &ReportedCalls, successes: u64, at: ClusterTime) -> &mut Run {
         let run = self.run.get_or_insert_with(|| {
             Box::new(Run {
+                began_at: at,
                 began_after: successes,
                 ..Run::default()
             })
@@ -98,6 +98,8 @@ impl Client {
         run.by_class.truncate(MAX_CLASSES);
         run.by_class.push((calls.class.clone(), length));
         run.failures = run.failures.saturating_add(added);
+        let invalid = calls.adaptive.map_or(0, |more| more.invalid.min(added));
+        (run.invalid, run.ends_invalid) = (run.invalid.saturating_add(invalid), invalid == added);
         run.probes += u64::from(calls.is_probe);
         run.reason = calls.reason.clone().or(run.reason.take());
         if length >= calls.limit {

@@ -7,9 +7,9 @@ use brama_core::command::CircuitId;
 use brama_core::decision::{Decision, MAX_CLIENTS};
 use brama_core::{ClusterTime, Machine};
 
-use crate::Tuning;
 use crate::judge::Judge;
 use crate::table::Table;
+use crate::{Explained, Tuning};
 
 /// No table is cut below this many rows, so that it still knows a fleet from a single client.
 const MIN_ROWS: usize = 8;
@@ -60,6 +60,11 @@ impl Controller {
         }
     }
 
+    /// Ignores what the machine has applied so far, as after a restart from a snapshot.
+    pub fn skip(&mut self, machine: &Machine) {
+        self.position = machine.observations().end();
+    }
+
     /// When [`Controller::decide`] has work, as of the last [`Controller::follow`].
     pub fn next_due(&self) -> Option<ClusterTime> {
         self.schedule.first().map(|(at, _)| *at)
@@ -80,7 +85,7 @@ impl Controller {
 
     /// The decisions that a circuit needs at `now`. It stays due until they are applied, so a lost
     /// proposal is repeated. O(n log n) in its clients if it is due.
-    pub fn decide(&mut self, machine: &Machine, id: CircuitId, now: ClusterTime) -> Vec<Decision> {
+    pub fn decide(&mut self, machine: &Machine, id: CircuitId, now: ClusterTime) -> Vec<Explained> {
         self.follow(machine);
         let (now, mut decisions) = (now.max(machine.time()), Vec::new());
         if !self.is_due(id, now) {
@@ -92,14 +97,24 @@ impl Controller {
             let mut adaptive = table.adaptive.take().filter(|_| circuit.policy.adaptive);
             let (actions, wake_at) = Judge::new(table, &circuit, tuning, now).run(adaptive.as_deref_mut());
             table.adaptive = adaptive;
-            decisions.extend(actions.into_iter().map(|action| Decision {
-                circuit: id,
-                generation: circuit.generation,
-                action,
+            let (circuit, generation) = (id, circuit.generation);
+            decisions.extend(actions.into_iter().map(|(action, reason)| Explained {
+                decision: Decision {
+                    circuit,
+                    generation,
+                    action,
+                },
+                reason,
             }));
             wake_at.into_iter().chain(sweep_at).min()
         });
         decisions
+    }
+
+    /// Whether it has a stop or a limit for an adaptive circuit, applied or not.
+    pub fn limits_calls(&self, id: CircuitId) -> bool {
+        let adaptive = self.tables.get(&id).and_then(|table| table.adaptive.as_ref());
+        adaptive.is_some_and(|adaptive| !adaptive.is_free())
     }
 
     /// An estimate of all its memory. Reports never raise it above [`Tuning::max_bytes`].

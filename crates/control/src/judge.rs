@@ -5,17 +5,17 @@ use brama_core::circuit::StateName;
 use brama_core::decision::Action;
 use brama_core::machine::ControlledCircuit;
 
-use crate::Tuning;
-use crate::adaptive::Adaptive;
+use crate::adaptive::{Adaptive, REPORT_TIME};
 use crate::client::Client;
 use crate::table::Table;
+use crate::{Reason, Rule, Tuning};
 
 pub(crate) struct Judge<'a> {
     pub(crate) table: &'a Table,
     pub(crate) circuit: &'a ControlledCircuit<'a>,
     pub(crate) tuning: &'a Tuning,
     pub(crate) now: ClusterTime,
-    pub(crate) actions: Vec<Action>,
+    pub(crate) actions: Vec<(Action, Reason)>,
     /// With `adaptive`: the share of failures that an overload explains.
     pub(crate) failures_of_load: f64,
     wake_at: Option<ClusterTime>,
@@ -40,7 +40,10 @@ impl<'a> Judge<'a> {
     }
 
     /// Returns the actions, and when the circuit must be judged again without a report.
-    pub(crate) fn run(mut self, mut adaptive: Option<&mut Adaptive>) -> (Vec<Action>, Option<ClusterTime>) {
+    pub(crate) fn run(
+        mut self,
+        mut adaptive: Option<&mut Adaptive>,
+    ) -> (Vec<(Action, Reason)>, Option<ClusterTime>) {
         if self.circuit.state != StateName::Closed {
             self.resume_after_opening();
             self.order_probes();
@@ -52,7 +55,7 @@ impl<'a> Judge<'a> {
             match &mut adaptive {
                 Some(adaptive) if self.actions.is_empty() && !has_grace => adaptive.judge(&mut self),
                 None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
-                    self.actions.push(Action::EndShedding)
+                    self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
                 }
                 _ => {}
             }
@@ -67,6 +70,10 @@ impl<'a> Judge<'a> {
             Some(self.now)
         };
         (self.actions, wake_at)
+    }
+
+    pub(crate) fn act(&mut self, action: Action, reason: Reason) {
+        self.actions.push((action, reason));
     }
 
     /// Whether this time has come. If not, the circuit is judged again then.
@@ -90,7 +97,19 @@ impl<'a> Judge<'a> {
 
     /// Whether the usual failure rate cannot explain this many failures in a row.
     pub(crate) fn is_no_chance(&self, failures: u64) -> bool {
-        self.table.usual_failure_rate.powf(failures as f64) <= self.tuning.chance
+        self.table.usual_failures.highest().powf(failures as f64) <= self.tuning.chance
+    }
+
+    /// With `adaptive`: whether neither wrong requests, nor the stray failures of the fleet, nor
+    /// its load explain the run of this client.
+    pub(crate) fn fails_alone(&self, client: &Client) -> bool {
+        let Some(run) = &client.run else { return true };
+        let usual = self.table.stray_failures.highest().max(self.failures_of_load);
+        let failures = (run.failures - run.invalid) as f64;
+        let meets_rule = run.rule.as_ref().is_none_or(|rule| failures >= rule.threshold);
+        let lasts =
+            client.failed_at.since(run.began_at).as_secs_f64() >= client.load.latency.min(REPORT_TIME);
+        meets_rule && lasts && usual.powf(failures) <= self.tuning.chance
     }
 
     pub(crate) fn is_present(&self, client: &Client) -> bool {
@@ -101,6 +120,13 @@ impl<'a> Judge<'a> {
         };
         self.now < client.present_until(tuning)
             || (run.began_unpicked && run.began_at.is_some_and(has_had_no_time))
+    }
+
+    /// Until when a success of this client can be expected. An adaptive circuit waits twice as long
+    /// for it, because its stop ends the suspensions, and the sick clients then take the trickle.
+    pub(crate) fn expected_until(&self, client: &Client) -> ClusterTime {
+        let until = client.present_until(self.tuning);
+        until.plus_ms(client.reported_at.ms_until(until) * u64::from(self.circuit.policy.adaptive))
     }
 
     pub(crate) fn is_suspended(&self, id: u128) -> bool {
@@ -115,7 +141,7 @@ impl<'a> Judge<'a> {
         self.clients().filter(|(id, client)| {
             client.successes > 0
                 && client.failures() <= 1
-                && self.is_present(client)
+                && (self.is_present(client) || self.now < self.expected_until(client))
                 && !self.is_sick(*id, client)
         })
     }

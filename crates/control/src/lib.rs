@@ -4,6 +4,8 @@
 //! one, and the leader proposes the [decisions](brama_core::decision) of its own. Its memory is not
 //! replicated and can be lost, so any release can change these rules and their [numbers](Tuning).
 //!
+//! Each decision names its [`Rule`] and the figures behind it, for the log of the leader.
+//!
 //! # The table
 //! Each circuit has one table of its clients (`table.rs`, `client.rs`). A client is:
 //!
@@ -31,8 +33,8 @@
 //! # An outage
 //! 5. **A wrong opening is cheap.** If the policy leaves it open, the first open period of an
 //!    established fleet is a second. Each failed probe adds a quarter, up to the built-in expiry.
-//! 6. **The clients with the fewest failures probe first.** With those short periods, a sick client
-//!    gets no probe before a breaker of its own would send one (`probes.rs`).
+//! 6. **The clients with the fewest failures probe first.** Somebody probes in each open period,
+//!    and the failed probe of a sick client keeps no healthier one waiting (`probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
 //! With the option `adaptive`, a limit of calls takes the place of rules 2 and 4 (`adaptive.rs`).
@@ -44,9 +46,11 @@ mod judge;
 mod opening;
 mod probes;
 mod rates;
+mod reason;
 mod suspensions;
 mod table;
 mod tuning;
 
 pub use controller::Controller;
+pub use reason::{Explained, Reason, Rule};
 pub use tuning::Tuning;

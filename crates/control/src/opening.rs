@@ -3,6 +3,7 @@
 use brama_core::decision::{Action, Waiting};
 use brama_core::event::{DecidingRule, RuleKind};
 
+use crate::Rule;
 use crate::judge::Judge;
 
 impl Judge<'_> {
@@ -11,14 +12,14 @@ impl Judge<'_> {
             if !self.circuit.policy.adaptive
                 && let Some(rule) = self.rule_if_none_works()
             {
-                self.open(Some(rule));
+                self.open(Some(rule), Rule::NoneWorks);
             }
             return;
         };
         match waiting.rule.kind {
             RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.judge_run(waiting),
             RuleKind::FailureRate | RuleKind::SlowCallRate => self.judge_rate(waiting),
-            _ => self.open(None),
+            _ => self.open(None, Rule::RuleMet),
         }
     }
 
@@ -32,11 +33,19 @@ impl Judge<'_> {
                 .any(|(_, client)| client.is_proven && client.is_steady(self.tuning))
         {
             self.suspend_sick_clients(false);
-            self.actions.push(Action::Dismiss {
-                rule: waiting.rule.kind,
-            });
+            let inputs = [
+                ("failures", waiting.rule.figure),
+                ("unproven", unproven),
+                ("threshold", waiting.rule.threshold),
+            ];
+            self.act(
+                Action::Dismiss {
+                    rule: waiting.rule.kind,
+                },
+                Rule::UnprovenRun.with(inputs),
+            );
         } else if !self.make_calls(self.healthy()) || self.is_near(waiting.ends_at) || self.has_witnesses() {
-            self.open(None);
+            self.open(None, Rule::RuleMet);
         }
     }
 
@@ -46,7 +55,7 @@ impl Judge<'_> {
         let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
         let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
         // If most calls fail, the few successes can be those of slow calls from before the outage.
-        let usual = table.usual_failure_rate;
+        let usual = table.usual_failures.lasting;
         let is_chance = usual <= 0.5 && usual.powf(table.run.counted as f64) > tuning.chance;
         witnesses.count() >= tuning.witnesses
             && !is_chance
@@ -71,7 +80,7 @@ impl Judge<'_> {
             None => client.met_rule().filter(|_| run.met_at.is_some()),
         })?;
         let others = self.clients().filter(|(id, client)| !self.is_sick(*id, client));
-        let gone_at = others.map(|(_, client)| client.present_until(tuning)).max();
+        let gone_at = others.map(|(_, client)| self.expected_until(client)).max();
         // After a stall of the cluster, all clients seem to be gone. One that is only idle must not
         // lose a whole expiry.
         let silence_ms = if self.has_short_periods() {
@@ -85,13 +94,22 @@ impl Judge<'_> {
     }
 
     /// `rule`: `None` for that of the wait.
-    pub(crate) fn open(&mut self, rule: Option<DecidingRule>) {
+    pub(crate) fn open(&mut self, rule: Option<DecidingRule>, by: Rule) {
         let is_by_clients = self
             .clients()
             .any(|(_, client)| client.failures() > 0 || client.recent.has_any_bad());
         let is_short = is_by_clients && self.has_short_periods();
         let period_ms = is_short.then_some(self.tuning.first_period_ms);
-        self.actions.push(Action::Open { rule, period_ms });
+        let met = rule
+            .as_ref()
+            .or(self.circuit.waiting.as_ref().map(|waiting| &waiting.rule));
+        let figures = met.map(|met| [("figure", met.figure), ("threshold", met.threshold)]);
+        let fleet = [
+            ("clients", self.table.clients.len() as f64),
+            ("healthy", self.healthy().count() as f64),
+        ];
+        let reason = by.with(figures.into_iter().flatten().chain(fleet));
+        self.act(Action::Open { rule, period_ms }, reason);
     }
 
     fn has_short_periods(&self) -> bool {

@@ -4,6 +4,7 @@ use brama_core::ClusterTime;
 use brama_core::decision::{Action, ProbeOrder};
 use brama_core::limits::MAX_EXPIRY_MS;
 
+use crate::Rule;
 use crate::client::Client;
 use crate::judge::Judge;
 
@@ -11,63 +12,109 @@ impl Judge<'_> {
     /// Waits until the open period almost ends, because calls that were in flight still fail.
     pub(crate) fn order_probes(&mut self) {
         let (circuit, tuning) = (self.circuit, self.tuning);
-        let Some(starts_at) = circuit
-            .half_opens_at
-            .filter(|at| !circuit.has_probe_order && self.is_near(*at))
-        else {
+        let Some(starts_at) = circuit.half_opens_at.filter(|at| self.is_near(*at)) else {
             return;
         };
         let expiry_ms = circuit.policy.opening_ms(1).unwrap_or(MAX_EXPIRY_MS);
-        let mut order = ProbeOrder {
-            next_period_ms: (circuit.period_ms)
-                .map(|ms| ((ms as f64 * tuning.period_growth) as u64).min(expiry_ms)),
-            ..ProbeOrder::default()
+        let order = match (circuit.probe_order, circuit.period_ms) {
+            (Some(order), Some(_)) => self.spare_the_sick(order, starts_at, expiry_ms),
+            (Some(_), None) => None,
+            (None, period_ms) => {
+                let mut order = self.delays_by_rank(expiry_ms);
+                order.next_period_ms = period_ms.map(|ms| self.grown(ms, 0).min(expiry_ms));
+                if period_ms.is_none() && order.delays_ms.values().any(|delay_ms| *delay_ms > 0) {
+                    order.spare_probes = tuning.spare_probes;
+                }
+                Some(order)
+            }
         };
-        let retries = self.suspects_stale_connections();
+        let Some(mut order) = order else { return };
+        order
+            .delays_ms
+            .retain(|_, delay_ms| *delay_ms != order.default_delay_ms);
+        if order != ProbeOrder::default() {
+            let sick = self.clients().filter(|(id, client)| self.is_sick(*id, client));
+            let reason = Rule::ProbeOrder.with([
+                ("clients", self.table.clients.len() as f64),
+                ("sick", sick.count() as f64),
+                ("longest_delay", order.default_delay_ms as f64 / 1000.0),
+                ("spare_probes", order.spare_probes.into()),
+            ]);
+            self.act(Action::OrderProbes(order), reason);
+        }
+    }
+
+    /// The short period that follows this one, and a further time without a success:
+    /// `period + (growth - 1) * (period + elapsed)`.
+    fn grown(&self, period_ms: u64, elapsed_ms: u64) -> u64 {
+        period_ms + ((self.tuning.period_growth - 1.0) * (period_ms + elapsed_ms) as f64) as u64
+    }
+
+    /// With short periods: the next order of a half-open state in which sick clients get their turn.
+    ///
+    /// If healthier clients are present, the probes of the sick ones become spare. After such a
+    /// probe has failed, only the sick clients wait for another period.
+    fn spare_the_sick(
+        &mut self,
+        last: &ProbeOrder,
+        starts_at: ClusterTime,
+        expiry_ms: u64,
+    ) -> Option<ProbeOrder> {
+        let (sick, healthier): (Vec<_>, Vec<_>) =
+            self.clients().partition(|(id, client)| self.is_sick(*id, client));
+        // A client without a row has the delay of the sick ones, so its probe would be spare too.
+        let spares =
+            !self.table.is_sample() && healthier.iter().any(|(_, client)| self.asks_for_permits(client));
+        let mut order = ProbeOrder {
+            delays_ms: healthier.iter().map(|(id, _)| (*id, 0)).collect(),
+            spare_probes: if spares { self.tuning.spare_probes } else { 0 },
+            ..*last
+        };
+        if last.spare_probes == 0 {
+            let turns = sick.iter().map(|(id, _)| (*id, last.delay_ms(*id)));
+            order.delays_ms.extend(turns.clone());
+            let first_ms = turns.map(|(_, delay_ms)| delay_ms).min()?;
+            (spares && self.is_near(starts_at.plus_ms(first_ms))).then_some(order)
+        } else if last.spare_probes < self.tuning.spare_probes {
+            let elapsed_ms = starts_at.ms_until(self.now);
+            let period_ms = self.grown(self.circuit.period_ms?, elapsed_ms).min(expiry_ms);
+            (order.next_period_ms, order.default_delay_ms) = (Some(period_ms), elapsed_ms + period_ms);
+            Some(order)
+        } else {
+            None
+        }
+    }
+
+    /// The delay of each client. Each rank waits until the better ones are overdue with a call.
+    fn delays_by_rank(&self, expiry_ms: u64) -> ProbeOrder {
+        let (tuning, retries) = (self.tuning, self.suspects_stale_connections());
         let mut ranked: Vec<_> = self
             .clients()
             .map(|(id, client)| (self.rank(id, client, retries), id, client))
             .collect();
         ranked.sort_by_key(|(rank, ..)| *rank);
-        let of_period = circuit
-            .period_ms
-            .map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
+        let of_period = (self.circuit.period_ms).map_or(0, |ms| ms.min(expiry_ms.saturating_sub(ms)));
         let longest_ms = of_period.max((tuning.head_start * expiry_ms as f64) as u64);
-        // Each rank waits until the better ones are overdue with a call.
-        let (mut rate, mut delay_ms) = (0.0, 0);
+        let (mut order, mut rate, mut delay_ms) = (ProbeOrder::default(), 0.0, 0);
         for group in ranked.chunk_by(|a, b| a.0 == b.0) {
-            for (_, id, client) in group {
-                let own_ms = self
-                    .own_probe_at(*id, client, expiry_ms)
-                    .map_or(0, |at| starts_at.ms_until(at));
-                order.delays_ms.insert(*id, own_ms.max(delay_ms));
-                if own_ms == 0 && self.asks_for_permits(client) {
-                    rate += client.rate();
-                }
+            order
+                .delays_ms
+                .extend(group.iter().map(|(_, id, _)| (*id, delay_ms)));
+            for (.., client) in group.iter().filter(|(.., client)| self.asks_for_permits(client)) {
+                rate += client.rate();
+                // Even a client whose rate is not known yet makes the probes of worse ones spare.
+                delay_ms = delay_ms.max(1);
             }
-            // Even a client whose rate is not known yet makes the probes of worse ones spare.
-            delay_ms = delay_ms.max(u64::from(
-                group.iter().any(|(.., client)| self.asks_for_permits(client)),
-            ));
             if rate > 0.0 {
-                let gap_ms = tuning
-                    .round_trip_ms
-                    .saturating_add((tuning.overdue_gaps / rate) as u64);
+                let gap_ms = (tuning.round_trip_ms).saturating_add((tuning.overdue_gaps / rate) as u64);
                 delay_ms = delay_ms.saturating_add(gap_ms).min(longest_ms);
             }
         }
         // A new process can be the next life of a sick one, unless no client is worse than another.
-        let has_ranks = order.delays_ms.values().any(|delay_ms| *delay_ms > 0);
-        order.default_delay_ms = if has_ranks { delay_ms } else { 0 };
+        if order.delays_ms.values().any(|delay_ms| *delay_ms > 0) {
+            order.default_delay_ms = delay_ms;
+        }
         order
-            .delays_ms
-            .retain(|_, delay_ms| *delay_ms != order.default_delay_ms);
-        if circuit.period_ms.is_none() && has_ranks {
-            order.spare_probes = tuning.spare_probes;
-        }
-        if order != ProbeOrder::default() {
-            self.actions.push(Action::OrderProbes(order));
-        }
     }
 
     /// Clients with a lower rank probe first. `retries`: one failure is better than none.
@@ -101,15 +148,5 @@ impl Judge<'_> {
             .outage_since
             .is_some_and(|since| since < client.reported_at);
         self.is_present(client) && (has_reported || self.circuit.period_ms.is_some())
-    }
-
-    /// With short open periods: when a breaker of its own would let a sick client probe.
-    fn own_probe_at(&self, id: u128, client: &Client, expiry_ms: u64) -> Option<ClusterTime> {
-        let since = self
-            .table
-            .outage_since
-            .filter(|_| self.circuit.period_ms.is_some() && self.is_sick(id, client))?;
-        let periods = since.ms_until(client.failed_at) / expiry_ms + 1;
-        Some(since.min(client.failed_at).plus_ms(periods * expiry_ms))
     }
 }

@@ -11,9 +11,9 @@ use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::observation::ReportedCalls;
 use brama_core::policy::Window;
 
-use crate::Tuning;
 use crate::client::Client;
 use crate::judge::Judge;
+use crate::{Rule, Tuning};
 
 /// The weight of a call after one window. With it, a total outage reaches 50 % after half of a
 /// window, as it does in an exact one.
@@ -132,13 +132,19 @@ impl<'a> Judge<'a> {
         // Just after its start, a fleet has reported few successes. The next one decides then.
         let successes = rest.iter().map(|(_, client)| client.successes).sum::<u64>();
         let is_starting = self.circuit.policy.window_per_client && successes > 1;
+        let of_rest = self.rate(kind, rest.iter().map(|(_, client)| *client));
+        let reason = Rule::RateOfFew.with([
+            ("rate", of_all.share()),
+            ("rate_of_rest", of_rest.share()),
+            ("threshold", threshold),
+            ("sick", sick.len() as f64),
+        ]);
         if rest_calls && is_too_early {
             self.suspend_sick_clients(false);
-            return self.actions.push(Action::Dismiss { rule: kind });
+            return self.act(Action::Dismiss { rule: kind }, reason);
         }
-        let of_rest = self.rate(kind, rest.iter().map(|(_, client)| *client));
         if !(rest_calls || is_starting) || sick.is_empty() || of_rest.share() >= threshold / 2.0 {
-            return self.open(None);
+            return self.open(None, Rule::RuleMet);
         }
         let succeeds = |(_, client): &(_, &Client)| {
             client.failures() == 0 && client.succeeded.is_some_and(|(_, last)| last > waiting.began_at)
@@ -146,14 +152,14 @@ impl<'a> Judge<'a> {
         let has_success = rest.iter().any(succeeds);
         if has_success || self.is_near(waiting.ends_at) {
             if !has_success && !rest_calls {
-                return self.open(None);
+                return self.open(None, Rule::RuleMet);
             }
             for (id, client) in sick {
                 if !self.is_suspended(id) {
                     self.suspend(id, client, waiting.rule.clone(), self.now);
                 }
             }
-            self.actions.push(Action::Dismiss { rule: kind });
+            self.act(Action::Dismiss { rule: kind }, reason);
         }
     }
 

@@ -7,6 +7,7 @@ use brama_core::limits::MAX_EXPIRY_MS;
 use brama_core::name::cut;
 use brama_core::shedding::MAX_PAUSE_MS;
 
+use crate::Rule;
 use crate::client::Client;
 use crate::judge::Judge;
 
@@ -24,8 +25,11 @@ const SHORT_REASON_BYTES: usize = 64;
 impl Judge<'_> {
     /// In the grace period, no new suspension begins: the successes are still on their way.
     pub(crate) fn suspend_sick_clients(&mut self, has_grace: bool) {
-        let usual = self.table.stray_failure_rate.max(self.failures_of_load);
         let others_call = self.make_calls(self.healthy());
+        let is_limited = self
+            .circuit
+            .shed
+            .is_some_and(|(shed, _)| shed.shedding.rejects_calls());
         for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
             let current = self
                 .circuit
@@ -37,15 +41,14 @@ impl Judge<'_> {
                 client
                     .suspension
                     .as_deref()
-                    .filter(|_| client.is_rejecting)
+                    .filter(|_| client.is_rejecting && !is_limited)
                     .cloned()
             };
             if let Some((since, rule)) = current.or_else(obeyed) {
                 self.suspend(id, client, rule, since);
             } else if !has_grace
                 && (others_call || self.others_succeeded(client))
-                && (!self.circuit.policy.adaptive
-                    || usual.powf(client.failures() as f64) <= self.tuning.chance)
+                && (!self.circuit.policy.adaptive || self.fails_alone(client))
                 && let Some(rule) = client.met_rule().cloned().or_else(|| self.own_rate(id, client))
             {
                 self.suspend(id, client, rule, self.now);
@@ -80,12 +83,27 @@ impl Judge<'_> {
         if self.circuit.suspended.len() + self.actions.len() >= WHOLE_REASONS {
             reason = reason.map(|reason| cut(&reason, SHORT_REASON_BYTES).into());
         }
-        self.actions.push(Action::Suspend {
-            client: id,
-            pause_ms,
-            rule,
-            reason,
-        });
+        let by = if self.is_suspended(id) {
+            Rule::NextPause
+        } else {
+            Rule::SickClient
+        };
+        let why = by.with([
+            ("figure", rule.figure),
+            ("threshold", rule.threshold),
+            ("failures", client.failures() as f64),
+            ("usual_failure_rate", self.table.stray_failures.highest()),
+            ("pause", pause_ms as f64 / 1000.0),
+        ]);
+        self.act(
+            Action::Suspend {
+                client: id,
+                pause_ms,
+                rule,
+                reason,
+            },
+            why,
+        );
     }
 
     /// The longest pause with `adaptive`. `None`: the client needs no decision.
@@ -96,6 +114,10 @@ impl Judge<'_> {
             && (suspended.get(&id)).is_some_and(|own| own.lasts(now.plus_ms(3 * MAX_PAUSE_MS)));
         if is_known || client.failed_at.plus_ms(MAX_PAUSE_MS) < now {
             return None;
+        }
+        // A client returns only with a success, so one that fails like all others probes at once.
+        if !self.fails_alone(client) || client.run.as_ref().is_some_and(|run| run.ends_invalid) {
+            return Some(self.tuning.round_trip_ms);
         }
         let longest_ms = match self.others_succeeded(client) {
             true => (suspended.len() as u64 * ADAPTIVE_PROBE_MS).clamp(MIN_ADAPTIVE_PAUSE_MS, MAX_PAUSE_MS),
@@ -114,7 +136,8 @@ impl Judge<'_> {
         for (id, suspended) in self.circuit.suspended {
             let client = self.table.clients.get(id);
             if suspended.since >= began_at && client.is_some_and(|client| !self.others_succeeded(client)) {
-                self.actions.push(Action::Resume { client: *id });
+                let inputs = [("outage_age", self.now.since(began_at).as_secs_f64())];
+                self.act(Action::Resume { client: *id }, Rule::FirstToNotice.with(inputs));
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The table of the clients of one circuit.
 
+mod failure_rate;
 mod room;
 
 use std::collections::BTreeMap;
@@ -10,9 +11,10 @@ use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 use brama_core::observation::{Observation, ReportedCalls};
 
+use self::failure_rate::{EndedRun, FailureRate};
 use self::room::ProvenClients;
 use crate::Tuning;
-use crate::adaptive::Adaptive;
+use crate::adaptive::{Adaptive, REPORT_TIME, Reporter};
 use crate::client::Client;
 use crate::rates::WindowClock;
 
@@ -37,9 +39,9 @@ pub(crate) struct Table {
     /// Counts the reports that show a success of just now.
     pub(crate) successes: u64,
     /// The share of failures among the calls that count for runs, before the current run.
-    pub(crate) usual_failure_rate: f64,
+    pub(crate) usual_failures: FailureRate,
     /// The share of failures among the calls of the clients that also have successes.
-    pub(crate) stray_failure_rate: f64,
+    pub(crate) stray_failures: FailureRate,
     pub(crate) run: FleetRun,
     pub(crate) window: WindowClock,
     pub(crate) adaptive: Option<Box<Adaptive>>,
@@ -62,6 +64,16 @@ pub(crate) struct FleetRun {
     pub(crate) failures: u64,
     /// When these reached the limit of their rule.
     pub(crate) met_at: Option<ClusterTime>,
+    /// Whether they have stopped an adaptive fleet.
+    pub(crate) has_stopped: bool,
+}
+
+impl FleetRun {
+    /// Its failures by the count that has more. In a large fleet, late reports of earlier successes
+    /// keep resetting `failures`.
+    pub(crate) fn length(&self) -> u64 {
+        self.failures.max(self.counted)
+    }
 }
 
 impl Table {
@@ -77,21 +89,29 @@ impl Table {
         self.window.count_clients(&self.clients, calls, tuning, seen.at);
         self.reports += 1;
         let is_new = calls.client.is_some_and(|id| self.take_row(id));
+        let reported_at = calls
+            .client
+            .and_then(|id| self.clients.get(&id))
+            .map(|client| client.reported_at);
         let mut is_suspect = self.count(calls, seen.at, tuning);
-        let row = calls.client.and_then(|id| self.clients.get(&id));
-        self.row_bytes += row.map_or(0, |client| client.bytes());
+        let clients = self.clients.len();
+        let row = calls.client.and_then(|id| Some((id, self.clients.get_mut(&id)?)));
+        self.row_bytes += row.as_ref().map_or(0, |(_, client)| client.bytes());
         if let Some(more) = &calls.adaptive {
-            is_suspect |=
-                self.adaptive
-                    .get_or_insert_default()
-                    .count(calls, more, self.clients.len(), seen.at);
-            is_suspect |= calls.summary.trailing_failures > 0 && self.run.failures >= tuning.witnesses as u64;
+            let reporter = row.map(|(session, client)| Reporter {
+                session,
+                load: &mut client.load,
+                reported_at: reported_at.filter(|at| *at != ClusterTime::ZERO),
+            });
+            let adaptive = self.adaptive.get_or_insert_default();
+            is_suspect |= adaptive.count(calls, more, reporter, clients, seen.at);
+            is_suspect |= calls.summary.trailing_failures > 0 && self.run.length() >= tuning.witnesses as u64;
         }
         has_changed
             || self.due_at.is_none()
             || seen.is_waiting
             || (is_suspect && seen.state == StateName::Closed)
-            || (is_new && seen.state == StateName::HalfOpen)
+            || ((is_new || calls.is_probe) && seen.state == StateName::HalfOpen)
     }
 
     /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether it is new.
@@ -107,7 +127,14 @@ impl Table {
 
     /// Each client begins again, unless the state machine still has its suspension.
     fn on_closed(&mut self) {
+        // A stop raises the generation too. If it is wrong, its run shows the new failure rate.
+        let is_stop = self
+            .adaptive
+            .as_ref()
+            .is_some_and(|adaptive| adaptive.is_stopped());
+        let counted = if is_stop { self.run.counted } else { 0 };
         (self.outage_since, self.run, self.proven) = Default::default();
+        (self.run.counted, self.run.has_stopped) = (counted, is_stop);
         for client in self.clients.values_mut() {
             (client.run, client.suspension, client.recent) = Default::default();
             (client.is_proven, client.needs_pause) = (false, false);
@@ -122,9 +149,27 @@ impl Table {
         let client = calls
             .client
             .map_or(&mut plain, |id| self.clients.entry(id).or_default());
+        // With `adaptive`, the answer to a wrong request says nothing against the dependency.
+        let invalid = calls.adaptive.map_or(0, |more| more.invalid);
+        let trailing_failures = summary.trailing_failures.saturating_sub(invalid);
+        let took_us = calls
+            .adaptive
+            .and_then(|more| more.load)
+            .map_or(0, |load| load.success_us);
+        let called_at = ClusterTime::from_micros(
+            at.as_micros()
+                .saturating_sub(took_us + (1e6 * REPORT_TIME) as u64),
+        );
         if summary.successes > 0 && !calls.is_late && client.suspension.is_none() {
-            let failures = (client.failures() + summary.failures - summary.trailing_failures) as f64;
-            self.stray_failure_rate = blended(self.stray_failure_rate, failures, summary.successes, tuning);
+            let earlier = client.run.as_ref().map_or(0, |run| run.failures - run.invalid);
+            let failures = (summary.failures - summary.trailing_failures).saturating_sub(invalid);
+            let run = EndedRun {
+                failures: earlier + failures,
+                successes: summary.successes,
+                began_at: client.run.as_ref().map_or(at, |run| run.began_at),
+                called_at,
+            };
+            self.stray_failures.count(&run, tuning);
         }
         client.on_report(calls, at);
         // After a closing, late failures are those of the outage, or the probes of a suspension.
@@ -141,12 +186,30 @@ impl Table {
             None => (summary.successes, 0),
         };
         if successes > 0 {
-            let failures = std::mem::take(&mut self.run).counted as f64;
-            self.usual_failure_rate = blended(self.usual_failure_rate, failures, successes, tuning);
+            let FleetRun {
+                counted: failures,
+                began_at,
+                ..
+            } = std::mem::take(&mut self.run);
+            let began_at = began_at.unwrap_or(at);
+            self.usual_failures.count(
+                &EndedRun {
+                    failures,
+                    successes,
+                    began_at,
+                    called_at,
+                },
+                tuning,
+            );
             self.successes += u64::from(calls.client.is_some());
         } else if summary.successes > 0 {
-            (self.run.failures, self.run.met_at) = (0, None);
+            (self.run.failures, self.run.met_at, self.run.has_stopped) = (0, None, false);
         }
+        let counted = if calls.is_suspended {
+            0
+        } else {
+            counted.saturating_sub(invalid)
+        };
         let has_failed = summary.trailing_failures > 0 || summary.slow > 0;
         if has_failed {
             // The failures of a trickle are those of the outage.
@@ -157,9 +220,11 @@ impl Table {
             (client.failed_at, client.needs_pause) = (at, !is_trickle);
         }
         if summary.trailing_failures > 0 {
-            let counted = if calls.is_suspended { 0 } else { counted };
-            let (own, run) = (client.on_failures(calls, self.successes), &mut self.run);
+            let own = client.on_failures(calls, self.successes, at);
             own.witness_of = (counted > 0).then_some(self.successes).or(own.witness_of);
+        }
+        if trailing_failures > 0 {
+            let run = &mut self.run;
             if run.began_at.is_none() {
                 run.began_at = Some(at);
                 run.began_unpicked =
@@ -168,7 +233,7 @@ impl Table {
             run.counted += counted;
             run.is_picked = calls.picked.is_some();
             run.proven += if client.is_proven { counted } else { 0 };
-            run.failures += summary.trailing_failures;
+            run.failures += trailing_failures;
             run.met_at = run.met_at.or((run.failures >= calls.limit).then_some(at));
         }
         self.window.count(&mut client.recent, calls, at);
@@ -210,9 +275,4 @@ impl Table {
         }
         (!self.clients.is_empty()).then_some(self.sweep_at)
     }
-}
-
-/// A failure rate after further calls.
-fn blended(rate: f64, failures: f64, successes: u64, tuning: &Tuning) -> f64 {
-    (rate * tuning.usual_calls + failures) / (tuning.usual_calls + failures + successes as f64)
 }

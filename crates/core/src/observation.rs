@@ -76,6 +76,8 @@ pub struct AdaptiveCalls {
     pub timeouts: u64,
     /// The failures with which the dependency has asked for fewer calls.
     pub throttled: u64,
+    /// The failures with which the dependency has answered a wrong request, such as a 404.
+    pub invalid: u64,
     /// The option `slow_call_duration`, in milliseconds. 0: off.
     pub slow_ms: u64,
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::shedding::RunningLimit;
 
+use super::numbers::{FEW, OUTLIER};
 use super::seconds;
 use super::traffic::Traffic;
 use crate::judge::Judge;
@@ -21,18 +22,12 @@ const GROUP: f64 = 1.5;
 /// tokens only hold a client that retries to this multiple of its part.
 const MIN_TOKEN_RATE: f64 = 0.5;
 const SPARE_TOKENS: f64 = 2.0;
-/// The share of a trickle is meant for the clients with up to this multiple of the median demand.
-const TYPICAL: f64 = 4.0;
 /// The share during a pause. With 0 there would be no limit, and each client would get a new token.
 const LEAST_SHARE: f64 = 1e-9;
-/// A client has at most one place and this multiple of what the busiest one needs.
-const SPARE_PLACES: f64 = 1.2;
 /// The rates of the clients are their whole demand if at most this part of them has none yet.
 const FEW_UNKNOWN: f64 = 0.125;
-/// A client with fewer calls has no reliable gap between them.
-const FEW_CALLS: f64 = 3.0;
 /// The time after which a call gives its place back, while no client has stated a timeout.
-const LONGEST_CALL: f64 = 30.0;
+pub(super) const LONGEST_CALL: f64 = 30.0;
 
 /// What one client asks of the dependency.
 #[derive(Debug, Default)]
@@ -40,25 +35,52 @@ pub(crate) struct ClientLoad {
     /// Its recent calls, the rejected ones too, and their time.
     calls: f64,
     time: f64,
+    /// Those of the calls that have ended. The others are only its claim.
+    ended: f64,
     running: u32,
     pub(super) timeout_ms: u64,
     /// The time of its last success. 0: it states none.
-    pub(super) latency: f64,
+    pub(crate) latency: f64,
+    /// The mean time that its calls take beyond the latency of the fleet, as on a slow path.
+    excess: f64,
+}
+
+/// What one client that is not suspended asks for.
+#[derive(Clone, Copy, Default)]
+struct Ask {
+    rate: f64,
+    ended_rate: f64,
+    running: f64,
+    excess: f64,
 }
 
 impl ClientLoad {
-    /// `gap`: the time since its last report. `None`: this is its first.
-    pub(crate) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, gap: Option<f64>) {
+    /// `gap`: the time since its last report. `None`: this is its first. Returns the change of
+    /// its running calls.
+    pub(crate) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, gap: Option<f64>) -> f64 {
         let load = more.load.unwrap_or_default();
         let begun = f64::from(load.running) - f64::from(self.running);
         (self.running, self.timeout_ms) = (load.running, load.timeout_ms);
         self.latency = load.success_us as f64 / 1e6;
-        let Some(gap) = gap else { return };
+        let Some(gap) = gap else { return 0.0 };
         let all = &calls.summary;
-        let added = (all.successes + all.failures + all.ignored + all.rejected) as f64 + begun;
+        let ended = (all.successes + all.failures + all.ignored) as f64;
+        let added = ended + all.rejected as f64 + begun;
         let expected = gap * self.calls / self.time.max(f64::MIN_POSITIVE);
         let kept = (-(gap / DEMAND_TIME).min(added.max(expected) / DEMAND_CALLS)).exp();
         (self.calls, self.time) = ((kept * self.calls + added).max(0.0), kept * self.time + gap);
+        self.ended = kept * self.ended + ended;
+        begun
+    }
+
+    /// Counts the time that a success has taken beyond the latency of the fleet.
+    pub(super) fn count_excess(&mut self, excess: f64) {
+        self.excess += (excess.max(0.0) - self.excess) / DEMAND_CALLS;
+    }
+
+    /// Its timeout, unless the usual call of the fleet would not fit into it.
+    pub(super) fn timeout(&self, traffic: &Traffic) -> Option<f64> {
+        Some(self.timeout_ms as f64 / 1000.0).filter(|timeout| *timeout > traffic.usual_latency())
     }
 }
 
@@ -68,44 +90,63 @@ pub(super) struct Demand {
     groups: Vec<(f64, f64)>,
     pub(super) clients: f64,
     pub(super) total: f64,
+    /// The running calls, without those that only [`Demand::excess`] explains.
     pub(super) running: f64,
-    /// The median of their timeouts.
+    /// The mean time for which a call keeps its place beyond the latency.
+    excess: f64,
+    /// The median of their timeouts, if most of them state one.
     pub(super) timeout: Option<f64>,
     /// The option `slow_call_duration`.
     pub(super) slow: Option<f64>,
     counted_share: f64,
-    longest_call: f64,
+    /// No call runs for longer.
+    pub(super) longest_call: f64,
 }
 
 impl Demand {
     pub(super) fn of(judge: &Judge, traffic: &Traffic) -> Self {
-        let (mut groups, mut timeouts) = (BTreeMap::<i32, (f64, f64)>::new(), Vec::new());
-        let (mut clients, mut unknown, mut running) = (0.0, 0.0, 0.0);
+        let (mut asks, mut timeouts) = (Vec::new(), Vec::new());
+        let (mut clients, mut unknown, mut without_timeout) = (0.0, 0.0, 0);
         let (usual, counted_share) = (traffic.usual_rate(), traffic.counted_share());
         // One short gap between two calls says little about a client that calls rarely.
         let usual_gap = (judge.table.clients.len() as f64 / usual.max(1.0)).max(DEMAND_TIME);
         for (id, client) in judge.clients().filter(|(_, client)| judge.is_present(client)) {
             let load = &client.load;
             clients += 1.0;
-            timeouts.extend((load.timeout_ms > 0).then_some(load.timeout_ms));
+            timeouts.extend(load.timeout(traffic));
+            without_timeout += usize::from(load.timeout_ms == 0 && load.latency > 0.0);
             if judge.is_suspended(id) {
                 continue;
             }
-            if seconds(client.reported_at, judge.now) <= (2.0 * traffic.latency).max(DEMAND_TIME) {
-                running += f64::from(load.running);
-            }
+            let is_current =
+                seconds(client.reported_at, judge.now) <= (2.0 * traffic.latency).max(DEMAND_TIME);
             unknown += f64::from(load.time == 0.0);
-            let least_time = if load.calls < FEW_CALLS {
+            let time = load.time.max(if load.calls < FEW {
                 usual_gap
             } else {
                 DEMAND_TIME / 2.0
-            };
-            let rate = counted_share * load.calls / load.time.max(least_time);
-            if rate > 0.0 {
-                let group = groups.entry(rate.log(GROUP).floor() as i32).or_default();
-                *group = (group.0 + 1.0, group.1 + rate);
-            }
+            });
+            asks.push(Ask {
+                rate: counted_share * load.calls / time,
+                ended_rate: counted_share * load.ended / time,
+                running: if is_current { f64::from(load.running) } else { 0.0 },
+                excess: load.excess,
+            });
         }
+        timeouts.sort_unstable_by(f64::total_cmp);
+        let median = timeouts.get(timeouts.len().saturating_sub(1) / 2);
+        let timeout = median.filter(|_| timeouts.len() > without_timeout).copied();
+        let longest_call = timeout
+            .map_or(LONGEST_CALL, |timeout| 2.0 * timeout)
+            .max(OUTLIER * traffic.latency);
+        bound_claims(&mut asks, usual, longest_call / counted_share);
+        let mut groups = BTreeMap::<i32, (f64, f64)>::new();
+        for ask in asks.iter().filter(|ask| ask.rate > 0.0) {
+            let group = groups.entry(ask.rate.log(GROUP).floor() as i32).or_default();
+            *group = (group.0 + 1.0, group.1 + ask.rate);
+        }
+        let sum = |of_client: fn(&Ask) -> f64| asks.iter().map(of_client).sum::<f64>();
+        let in_excess = sum(|ask| ask.ended_rate * ask.excess);
         let known: f64 = groups.values().map(|(_, sum)| sum).sum();
         // Thousands of clients, and short processes, report too seldom for a rate of their own.
         // A client that states no load hides the calls that wait in a queue.
@@ -118,42 +159,31 @@ impl Demand {
         if groups.is_empty() {
             groups.push((f64::max(clients, 1.0), total / f64::max(clients, 1.0)));
         }
-        timeouts.sort_unstable();
-        let of_ms = |ms: u64| ms as f64 / 1000.0;
-        let timeout = timeouts
-            .get(timeouts.len().saturating_sub(1) / 2)
-            .copied()
-            .map(of_ms);
         let slow_ms = judge.circuit.policy.slow_call_duration_ms;
         Self {
             groups,
             clients,
             total,
-            running,
+            running: (sum(|ask| ask.running) - in_excess).max(0.0),
+            excess: in_excess / sum(|ask| ask.ended_rate).max(f64::MIN_POSITIVE),
             timeout,
-            slow: (slow_ms > 0).then(|| of_ms(slow_ms)),
+            slow: (slow_ms > 0).then_some(slow_ms as f64 / 1000.0),
             counted_share,
-            longest_call: timeout
-                .map_or(LONGEST_CALL, |timeout| 2.0 * timeout)
-                .max(4.0 * traffic.latency),
+            longest_call,
         }
     }
 
     /// The limit at which the fleet runs `total` calls that take `time` each. A client cannot run
     /// less than one call, so a larger fleet is held to `rate` instead.
     pub(super) fn running(&self, total: f64, time: f64, rate: f64) -> RunningLimit {
+        let (total, time) = (total * (1.0 + self.excess / time), time + self.excess);
         let fleet = |places: f64| self.sum(|rate| used_places(rate * time, places));
         // More places than the busiest client needs would only let a burst in.
         let busiest = self.groups.last().map_or(0.0, |(_, rate)| rate * time);
         // Places act sooner than a rate does, so they stay while they are only a little too many.
         let (running, paced) = match fleet(1.0) <= total + total.sqrt() / 2.0 {
             true => (
-                solve(
-                    fleet,
-                    total,
-                    1.0,
-                    (1.0 + SPARE_PLACES * busiest).min(total).max(1.0),
-                ),
+                solve(fleet, total, 1.0, (1.0 + busiest).min(total).max(1.0)),
                 self.unlimited(),
             ),
             false => (1.0, self.pace(rate, |rate| used_places(rate * time, 1.0) / time)),
@@ -167,7 +197,7 @@ impl Demand {
 
     /// The limit at which the fleet begins `rate` calls that take `time` each.
     pub(super) fn rate(&self, rate: f64, time: f64) -> RunningLimit {
-        let paced = self.pace(rate, |rate| rate);
+        let (paced, time) = (self.pace(rate, |rate| rate), time + self.excess);
         RunningLimit {
             running: SPARE_TOKENS * (1.0 + paced.rate * time),
             total: rate * time,
@@ -178,7 +208,7 @@ impl Demand {
     /// The limit at which clients like the median one begin `rate` calls, and none makes more than
     /// its part of `most`.
     pub(super) fn trickle(&self, rate: f64, most: f64, time: f64) -> RunningLimit {
-        let clients = self.sum(|_| 1.0);
+        let (clients, time) = (self.sum(|_| 1.0), time + self.excess);
         let mut below = 0.0;
         let median = self.groups.iter().find(|(count, _)| {
             below += count;
@@ -189,7 +219,7 @@ impl Demand {
         RunningLimit {
             running: SPARE_TOKENS * (1.0 + level * time),
             rate: level / self.counted_share,
-            share: (rate / self.sum(|rate| rate.min(TYPICAL * typical))).clamp(LEAST_SHARE, 1.0),
+            share: (rate / self.sum(|rate| rate.min(OUTLIER * typical))).clamp(LEAST_SHARE, 1.0),
             total: (rate * time).max(1.0),
             ..self.unlimited()
         }
@@ -219,7 +249,7 @@ impl Demand {
     fn unlimited(&self) -> RunningLimit {
         RunningLimit {
             share: 1.0,
-            max_call_ms: (1000.0 * self.longest_call.max(DEMAND_TIME)) as u64,
+            max_call_ms: (1000.0 * self.longest_call.max(DEMAND_TIME).max(OUTLIER * self.excess)) as u64,
             ..RunningLimit::default()
         }
     }
@@ -230,6 +260,32 @@ impl Demand {
             .map(|(count, rate)| count * of_client(*rate))
             .sum()
     }
+}
+
+/// Bounds the largest value of each figure that a client only claims. Its ended calls count fully.
+/// `usual`: the usual rate of the fleet. `longest_call`: the running calls that a rate of 1 allows.
+fn bound_claims(asks: &mut [Ask], usual: f64, longest_call: f64) {
+    let total: f64 = asks.iter().map(|ask| ask.rate).sum();
+    if let Some((ask, next)) = largest(asks, |ask| ask.rate) {
+        let unexplained = usual - (total - ask.rate);
+        ask.rate = ask.rate.min(ask.ended_rate + unexplained.max(OUTLIER * next));
+    }
+    if let Some((ask, next)) = largest(asks, |ask| ask.running)
+        && ask.running > (OUTLIER * next).max(ask.rate * longest_call)
+    {
+        ask.running = next;
+    }
+    if let Some((ask, next)) = largest(asks, |ask| ask.excess) {
+        ask.excess = next;
+    }
+}
+
+/// The client with the largest figure, and the next largest figure. `None`: it is the only client.
+fn largest(asks: &mut [Ask], figure: fn(&Ask) -> f64) -> Option<(&mut Ask, f64)> {
+    let place = (0..asks.len()).max_by(|a, b| figure(&asks[*a]).total_cmp(&figure(&asks[*b])))?;
+    let others = asks[..place].iter().chain(&asks[place + 1..]);
+    let next = others.map(figure).reduce(f64::max)?;
+    Some((&mut asks[place], next))
 }
 
 /// The mean running calls of a client with these places that would run `wanted` without a limit.
@@ -251,4 +307,75 @@ fn solve(function: impl Fn(f64) -> f64, target: f64, mut low: f64, mut high: f64
         }) = middle;
     }
     high.max(low)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    impl Demand {
+        /// Ten equal clients with a timeout of 1 s.
+        pub(in crate::adaptive) fn equal(total: f64, running: f64) -> Self {
+            Self {
+                groups: vec![(10.0, total / 10.0)],
+                clients: 10.0,
+                total,
+                running,
+                excess: 0.0,
+                timeout: Some(1.0),
+                slow: None,
+                counted_share: 1.0,
+                longest_call: 2.0,
+            }
+        }
+    }
+
+    const QUIET: Ask = Ask {
+        rate: 2.0,
+        ended_rate: 2.0,
+        running: 1.0,
+        excess: 0.0,
+    };
+
+    #[test]
+    fn the_claims_of_one_client_are_bounded() {
+        let mut asks = [
+            QUIET,
+            Ask {
+                rate: 1e6,
+                running: 4e9,
+                excess: 600.0,
+                ..QUIET
+            },
+        ];
+        bound_claims(&mut asks, 4.0, 2.0);
+        assert_eq!((asks[1].rate, asks[1].running, asks[1].excess), (10.0, 1.0, 0.0));
+    }
+
+    #[test]
+    fn a_busy_client_keeps_its_ended_calls_and_its_usual_demand() {
+        for ended_rate in [500.0, 0.0] {
+            let mut asks = [
+                QUIET,
+                QUIET,
+                Ask {
+                    rate: 500.0,
+                    ended_rate,
+                    running: 250.0,
+                    ..QUIET
+                },
+            ];
+            bound_claims(&mut asks, if ended_rate > 0.0 { 6.0 } else { 504.0 }, 2.0);
+            assert_eq!((asks[2].rate, asks[2].running), (500.0, 250.0));
+        }
+    }
+
+    #[test]
+    fn quiet_clients_leave_their_part_of_a_rate_to_busy_ones() {
+        let demand = Demand {
+            groups: vec![(9.0, 2.0), (1.0, 1000.0)],
+            ..Demand::equal(1018.0, 0.0)
+        };
+        assert!((demand.rate(100.0, 0.1).rate - 82.0).abs() < 0.5);
+    }
 }

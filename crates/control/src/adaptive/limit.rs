@@ -1,44 +1,36 @@
 //! Begins a limit, lets its law move the rate, and ends it.
 //!
-//! A limit is *pressed* while the sign of too much load lasts. Its rate then falls, and the sign
-//! must go before the successes do. Otherwise load is not the cause, and the limit is *futile*.
+//! A limit is *pressed* while the sign of too much load lasts. Its rate then falls.
 
 use brama_core::ClusterTime;
 use brama_core::shedding::RunningLimit;
 
+use super::check::{Check, Claim};
+use super::numbers::{BELOW_CAPACITY, LAG, MANY_PICKS, OUTLIER, PAUSE, PICKS};
 use super::queue::Queue;
 use super::refusals::Refusal;
+use super::streak::Streaks;
+use super::tally::{Tally, Yield};
 use super::traffic::Traffic;
 use super::{Fleet, after, queue, ramp, refusals, seconds};
 use crate::judge::Judge;
+use crate::{Reason, Rule};
 
 /// The time between two steps is at least this, and a quarter of the latency. Each step can send a
 /// view to each client, so it also grows with them.
 const STEP_TIME: f64 = 0.15;
 const VIEWS_PER_SECOND: f64 = 10_000.0;
-/// After a stop, the rate begins at this part of the capacity, or else of the demand. The law of a
-/// queue needs only half of the latter, because it admits more while calls are quick.
-const OF_CAPACITY: f64 = 0.85;
+/// After a stop without a known capacity, the rate begins at this part of the demand. The law of a
+/// queue needs only half of that, because it admits more while calls are quick.
 const OF_DEMAND: f64 = 0.4;
 /// A lower rate needs no gentle start.
 const LIGHT_LOAD: f64 = 40.0;
-/// The limit ends at this multiple of the demand, or of the answers if callers retry rejections.
+/// The limit ends at this multiple of the demand.
 const ABOVE_DEMAND: f64 = 1.3;
-const ABOVE_ANSWERS: f64 = 4.0;
-/// The limit is futile if it stays pressed, and the successes fall to this part of their best.
-const FUTILE_PART: f64 = 0.6;
-/// Each measurement of that has these picked successes. After this many calls in a row, or as many
-/// seconds, it does with any.
-const TRIAL_PICKS: f64 = 16.0;
-const TRIAL_CALLS: f64 = 3.0;
 /// While the dependency needs a break, this part of the rate passes.
 const DRAINING: f64 = 0.2;
-/// The rate does not fall below one call in this time, or in the time of a call.
-const LONGEST_GAP: f64 = 3.0;
 /// A rate of 0 could never grow.
 const LEAST_RATE: f64 = 0.001;
-/// A limit that is not pressed for this time, or for that of a call, has helped.
-const RELIEF_TIME: f64 = 0.5;
 
 #[derive(Debug)]
 pub(super) struct Limit {
@@ -50,16 +42,15 @@ pub(super) struct Limit {
     pressed_at: Option<ClusterTime>,
     /// The last step at which only a part of the rate passed.
     pub(super) drained_at: ClusterTime,
-    trial: Option<Trial>,
 }
 
-/// What has happened since a limit is pressed.
-#[derive(Clone, Copy, Debug)]
-struct Trial {
-    first_rate: f64,
-    best_successes: f64,
-    /// The start of the next measurement.
-    measures_from: ClusterTime,
+/// The limit that a law proposes.
+pub(super) struct Start {
+    pub(super) law: Law,
+    pub(super) rate: f64,
+    pub(super) reason: Reason,
+    /// The calls without a limit, if the law has seen a steady state.
+    pub(super) baseline: Option<Tally>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +68,6 @@ pub(super) enum Step {
     },
     /// The limit is well above the demand.
     IsUnused,
-    IsFutile,
 }
 
 /// What a law makes of the last calls.
@@ -97,23 +87,44 @@ impl Limit {
             stepped_at: now,
             pressed_at: is_pressed.then_some(now),
             drained_at: ClusterTime::ZERO,
-            trial: None,
         }
     }
 
-    /// A limit for a sign of too much load that the current one does not follow.
-    pub(super) fn begin(current: Option<&Self>, fleet: &Fleet, judge: &Judge) -> Option<Self> {
-        let is_pressed = |limit: &Self| limit.calm(fleet.now) <= fleet.traffic.latency.max(1.0);
-        let (law, rate) = match current.and_then(Self::pressed_law) {
-            Some(_) if current.is_some_and(is_pressed) => return None,
-            Some(Law::Refusals(_)) => queue::begin(fleet, judge)?,
-            Some(_) => refusals::begin(current, fleet, judge)?,
-            None => (refusals::begin(current, fleet, judge))
-                .or_else(|| queue::begin(fleet, judge))
-                .or_else(|| ramp::begin(current, fleet, judge))?,
+    /// The proposal for a sign of too much load that the current limit does not follow.
+    pub(super) fn propose(
+        current: Option<&Self>,
+        streaks: &Streaks,
+        check: &Check,
+        fleet: &Fleet,
+        judge: &Judge,
+    ) -> Option<Start> {
+        let allowed = |start: Option<Start>| {
+            start.filter(|start| {
+                let free = start
+                    .baseline
+                    .map_or_else(|| fleet.last_yield(), Tally::best_yield);
+                check.allows(start.reason.rule, free, fleet.now)
+            })
         };
-        let rate = current.map_or(rate, |limit| rate.min(limit.rate));
-        Some(Self::new(law, rate, true, fleet.now))
+        let refused = |refusal| allowed(refusals::begin(refusal, streaks.of(refusal)?, fleet, judge));
+        let queue = || allowed(queue::begin(fleet, judge));
+        let is_pressed = |limit: &Self| limit.calm(fleet.now) <= fleet.traffic.latency.max(1.0);
+        let ramp = || allowed(ramp::begin(current, fleet, judge));
+        let mut start = match current.map(Self::pressed_law) {
+            // Refusals need a measurement without any limit.
+            None => (refused(Refusal::Throttled).or_else(|| refused(Refusal::Failures)))
+                .or_else(queue)
+                .or_else(ramp),
+            Some(None) => queue().or_else(ramp),
+            Some(Some(Law::Refusals(_))) if !current.is_some_and(is_pressed) => queue(),
+            Some(Some(_)) => None,
+        }?;
+        start.rate = current.map_or(start.rate, |limit| start.rate.min(limit.rate));
+        Some(start)
+    }
+
+    pub(super) fn begin(start: &Start, now: ClusterTime) -> Self {
+        Self::new(start.law, start.rate, true, now)
     }
 
     /// Continues with this rate, without a sign of load.
@@ -134,7 +145,7 @@ impl Limit {
             OF_DEMAND
         };
         let gentle = (part * demand).max(LIGHT_LOAD.min(demand));
-        let rate = capacity.map_or(gentle, |capacity| OF_CAPACITY * capacity);
+        let rate = capacity.map_or(gentle, |capacity| BELOW_CAPACITY * capacity);
         Self::resume(rate, capacity, fleet.traffic, fleet.now)
     }
 
@@ -154,7 +165,7 @@ impl Limit {
 
     /// See [`Adaptive::failures_of_load`](super::Adaptive::failures_of_load).
     pub(super) fn failures_of_load(&self, traffic: &Traffic, now: ClusterTime) -> f64 {
-        let calls = traffic.last(traffic.latency, TRIAL_PICKS, now);
+        let calls = traffic.last(traffic.latency, PICKS, now);
         self.pressed_at.map_or(0.0, |_| calls.share(calls.failures))
     }
 
@@ -181,18 +192,20 @@ impl Limit {
             Law::Ramp => ramp::step(self, fleet, time),
         };
         self.law = law;
-        self.rate =
-            (rate.clamp(self.rate / 2.0, 2.0 * self.rate)).max(1.0 / traffic.latency.max(LONGEST_GAP));
+        self.rate = (rate.clamp(self.rate / 2.0, 2.0 * self.rate)).max(1.0 / traffic.latency.max(PAUSE));
         if drains {
-            (self.pressed_at, self.drained_at, self.trial) = (Some(now), now, None);
+            (self.pressed_at, self.drained_at) = (Some(now), now);
             Step::Moves
         } else if is_pressed {
             self.pressed_at = Some(now);
-            self.judge_trial(traffic, now)
-        } else {
-            if self.calm(now) > traffic.latency.max(RELIEF_TIME) {
-                self.trial = None;
+            let calls = traffic.last_since(self.since.max(self.drained_at), traffic.latency, PICKS, now);
+            match calls.picks_of(calls.successes) >= PICKS / 2.0 {
+                true => Step::IsFull {
+                    capacity: calls.rate(calls.successes),
+                },
+                false => Step::Moves,
             }
+        } else {
             let spare = if self.is_recovering() { 1.0 } else { ABOVE_DEMAND };
             match self.rate < spare * fleet.wanted() {
                 true => Step::Moves,
@@ -201,37 +214,29 @@ impl Limit {
         }
     }
 
-    /// Measures the successes of a limit that is pressed.
-    fn judge_trial(&mut self, traffic: &Traffic, now: ClusterTime) -> Step {
-        let trial = self.trial.get_or_insert(Trial {
-            first_rate: self.rate,
-            // The rate of a queue is that of its answers.
-            best_successes: if matches!(self.law, Law::Queue(_)) {
-                self.rate
-            } else {
-                0.0
-            },
-            measures_from: now,
-        });
-        let calls = traffic.last_since(trial.measures_from, f64::MAX, 0.0, now);
-        let has_picks = calls.picks_of(calls.successes) >= TRIAL_PICKS;
-        let needed = match has_picks {
-            true => traffic.latency.max(RELIEF_TIME),
-            false => TRIAL_CALLS * traffic.latency.max(1.0),
-        };
-        if calls.time < needed {
-            return Step::Moves;
+    /// What the [`Check`] judges.
+    pub(super) fn claim(&self, fleet: &Fleet) -> Claim {
+        let Fleet { traffic, now, .. } = *fleet;
+        // A queue that the limit keeps short shows only in the latency.
+        let risen_at = traffic.rise.map(|_| traffic.succeeded_at);
+        let has_relief = self.is_recovering() || self.calm(now) > traffic.latency.max(LAG);
+        Claim {
+            rate: self.rate,
+            evidence_at: self.pressed_at.max(risen_at).unwrap_or(self.since),
+            is_falling: !has_relief && !self.drains(),
         }
-        let capacity = calls.rate(calls.successes);
-        (trial.best_successes, trial.measures_from) = (trial.best_successes.max(capacity), now);
-        if capacity == 0.0 {
-            Step::Moves
-        } else if capacity < FUTILE_PART * trial.best_successes && self.rate < FUTILE_PART * trial.first_rate
-        {
-            Step::IsFutile
-        } else {
-            Step::IsFull { capacity }
-        }
+    }
+
+    /// The figures behind its rate.
+    pub(super) fn reason(&self, rule: Rule, fleet: &Fleet) -> Reason {
+        let last = fleet.traffic.last(0.0, PICKS, fleet.now);
+        rule.with([
+            ("rate", self.rate),
+            ("demand", fleet.demand.total),
+            ("latency", fleet.traffic.latency),
+            ("failure_rate", last.share(last.failures)),
+            ("calm", self.calm(fleet.now)),
+        ])
     }
 
     pub(super) fn drains(&self) -> bool {
@@ -259,10 +264,19 @@ impl Fleet<'_> {
                 .max(judge.circuit.policy.min_reporters.into())
     }
 
+    /// What the dependency has just served.
+    pub(super) fn last_yield(&self) -> Yield {
+        let last = self.traffic.last(self.traffic.latency, MANY_PICKS, self.now);
+        Yield {
+            rate: last.rate(last.successes),
+            share: last.share(last.successes),
+        }
+    }
+
     /// The demand without the retries of rejected calls, which end when calls pass.
     fn wanted(&self) -> f64 {
-        let last = self.traffic.last(0.0, TRIAL_PICKS, self.now);
+        let last = self.traffic.last(0.0, PICKS, self.now);
         let calls = self.traffic.usual_rate().max(last.rate(last.ended()));
-        self.demand.total.min(ABOVE_ANSWERS * calls)
+        self.demand.total.min(OUTLIER * calls)
     }
 }

@@ -1,19 +1,23 @@
 //! Lets a trickle of calls look for the recovery of a dependency that is down.
 
 use brama_core::ClusterTime;
-use brama_core::observation::ReportedCalls;
+use brama_core::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::shedding::RunningLimit;
 
+use super::check::Claim;
+use super::numbers::FEW;
 use super::{Fleet, after, seconds};
 use crate::judge::Judge;
 
-/// The trickle is at most this rate, divided by the root of the age of the outage.
+/// The trickle has at most `FIRST_TRICKLE / sqrt(age)` calls a second. `age` begins at 1 s.
 const FIRST_TRICKLE: f64 = 22.0;
-/// It also stays below what breakers in the processes send. For each client, it has this many calls
-/// whenever the age of the outage has almost tripled, and this many in each expiry.
+/// To stay near what breakers in the processes send, the trickle also has at most
+/// `clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry) + CONFIRMING / age^2`.
 const CALLS_BY_AGE: f64 = 0.15;
 const CALLS_BY_EXPIRY: f64 = 0.8;
-/// It has a call at least this often. So all calls pass within ten seconds after the outage.
+/// The early calls that can refute a wrong stop, as when nine calls in ten fail.
+const CONFIRMING: f64 = 12.0;
+/// The longest time between two calls. So all calls pass within ten seconds after the outage.
 const LONGEST_PAUSE: f64 = 4.5;
 /// A low share would leave long gaps by chance. So a trickle below this rate pauses after each
 /// failure, and then has this multiple of its rate, and at least this rate.
@@ -27,10 +31,8 @@ const STEADY_TIME: f64 = 70.0;
 const DRAINING: f64 = 0.25;
 /// No client makes more than this multiple of its part of the trickle. It can be the only sick one.
 const UNEVEN: f64 = 2.0;
-/// If this many calls of the trickle are not refused, it doubles. Their successes can take long.
-const UNREFUSED: f64 = 3.0;
 /// The time in which a refused call is reported.
-const REPORT_TIME: f64 = 0.15;
+const REFUSAL_TIME: f64 = 0.15;
 
 #[derive(Debug)]
 pub(super) struct Outage {
@@ -53,13 +55,27 @@ impl Outage {
     }
 
     /// Returns whether the report has an outcome of the trickle.
-    pub(super) fn count(&mut self, calls: &ReportedCalls, at: ClusterTime) -> bool {
+    pub(super) fn count(&mut self, calls: &ReportedCalls, more: &AdaptiveCalls, at: ClusterTime) -> bool {
         if calls.is_late || calls.summary.successes + calls.summary.failures == 0 {
             return false;
         }
-        self.hangs |= calls.adaptive.is_some_and(|more| more.timeouts > 0);
-        (self.ended_at, self.has_success) = (at, calls.summary.trailing_failures == 0);
+        self.hangs |= more.timeouts > 0;
+        // The answer to a wrong request also shows that the dependency is back.
+        (self.ended_at, self.has_success) = (at, calls.summary.trailing_failures <= more.invalid);
         true
+    }
+
+    /// What the [check](super::check) judges.
+    pub(super) fn claim(&self) -> Claim {
+        Claim {
+            rate: 0.0,
+            evidence_at: self.ended_at,
+            is_falling: false,
+        }
+    }
+
+    pub(super) fn age(&self, now: ClusterTime) -> f64 {
+        seconds(self.since, now)
     }
 
     /// The trickle: its rate for the clients that obey only a share, and the limit of all others.
@@ -76,8 +92,11 @@ impl Outage {
             .policy
             .opening_ms(1)
             .map_or(f64::MAX, |ms| ms as f64 / 1000.0);
-        let of_breakers = demand.clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry);
-        let mean = (of_breakers.min(FIRST_TRICKLE / age.sqrt())).max(1.0 / LONGEST_PAUSE);
+        // No pause is longer than a short open period of a plain breaker at that age.
+        let pause = (1.0 + (age - 1.0) * (judge.tuning.period_growth - 1.0)).min(LONGEST_PAUSE);
+        let of_breakers =
+            demand.clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry) + CONFIRMING / age.powi(2);
+        let mean = (of_breakers.min(FIRST_TRICKLE / age.sqrt())).max(1.0 / pause);
         let (rate, mean) = if self.hangs {
             judge.has_come(after(now, age / 2.0));
             let most = DRAINING * capacity.unwrap_or(demand.total);
@@ -102,9 +121,10 @@ impl Outage {
             return (0.0, mean);
         }
         let (latency, demand) = (fleet.traffic.latency, fleet.demand.total);
-        let is_quick = latency > 0.0 && latency < 2.0 * REPORT_TIME;
+        let is_quick = latency > 0.0 && latency < 2.0 * REFUSAL_TIME;
+        // If a few calls of the trickle are not refused, it doubles. Their successes can take long.
         while !is_quick && mean < demand {
-            at = after(at, (UNREFUSED / rate.min(demand)).max(REPORT_TIME));
+            at = after(at, (FEW / rate.min(demand)).max(REFUSAL_TIME));
             if !judge.has_come(at) {
                 break;
             }

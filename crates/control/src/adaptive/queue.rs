@@ -6,9 +6,11 @@
 
 use brama_core::shedding::RunningLimit;
 
-use super::limit::{Change, Law, Limit};
+use super::limit::{Change, Law, Limit, Start};
+use super::numbers::{BELOW_CAPACITY, FEW, LAG, MANY_PICKS, MOST_GROWTH, PICKS, QUEUE_TIMEOUTS};
 use super::traffic::{Calls, RISEN, Rise, Traffic};
 use super::{Fleet, seconds};
+use crate::Rule;
 use crate::judge::Judge;
 
 /// With this part of its budget, a call seldom times out, and the queue is seldom empty.
@@ -19,11 +21,7 @@ const HIGHEST_TARGET: f64 = 0.75;
 /// The budget if nothing is known of it: this multiple of the usual latency, and at least a second.
 const GUESSED_BUDGET: f64 = 8.0;
 /// A latency is the mean of at least these picks, and of half the time of a call.
-const PICKS: f64 = 6.0;
-/// The first capacity is that of at least these picks.
-const CAPACITY_PICKS: f64 = 30.0;
-/// Some of them are of calls from before the overload, so the rate begins at this part of it.
-const BELOW_ANSWERS: f64 = 0.85;
+const LATENCY_PICKS: f64 = 6.0;
 /// Two latencies that differ by less than this factor are the same.
 const NOISE: f64 = 1.2;
 /// The share of timeouts that is no chance, and the share that only a queue explains.
@@ -31,21 +29,14 @@ const MANY_TIMEOUTS: f64 = 0.15;
 const MOST: f64 = 0.5;
 /// With this multiple of the calls that fit into the target, the next ones time out.
 const OVERFULL: f64 = 1.6;
-/// Most dependencies drop the calls beyond some length of their queue. So a drain assumes at most
-/// this multiple of the calls that fit.
-const MOST_HIDDEN: f64 = 3.0;
-/// The time for which a change shows later than the next call does: reports, the mean, and views.
-const LAG: f64 = 0.6;
-/// The rate follows the answers in this many such times. Less would follow their noise.
+/// The rate follows the answers with the time constant `MEMORY * (latency + LAG)`. A shorter one
+/// would follow their noise.
 const MEMORY: f64 = 3.0;
-/// It differs from them by this power of the error of the latency, which corrects wrong estimates.
+/// The rate aims at `answers * (target / latency)^GAIN`, which corrects wrong estimates.
 const GAIN: f64 = 0.2;
-/// With the usual latency, there is no queue. The rate then grows to this multiple of the answers.
-const MOST_GROWTH: f64 = 3.0;
 /// If a higher latency has stayed below the target for this many times the target, the rate grows
-/// by this power of the room between them.
+/// by the room between them.
 const CALM: f64 = 8.0;
-const GROWTH: f64 = 0.7;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Queue {
@@ -93,23 +84,23 @@ fn exceeds(running: f64, expected: f64) -> bool {
 }
 
 /// The limit for a queue that has grown until calls time out, or soon will.
-pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<(Law, f64)> {
+pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<Start> {
     let Fleet { traffic, demand, now } = *fleet;
     let (rise, latency) = (traffic.rise?, traffic.latency);
     let (first, budget) = (rise.first.get()?, fleet.stated_budget().unwrap_or(rise.longest));
     let (target, last) = (
         fleet.target(budget, traffic.usual_latency()),
-        traffic.last(latency / 2.0, PICKS, now),
+        traffic.last(latency / 2.0, LATENCY_PICKS, now),
     );
-    let answered = traffic.last_since(rise.since, 2.0 * latency, CAPACITY_PICKS, traffic.succeeded_at);
+    let answered = traffic.last_since(rise.since, 2.0 * latency, MANY_PICKS, traffic.succeeded_at);
     let picks = answered.picks_of(answered.successes);
-    if picks < PICKS / 2.0 {
+    if picks < FEW {
         return None;
     }
     // Their time begins with the first of them.
     let answers = answered.rate(answered.successes) * (picks - 1.0) / picks;
     // If calls are only slower, just the longest of them time out.
-    let ended = traffic.last(0.0, 2.0 * PICKS, now);
+    let ended = traffic.last(0.0, PICKS, now);
     let times_out = ended.share(fleet.timeouts(&ended, target)) > MOST;
     // A quiet client reports its calls late. But in a queue, all that began after the last answered
     // one still run.
@@ -127,11 +118,18 @@ pub(super) fn begin(fleet: &Fleet, judge: &Judge) -> Option<(Law, f64)> {
         && (is_rising || falls_behind);
     let has_queue = will_time_out || (times_out && (is_rising || demand.timeout.is_some()));
     let hidden = running - demand.running;
-    (has_queue && most_clients_wait(rise, fleet, judge)).then(|| {
-        (
-            Law::Queue(Queue::new(budget, hidden)),
-            BELOW_ANSWERS * answers.min(demand.total),
-        )
+    (has_queue && most_clients_wait(rise, fleet, judge)).then(|| Start {
+        law: Law::Queue(Queue::new(budget, hidden)),
+        rate: BELOW_CAPACITY * answers.min(demand.total),
+        reason: Rule::Queue.with([
+            ("latency", latency),
+            ("usual_latency", traffic.usual_latency()),
+            ("budget", budget),
+            ("running", running),
+            ("answers", answers),
+            ("demand", demand.total),
+        ]),
+        baseline: None,
     })
 }
 
@@ -179,7 +177,7 @@ impl Queue {
     fn latency(self, limit: &Limit, fleet: &Fleet) -> (f64, f64) {
         let budget = fleet.stated_budget().unwrap_or(self.budget);
         let (traffic, target) = (fleet.traffic, self.target(fleet));
-        let calls = traffic.last_since(limit.drained_at, traffic.latency / 2.0, PICKS, fleet.now);
+        let calls = traffic.last_since(limit.drained_at, traffic.latency / 2.0, LATENCY_PICKS, fleet.now);
         let is_fresh = seconds(limit.drained_at, fleet.now) > budget;
         let timed_out = calls.share(fleet.timeouts(&calls, target)) * f64::from(is_fresh);
         let latency = calls.latency.get().unwrap_or(traffic.latency.min(target));
@@ -193,18 +191,18 @@ impl Queue {
         let (target, (latency, timed_out)) = (self.target(fleet), self.latency(limit, fleet));
         let drains = self.drains(limit, fleet, time, timed_out > MOST);
         let since = limit.drained_at.max(limit.since);
-        let calls = traffic.last_since(since, time, PICKS, now);
+        let calls = traffic.last_since(since, time, LATENCY_PICKS, now);
         // The dependency also serves the calls that have timed out.
         let answers =
             calls.rate(calls.ended() - fleet.timeouts(&calls, target)) / (1.0 - timed_out.min(MOST));
         let room = target / latency;
         let is_pressed = room * NOISE.sqrt() < 1.0;
         // The answers are the capacity only while a queue waits, and its callers do too.
-        let is_full = room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.picks >= PICKS;
+        let is_full = room * NOISE * NOISE < 1.0 && timed_out < MANY_TIMEOUTS && calls.picks >= LATENCY_PICKS;
         let least = if room > 1.0 && traffic.rise.is_none() {
             (MOST_GROWTH * answers / limit.rate).max(1.0)
         } else if room > 1.0 && limit.calm(now) > CALM * target {
-            room.powf(GROWTH).min(MOST_GROWTH * answers / limit.rate).max(1.0)
+            room.min(MOST_GROWTH * answers / limit.rate).max(1.0)
         } else if !is_pressed || (!is_full && (drains || seconds(since, now) < latency + LAG)) {
             1.0
         } else {
@@ -214,7 +212,7 @@ impl Queue {
         let memory = (latency.max(traffic.usual_latency()) + LAG) * if is_full { 1.0 } else { MEMORY };
         // A rate that has filled the queue until calls time out is too high.
         let cut = if timed_out > MOST && !limit.drains() {
-            BELOW_ANSWERS
+            BELOW_CAPACITY
         } else {
             1.0
         };
@@ -227,8 +225,12 @@ impl Queue {
 
     fn measure_lowest(&mut self, limit: &Limit, fleet: &Fleet) {
         let Fleet { traffic, now, .. } = *fleet;
-        let calls = traffic.last_since(limit.since, 0.0, 2.0 * PICKS, now);
-        if let Some(latency) = calls.latency.get().filter(|_| calls.latency.count >= PICKS) {
+        let calls = traffic.last_since(limit.since, 0.0, PICKS, now);
+        if let Some(latency) = calls
+            .latency
+            .get()
+            .filter(|_| calls.latency.count >= LATENCY_PICKS)
+        {
             self.lowest = self.lowest.min(latency);
             let age = seconds(limit.drained_at.max(limit.since), now);
             self.is_settled |= age > MEMORY * (latency + LAG);
@@ -240,9 +242,9 @@ impl Queue {
     fn drains(&mut self, limit: &Limit, fleet: &Fleet, time: f64, most_time_out: bool) -> bool {
         let target = self.target(fleet);
         let (fit, new) = (limit.rate * target, fleet.traffic.last(time, 0.0, fleet.now));
-        let added = new.rate(fleet.timeouts(&new, target)) - BELOW_ANSWERS * limit.rate;
+        let added = new.rate(fleet.timeouts(&new, target)) - BELOW_CAPACITY * limit.rate;
         let least = if most_time_out { fit } else { 0.0 };
-        self.hidden = (self.hidden + added * time).clamp(least, MOST_HIDDEN * fit);
+        self.hidden = (self.hidden + added * time).clamp(least, QUEUE_TIMEOUTS * fit);
         // One client can state any number of calls, but one quick success shows a short queue.
         if new.latency.get().is_some_and(|latency| NOISE * latency < target) && !most_time_out {
             self.hidden = 0.0;

@@ -5,14 +5,14 @@
 
 use brama_core::ClusterTime;
 
-use super::limit::{Change, Law, Limit};
-use super::traffic::Calls;
+use super::limit::{Change, Law, Limit, Start};
+use super::numbers::{MOST_GROWTH, PICKS};
 use super::{Fleet, seconds};
+use crate::Rule;
 use crate::judge::Judge;
 
-/// The answers are those of at least this time and these picks.
+/// The answers are those of at least this time.
 const TIME: f64 = 0.7;
-const PICKS: f64 = 24.0;
 /// While this share of the calls is slow, the rate is this part of the answers.
 const MANY_SLOW: f64 = 0.4;
 const DRAINING: f64 = 0.75;
@@ -22,28 +22,31 @@ const GROWTH: f64 = 0.4;
 const HASTE: f64 = 15.0;
 /// With `slow_call_duration`, it may be this multiple of them, because slow calls warn of a queue.
 const ABOVE_ANSWERS: f64 = 1.1;
-/// After an outage, it doubles in this time, up to this multiple of the answers.
+/// After an outage, the rate doubles in this time.
 const DOUBLING: f64 = 0.15;
-const FAR_ABOVE_ANSWERS: f64 = 3.0;
 
 /// The rate of the answers since this time, if many of the last calls are slow.
 fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
     let Fleet { traffic, now, .. } = *fleet;
-    let share = |calls: &Calls| calls.slow.get().unwrap_or(0.0).min(1.0);
-    let last = traffic.last_since(since, TIME / 2.0, PICKS / 2.0, now);
-    let is_slow = last.slow.sum > 1.0 && share(&last) > MANY_SLOW + traffic.tolerated(share, now);
-    let calls = traffic.last_since(since, TIME, PICKS, now);
+    let last = traffic.last_since(since, TIME / 2.0, PICKS, now);
+    let is_slow = last.slow.sum > 1.0 && last.slow.get() > Some(MANY_SLOW);
+    let calls = traffic.last_since(since, TIME, 2.0 * PICKS, now);
     is_slow.then(|| calls.rate(calls.successes))
 }
 
 /// The limit for the slow calls of several clients.
-pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Option<(Law, f64)> {
+pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, judge: &Judge) -> Option<Start> {
     let since = current.map_or(ClusterTime::ZERO, |limit| limit.since);
     let answers = slow_answers(since, fleet).filter(|_| fleet.traffic.latency == 0.0)?;
-    let time = fleet.traffic.last(TIME, PICKS, fleet.now).time;
+    let time = fleet.traffic.last(TIME, 2.0 * PICKS, fleet.now).time;
     let is_recent = |at| seconds(at, fleet.now) <= time;
     let slow = judge.clients().filter(|(_, client)| is_recent(client.failed_at));
-    (fleet.are_several(slow.count(), judge)).then_some((Law::Ramp, DRAINING * answers))
+    (fleet.are_several(slow.count(), judge)).then(|| Start {
+        law: Law::Ramp,
+        rate: DRAINING * answers,
+        reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
+        baseline: None,
+    })
 }
 
 /// `time`: that since the last step.
@@ -60,11 +63,11 @@ pub(super) fn step(limit: &Limit, fleet: &Fleet, time: f64) -> Change {
     let near = fleet.demand.slow.map_or(1.0, |_| ABOVE_ANSWERS);
     // Long calls are answered late, so a recovery also goes on without answers.
     let (growth, above, picks, least) = match limit.is_recovering() {
-        true => (2_f64.ln() / DOUBLING, FAR_ABOVE_ANSWERS, PICKS / 3.0, time.exp()),
+        true => (2_f64.ln() / DOUBLING, MOST_GROWTH, PICKS / 1.5, time.exp()),
         false => (
             GROWTH,
             near + (limit.calm(fleet.now) / HASTE).powi(2),
-            2.0 * PICKS,
+            4.0 * PICKS,
             1.0,
         ),
     };

@@ -1,26 +1,19 @@
 //! Decides that nothing succeeds, and whether load is the cause.
 
 use brama_core::ClusterTime;
-use brama_core::shedding::MAX_PAUSE_MS;
 
 use super::limit::{Law, Limit};
-use super::refusals::Refusal;
-use super::{Fleet, after};
+use super::numbers::{FEW, MANY_PICKS, PAUSE, QUEUE_TIMEOUTS, REPORT_TIME};
+use super::{Fleet, after, seconds};
+use crate::Rule;
 use crate::judge::Judge;
 
 /// The shortest run of picked failures that stops a fleet.
 const MIN_RUN: u64 = 10;
 /// A single client with a lower rate has a plain breaker: it has no load to shed.
 const FEW_CALLS: f64 = 10.0;
-/// A limit drains a queue within this many timeouts.
-const DRAIN_TIMEOUTS: f64 = 3.0;
 /// Failures below this part of the admitted calls are stray errors.
 const STRAY: f64 = 0.25;
-/// The latency of clients that state none.
-const UNKNOWN_LATENCY: f64 = 1.0;
-/// A dependency was silent if it has missed this many answers, for longer than a report takes.
-const MISSED_ANSWERS: f64 = 3.0;
-const REPORT_TIME: f64 = 0.3;
 /// A queue grows if fewer calls end than this part of those that begin.
 const QUEUED: f64 = 0.75;
 
@@ -40,15 +33,27 @@ impl Judge<'_> {
         let rule = client
             .met_rule()
             .filter(|_| is_alone && has_few_calls && may_open);
-        rule.inspect(|rule| self.open(Some((*rule).clone()))).is_some()
+        rule.inspect(|rule| self.open(Some((*rule).clone()), Rule::SingleClient))
+            .is_some()
     }
 
     /// Whether the failures since the last success are neither chance nor those of a few clients.
-    pub(super) fn nothing_succeeds(&mut self, limit: Option<&Limit>, fleet: &Fleet) -> bool {
+    /// `limited_at`: when the circuit last had a limit or a stop.
+    pub(super) fn nothing_succeeds(
+        &mut self,
+        limit: Option<&Limit>,
+        limited_at: ClusterTime,
+        fleet: &Fleet,
+    ) -> bool {
         let run = &self.table.run;
         let Some(began_at) = run.began_at else {
             return false;
         };
+        let failed_at = self.clients().map(|(_, client)| client.failed_at).max();
+        // The stop has ended only for lack of evidence, and now there is some.
+        if run.has_stopped && limit.is_none() && failed_at > Some(limited_at) {
+            return true;
+        }
         let latest = began_at.plus_ms(self.tuning.max_silence_ms);
         let due_at = after(began_at, self.time_for_a_success(limit, fleet, began_at));
         // With a limit, the circuit has its incident already.
@@ -59,15 +64,27 @@ impl Judge<'_> {
         }) {
             return false;
         }
-        let failing = || self.clients().filter(|(_, client)| client.failures() > 0).count();
-        if run.failures >= MIN_RUN && failing().max(1) >= self.circuit.policy.min_reporters as usize {
-            let is_certain = run.proven >= MIN_RUN && self.is_no_chance(run.counted);
-            let is_alone = self.is_no_chance(run.failures) && !self.make_calls(self.healthy());
-            if is_alone || (is_certain && self.has_witnesses()) || self.has_come(latest) {
-                return true;
-            }
+        let failing = self.clients().filter(|(_, client)| client.failures() > 0).count();
+        // Without times, a run of picks can be a queue that is just as long as the timeout.
+        let length = if fleet.traffic.latency > 0.0 {
+            run.length()
+        } else {
+            run.failures
+        };
+        let is_long = length >= MIN_RUN && failing.max(1) >= self.circuit.policy.min_reporters as usize;
+        let is_certain = run.proven >= MIN_RUN && self.is_no_chance(run.counted);
+        let is_alone = self.is_no_chance(run.failures) && !self.make_calls(self.healthy());
+        let is_fresh = failed_at >= Some(due_at);
+        if is_long && is_fresh && (is_alone || (is_certain && self.has_witnesses())) {
+            return true;
         }
-        !self.circuit.suspended.is_empty() && self.rule_if_none_works().is_some()
+        // Callers of the plain API have no row.
+        let is_late = self.has_come(latest)
+            && (is_fresh || failing == 0 || failed_at >= Some(after(began_at, REPORT_TIME)));
+        (is_long && is_late)
+            || (!self.circuit.suspended.is_empty()
+                && (is_late || (is_fresh && self.is_no_chance(run.failures)))
+                && self.rule_if_none_works().is_some())
     }
 
     /// How long a run of failures can last although a success is on its way.
@@ -78,9 +95,9 @@ impl Judge<'_> {
         let is_patient = |timeout_ms: u64| timeout_ms as f64 / 1000.0 > 2.0 * timeout;
         let is_stray = |limit: &Limit| failed.rate(failed.failures) < STRAY * limit.rate.min(demand.total);
         match limit.and_then(Limit::pressed_law) {
-            Some(Law::Queue(_)) if traffic.rise.is_some() => DRAIN_TIMEOUTS * timeout,
+            Some(Law::Queue(_)) if traffic.rise.is_some() => QUEUE_TIMEOUTS * timeout,
             // A quota has room again soon.
-            Some(Law::Refusals(Refusal::Throttled)) => MAX_PAUSE_MS as f64 / 1000.0,
+            _ if failed.throttled > failed.failures / 2.0 => PAUSE,
             // A client with a longer timeout can still succeed.
             _ if times_out
                 && self
@@ -92,9 +109,12 @@ impl Judge<'_> {
             // The calls that hang have taken all places of the limit.
             _ if times_out && limit.is_some() => timeout,
             // Quick errors of a few calls arrive before the slow successes of all others.
-            _ if limit.is_some_and(is_stray) && traffic.latency == 0.0 => 2.0 * UNKNOWN_LATENCY,
+            _ if limit.is_some_and(is_stray) && traffic.latency == 0.0 => PAUSE,
             _ if limit.is_some_and(is_stray) => 2.0 * traffic.latency,
-            _ => 0.0,
+            // A call that began before the last success shows nothing new by its timeout.
+            _ if times_out => timeout - traffic.latency - seconds(traffic.succeeded_at, began_at),
+            // A blip can end all calls that run, and the successes of later ones take their time.
+            _ => traffic.latency.min(REPORT_TIME),
         }
     }
 }
@@ -103,7 +123,7 @@ impl Judge<'_> {
 pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool) {
     let Fleet { traffic, demand, now } = *fleet;
     let admitted = limit.map_or(demand.total, |limit| limit.rate);
-    let last = traffic.last(1.0, 3.0 * MIN_RUN as f64, traffic.succeeded_at);
+    let last = traffic.last(1.0, MANY_PICKS, traffic.succeeded_at);
     let times_out = traffic.last(0.0, MIN_RUN as f64, now).timeouts > 0.0;
     let has_queued = match limit.and_then(Limit::pressed_law) {
         Some(Law::Queue(_)) => return (Some(admitted), true),
@@ -112,9 +132,9 @@ pub(super) fn cause(limit: Option<&Limit>, fleet: &Fleet) -> (Option<f64>, bool)
         None if traffic.latency > 0.0 && traffic.rise.is_none() => false,
         None => times_out || last.rate(last.ended()) < QUEUED * admitted,
     };
-    let gap = REPORT_TIME.max(MISSED_ANSWERS * last.time / last.picks.max(1.0));
+    let gap = REPORT_TIME.max(FEW * last.time / last.picks.max(1.0));
     let was_silent = traffic.silence.is_some_and(|silence| silence > gap);
-    let is_overload = has_queued && !was_silent && last.picks_of(last.successes) >= MISSED_ANSWERS;
+    let is_overload = has_queued && !was_silent && last.picks_of(last.successes) >= FEW;
     let capacity = is_overload.then(|| last.rate(last.successes).min(admitted / QUEUED));
     (capacity, times_out || was_silent || is_overload)
 }

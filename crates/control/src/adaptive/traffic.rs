@@ -5,6 +5,9 @@ use std::collections::VecDeque;
 use brama_core::ClusterTime;
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
 
+use super::answers::{LastAnswers, Pace};
+use super::demand::ClientLoad;
+use super::numbers::{FEW, MANY_PICKS, REPORT_TIME, SILENT_CALLS};
 use super::seconds;
 
 /// The history has this many slices. Each has at least this time, and an eighth of the latency.
@@ -16,20 +19,13 @@ const OLD_SLICE_TIME: f64 = 10.0;
 const FEW_CLIENTS: usize = 24;
 /// The current latency is that of about this many successes.
 const LATENCY_SAMPLES: f64 = 5.0;
-/// The start of a rise is that of these successes.
-const FIRST_SAMPLES: f64 = 3.0;
-/// The usual figures are those of at least this time, these calls in a row, and these picks.
+/// The usual figures are those of at least this time, and of this many calls in a row.
 const USUAL_TIME: f64 = 20.0;
 const USUAL_CALLS: f64 = 10.0;
-const USUAL_SAMPLES: f64 = 30.0;
 /// A latency of this multiple of the usual one is no noise.
 pub(super) const RISEN: f64 = 1.5;
 /// A success that takes this multiple of the current latency can begin another rise.
 const JUMP: f64 = 1.8;
-/// A time in which this many calls usually end has none only once in 150.
-const SILENT_CALLS: f64 = 5.0;
-/// What a limit has not helped against is tolerated for about this time.
-const TOLERATED_TIME: f64 = 120.0;
 
 /// The calls that have ended in some time. A picked call counts for all that it stands for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,7 +72,9 @@ pub(super) struct Traffic {
     pub(super) reported_at: ClusterTime,
     /// The current time of a success. 0: no client states it.
     pub(super) latency: f64,
-    /// The part of its own timeout that it uses. An unknown timeout counts as used.
+    /// That of the successes that no others have overtaken. It alone shows a queue.
+    typical: f64,
+    /// The part of its own timeout that a success uses. An unknown timeout counts as used.
     pub(super) of_timeout: f64,
     pub(super) rise: Option<Rise>,
     /// The last picked success, and the time from it to the next failure. A queue answers until it
@@ -87,10 +85,14 @@ pub(super) struct Traffic {
     pub(super) usual: Calls,
     /// Their rate, without the times in which most fail.
     usual_rate: Mean,
-    /// The calls that a limit has not helped, and when that was.
-    tolerated: Option<Box<(Calls, ClusterTime)>>,
+    answers: LastAnswers,
     /// The share of the calls that say nothing about the dependency.
     ignored: Mean,
+}
+
+/// A moving average of about [`LATENCY_SAMPLES`] times. 0: it has none yet.
+fn smoothed(mean: f64, took: f64) -> f64 {
+    mean + (took - mean) / if mean > 0.0 { LATENCY_SAMPLES } else { 1.0 }
 }
 
 impl Mean {
@@ -144,7 +146,7 @@ impl Calls {
         }
     }
 
-    /// The calls of a report, without their time.
+    /// The calls of a report, without their time and their latency.
     fn of(calls: &ReportedCalls, more: &AdaptiveCalls, clients: usize) -> Self {
         let all = &calls.summary;
         let (weight, successes, failures) = match calls.picked.filter(|_| clients > FEW_CLIENTS) {
@@ -155,32 +157,20 @@ impl Calls {
             ),
             None => (1.0, all.successes, all.failures),
         };
-        let of_failures =
-            |count: u64| weight * failures as f64 * (count as f64 / all.failures.max(1) as f64).min(1.0);
+        let part = |count: u64| failures as f64 * (count as f64 / all.failures.max(1) as f64).min(1.0);
+        let failures = failures as f64 - part(more.invalid);
         let mut new = Self {
-            picks: (successes + failures) as f64,
+            picks: successes as f64 + failures,
             successes: weight * successes as f64,
-            failures: weight * failures as f64,
-            timeouts: of_failures(more.timeouts),
-            throttled: of_failures(more.throttled),
+            failures: weight * failures,
+            timeouts: weight * part(more.timeouts),
+            throttled: weight * part(more.throttled),
             ..Self::default()
         };
-        match more.load {
-            Some(load) if successes > 0 && load.success_us > 0 => {
-                // A success can seem longer than its timeout if its process has stalled.
-                let longest_us = if load.timeout_ms > 0 {
-                    1000 * load.timeout_ms
-                } else {
-                    u64::MAX
-                };
-                new.latency.add(load.success_us.min(longest_us) as f64 / 1e6, 1.0);
-            }
-            // The calls of a client that hang are slow too, but no sign of a queue.
-            None if more.slow_ms > 0 && all.successes > 0 => {
-                new.slow
-                    .add(all.slow as f64, (all.successes + all.failures) as f64);
-            }
-            _ => {}
+        // The calls of a client that hang are slow too, but no sign of a queue.
+        if more.load.is_none() && more.slow_ms > 0 && all.successes > 0 {
+            new.slow
+                .add(all.slow as f64, (all.successes + all.failures) as f64);
         }
         new
     }
@@ -192,6 +182,7 @@ impl Traffic {
         &mut self,
         calls: &ReportedCalls,
         more: &AdaptiveCalls,
+        client: Option<(u128, &mut ClientLoad)>,
         clients: usize,
         is_free: bool,
         at: ClusterTime,
@@ -202,18 +193,32 @@ impl Traffic {
         }
         let all = &calls.summary;
         (self.ignored).add(
-            all.ignored as f64,
+            (all.ignored + more.invalid) as f64,
             (all.ignored + all.successes + all.failures) as f64,
         );
         let mut new = Calls::of(calls, more, clients);
         if new.picks == 0.0 && new.slow.count == 0.0 {
             return false;
         }
-        if let Some(took) = new.latency.get() {
-            self.count_latency(took, is_free, at);
-            let timeout_ms = more.load.map_or(0, |load| load.timeout_ms);
-            let used = (1000.0 * took / timeout_ms as f64).min(1.0);
-            self.of_timeout += (used - self.of_timeout) / FIRST_SAMPLES;
+        if let Some((session, load)) = client.filter(|(_, load)| new.successes > 0.0 && load.latency > 0.0) {
+            // A success can seem longer than its timeout if its process has stalled.
+            let took = load.latency.min(load.timeout(self).unwrap_or(f64::MAX));
+            let counted = match self.answers.judge(session, load, clients, at) {
+                Pace::Typical => {
+                    self.count_rise(took, is_free, at);
+                    Some(took)
+                }
+                // Long calls take workers from the quick ones, but only if those have to wait.
+                Pace::Overtaken(longest) => self.rise.map(|_| took.min(longest)),
+                Pace::Doubtful => None,
+            };
+            load.count_excess(load.latency - counted.unwrap_or(self.latency));
+            if let Some(took) = counted {
+                new.latency.add(took, 1.0);
+                self.latency = smoothed(self.latency, took);
+                let used = (1000.0 * took / load.timeout_ms as f64).min(1.0);
+                self.of_timeout += (used - self.of_timeout) / FEW;
+            }
         }
         if calls
             .picked
@@ -240,13 +245,14 @@ impl Traffic {
                 || self.last(0.0, LATENCY_SAMPLES, at).failures > 0.0)
     }
 
-    fn count_latency(&mut self, took: f64, is_free: bool, at: ClusterTime) {
+    /// Counts a typical success.
+    fn count_rise(&mut self, took: f64, is_free: bool, at: ClusterTime) {
         // A queue raises the latency step by step. A delay raises it at once, after a silence.
         let was_silent = seconds(self.succeeded_at, at) * self.usual_rate() > SILENT_CALLS;
-        self.rise.take_if(|_| took > JUMP * self.latency && was_silent);
-        self.latency += (took - self.latency) / if self.latency > 0.0 { LATENCY_SAMPLES } else { 1.0 };
-        let is_known = self.usual.latency.count > LATENCY_SAMPLES && self.usual.time > self.latency;
-        if !is_known || self.latency <= RISEN * self.usual_latency() {
+        self.rise.take_if(|_| took > JUMP * self.typical && was_silent);
+        self.typical = smoothed(self.typical, took);
+        let is_known = self.usual.latency.count > LATENCY_SAMPLES && self.usual.time > self.typical;
+        if !is_known || self.typical <= RISEN * self.usual_latency() {
             self.rise = None;
             return;
         }
@@ -261,11 +267,11 @@ impl Traffic {
             first: Mean::default(),
             longest: 0.0,
         });
-        if rise.first.count < FIRST_SAMPLES {
+        if rise.first.count < FEW {
             rise.first.add(took, 1.0);
         }
         rise.longest = rise.longest.max(took);
-        if is_free && seconds(rise.since, at) > usual_time && Some(self.latency) <= rise.first.get() {
+        if is_free && seconds(rise.since, at) > usual_time && Some(self.typical) <= rise.first.get() {
             self.accept_latency(at);
         }
     }
@@ -276,14 +282,14 @@ impl Traffic {
 
     /// Takes the latency of the last calls as the usual one.
     fn accept_latency(&mut self, now: ClusterTime) {
-        let latency = self.last(self.latency, USUAL_SAMPLES, now).latency.get();
+        let latency = self.last(self.latency, MANY_PICKS, now).latency.get();
         self.usual.latency.sum = self.usual.latency.count * latency.unwrap_or(self.latency);
         self.rise = None;
     }
 
     fn begin_slice(&mut self, is_free: bool, at: ClusterTime) {
         if let Some(calls) = self.slices.back().map(|slice| slice.calls) {
-            let kept = (-(calls.time / self.usual_time()).min(calls.picks / USUAL_SAMPLES)).exp();
+            let kept = (-(calls.time / self.usual_time()).min(calls.picks / MANY_PICKS)).exp();
             self.ignored.fade(kept);
             // A queue must not become usual while it grows.
             if is_free && self.rise.is_none() {
@@ -309,7 +315,7 @@ impl Traffic {
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.slices.capacity() * size_of::<Slice>() + self.tolerated.as_deref().map_or(0, size_of_val)
+        self.slices.capacity() * size_of::<Slice>()
     }
 
     /// Drops old slices until fewer than `max` are left, so that the next one needs no allocation.
@@ -363,19 +369,8 @@ impl Traffic {
         (self.ignored.count - self.ignored.sum + 1.0) / (self.ignored.count + 1.0)
     }
 
-    /// Takes the last calls as usual, because a limit has not changed them.
-    pub(super) fn tolerate(&mut self, now: ClusterTime) {
-        self.accept_latency(now);
-        let (calls, usual) = (self.last(self.latency, USUAL_SAMPLES, now), &mut self.usual);
-        let (ended, failed) = (usual.ended(), calls.share(calls.failures));
-        (usual.successes, usual.failures) = ((1.0 - failed) * ended, failed * ended);
-        self.tolerated = Some(Box::new((calls, now)));
-    }
-
-    /// How much of a sign of load is tolerated. That fades, so a limit is tried again.
-    pub(super) fn tolerated(&self, sign: impl Fn(&Calls) -> f64, now: ClusterTime) -> f64 {
-        (self.tolerated.as_deref()).map_or(0.0, |(calls, at)| {
-            sign(calls) * (-seconds(*at, now) / TOLERATED_TIME).exp()
-        })
+    /// The time after which the reports have the calls that were not picked.
+    pub(super) fn report_lag(clients: usize) -> f64 {
+        if clients > FEW_CLIENTS { 1.0 } else { REPORT_TIME }
     }
 }

@@ -78,6 +78,11 @@ impl Table {
         size_of::<Self>() + TABLE_OVERHEAD_BYTES + self.row_bytes + self.proven.bytes() + adaptive
     }
 
+    /// Whether clients with successes have lost their rows.
+    pub(crate) fn is_sample(&self) -> bool {
+        self.proven.bytes() > 0
+    }
+
     pub(super) fn count_row_bytes(&mut self) {
         self.row_bytes = self.clients.values().map(|client| client.bytes()).sum();
     }

@@ -1,6 +1,6 @@
 //! The phases of an adaptive circuit. `bench/outages` judges the limits that it finds.
 
-use brama_control::Controller;
+use brama_control::{Controller, Rule};
 use brama_core::Machine;
 use brama_core::circuit::StateName;
 use brama_core::policy::Policy;
@@ -74,4 +74,68 @@ fn a_new_controller_continues_the_stop_and_ends_it() {
     assert_eq!(fleet.status().shedding.unwrap().since, since);
     fleet.run(15_000, |_| true);
     assert_eq!(fleet.status().shedding, None);
+}
+
+#[test]
+fn a_follower_keeps_no_stop_that_the_leader_has_not_decided() {
+    let mut fleet = Fleet::established(12, adaptive());
+    let id = fleet.machine.circuit_id(&fleet.name).unwrap();
+    fleet.follows = true;
+    fleet.run(2000, |_| false);
+    assert!(fleet.controller.limits_calls(id));
+    fleet.run(5000, |_| true);
+    assert!(!fleet.controller.limits_calls(id));
+    fleet.follows = false;
+    fleet.run(5000, |_| true);
+    assert_eq!(fleet.actions, []);
+}
+
+#[test]
+fn wrong_requests_stop_nobody_but_a_dependency_that_refuses_all_callers_does() {
+    for (class, stops) in [("404", false), ("NOT_FOUND", false), ("401", true), ("503", true)] {
+        let mut fleet = Fleet::established(4, adaptive());
+        fleet.class = Some(class);
+        fleet.run(40_000, |_| false);
+        assert_eq!(share(&fleet) < 0.2, stops, "{class}");
+        assert_eq!(fleet.actions.is_empty(), !stops, "{class}");
+    }
+}
+
+#[test]
+fn each_decision_of_an_outage_names_its_rule_and_its_figures() {
+    let mut fleet = Fleet::established(12, adaptive());
+    fleet.run(2000, |_| false);
+    fleet.run(15_000, |_| true);
+    let first = fleet.reasons[0].to_string();
+    assert!(
+        first.starts_with("nothing_succeeds: failures=") && first.ends_with(" clients=12"),
+        "{first}"
+    );
+    assert!(fleet.reasons.iter().all(|reason| !reason.inputs.is_empty()));
+    let rules = fleet.reasons.iter().map(|reason| reason.rule);
+    let rules: Vec<_> = rules.filter(|rule| *rule != Rule::Adjust).collect();
+    assert_eq!(
+        rules,
+        [Rule::NothingSucceeds, Rule::Recovery, Rule::Unused, Rule::Calm]
+    );
+}
+
+#[test]
+fn the_pauses_of_the_trickle_grow_to_under_five_seconds() {
+    let mut fleet = Fleet::established(12, adaptive());
+    fleet.run(500, |_| false);
+    let pause_ms = |_| {
+        let failed_at = fleet.now;
+        fleet.fail(1..=12);
+        fleet.pass(50);
+        while share(&fleet) < 1e-4 {
+            fleet.pass(50);
+        }
+        failed_at.ms_until(fleet.now)
+    };
+    let pauses: Vec<_> = (0..80).map(pause_ms).collect();
+    assert!(
+        pauses.is_sorted() && pauses[0] < 100 && (4000..4500).contains(&pauses[79]),
+        "{pauses:?}"
+    );
 }

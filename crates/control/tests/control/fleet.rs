@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use brama_control::Controller;
+use brama_control::{Controller, Reason};
 use brama_core::circuit::StateName;
 use brama_core::command::{IfExists, PermitId, Register, ReportBatch, ReportItem, SessionStamp};
 use brama_core::decision::Action;
@@ -27,11 +27,16 @@ pub(crate) struct Fleet {
     /// Those that [`Fleet::run`] lets call.
     pub(crate) clients: Range<u128>,
     pub(crate) actions: Vec<Action>,
+    /// The reason of each action.
+    pub(crate) reasons: Vec<Reason>,
+    /// Whether the controller is that of a follower, whose decisions nobody applies.
+    pub(crate) follows: bool,
     /// The client of each call with a permit.
     pub(crate) probes: Vec<u128>,
     /// The circuit that is called, and the reason of its failures.
     pub(crate) name: CircuitName,
     pub(crate) reason: Option<Arc<str>>,
+    pub(crate) class: Option<&'static str>,
     sequences: BTreeMap<u128, u64>,
 }
 
@@ -44,6 +49,9 @@ impl Fleet {
             now: ClusterTime::from_micros(1_700_000_000_000_000),
             clients: 1..clients + 1,
             actions: Vec::new(),
+            reasons: Vec::new(),
+            follows: false,
+            class: None,
             probes: Vec::new(),
             name: CircuitName::new(None, "a").unwrap(),
             reason: None,
@@ -97,11 +105,17 @@ impl Fleet {
                 return;
             }
             for circuit in circuits {
-                for decisions in self
-                    .controller
-                    .decide(&self.machine, circuit, self.now)
-                    .chunks(MAX_FIRE)
-                {
+                let explained = self.controller.decide(&self.machine, circuit, self.now);
+                if self.follows {
+                    return;
+                }
+                self.reasons
+                    .extend(explained.iter().map(|explained| explained.reason.clone()));
+                let decisions: Vec<_> = explained
+                    .into_iter()
+                    .map(|explained| explained.decision)
+                    .collect();
+                for decisions in decisions.chunks(MAX_FIRE) {
                     self.actions
                         .extend(decisions.iter().map(|decision| decision.action.clone()));
                     self.apply(Command::Decide {
@@ -124,7 +138,8 @@ impl Fleet {
                 .next_due()
                 .into_iter()
                 .chain(self.controller.next_due());
-            self.now = due.fold(end, ClusterTime::min).max(self.now);
+            let earliest = self.now.plus_ms(if self.follows { 100 } else { 0 });
+            self.now = due.fold(end, ClusterTime::min).max(earliest);
             self.lead();
         }
     }
@@ -203,7 +218,12 @@ impl Fleet {
     }
 
     fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {
-        self.report_with(id, permit, summary, None);
+        let class = self.class.filter(|_| summary.failures > 0);
+        let details = class.map(|class| ReportDetails {
+            classes: [(class.into(), summary.failures)].into_iter().collect(),
+            ..Default::default()
+        });
+        self.report_with(id, permit, summary, details.map(Box::new));
     }
 
     fn report_with(

@@ -53,12 +53,38 @@ fn the_client_with_the_fewest_failures_probes_first() {
 }
 
 #[test]
-fn a_sick_client_gets_no_early_probe() {
-    let mut fleet = Fleet::established(2, Policy::new());
-    fleet.run(59_000, |_| false);
-    // As many as two breakers of their own would have.
-    assert_eq!(fleet.status().totals.failures, 10);
-    fleet.run(3000, |_| true);
+fn a_small_fleet_of_sick_clients_probes_in_each_open_period() {
+    for clients in [2, 3] {
+        let mut fleet = Fleet::established(clients, Policy::new());
+        fleet.run(20_000, |_| false);
+        fleet.run(10_000, |_| true);
+        assert_eq!(fleet.status().state, StateName::Closed);
+        assert_eq!(fleet.probes.len(), fleet.periods().len());
+    }
+}
+
+#[test]
+fn the_failed_probes_of_a_sick_client_keep_no_healthier_one_waiting() {
+    let mut fleet = Fleet::established(3, Policy::new());
+    fleet.run(5000, |client| client != 1);
+    fleet.fail([2, 3, 2, 3, 2]);
+    // Only the sick client calls, and the others still count as present.
+    fleet.clients = 1..2;
+    fleet.run(3500, |_| false);
+    assert_eq!((&fleet.probes[..], fleet.periods()), (&[1][..], vec![1000]));
+    assert!(fleet.call(3, true));
+    assert_eq!(fleet.status().state, StateName::Closed);
+}
+
+#[test]
+fn a_sick_client_keeps_probing_if_the_healthier_ones_have_left() {
+    let mut fleet = Fleet::established(3, Policy::new());
+    fleet.run(5000, |client| client != 1);
+    fleet.fail([2, 3, 2, 3, 2]);
+    fleet.clients = 1..2;
+    fleet.run(20_000, |_| false);
+    assert!((4..=9).contains(&fleet.probes.len()), "{:?}", fleet.probes);
+    fleet.run(10_000, |_| true);
     assert_eq!(fleet.status().state, StateName::Closed);
 }
 

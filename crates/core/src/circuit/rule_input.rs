@@ -15,6 +15,28 @@ use crate::report::{Load, Order, Sample, Summary};
 use crate::rules::classes::{FailuresCount, without_failures};
 use crate::rules::fleet::Controlled;
 
+/// The classes of the answers that blame one request. A 401 or a 403 can hit all requests.
+const INVALID_REQUESTS: [&str; 18] = [
+    "400",
+    "404",
+    "405",
+    "406",
+    "409",
+    "410",
+    "411",
+    "412",
+    "413",
+    "414",
+    "415",
+    "416",
+    "422",
+    "ALREADY_EXISTS",
+    "FAILED_PRECONDITION",
+    "INVALID_ARGUMENT",
+    "NOT_FOUND",
+    "OUT_OF_RANGE",
+];
+
 /// Who sends a report.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reporter {
@@ -242,20 +264,25 @@ impl<'a> RuleInput<'a> {
     fn adaptive_calls(&self, item: &ReportItem, policy: &EffectivePolicy) -> AdaptiveCalls {
         let load = item.details.as_ref().and_then(|details| details.load);
         let failures = self.ended().summary.failures;
-        let failures_of = |classes: [&str; 2]| {
+        let failures_of = |classes: &[&str]| {
             let all = self.ended().classes.iter();
             let named = all.filter(|(class, _)| classes.contains(&class.as_str()));
             named.map(|(_, count)| count).sum::<u64>()
         };
-        let throttled = failures_of(["429", "RESOURCE_EXHAUSTED"]).max(self.retry_after_ms.is_some().into());
+        let throttled = failures_of(&["429", "RESOURCE_EXHAUSTED"]).max(self.retry_after_ms.is_some().into());
+        // A class with a rule of its own is ignored, or fails as that rule says.
+        let counted_invalid = self.ended().classes.iter().filter(|(class, _)| {
+            INVALID_REQUESTS.contains(&class.as_str()) && !policy.classes.contains_key(class.as_str())
+        });
         AdaptiveCalls {
             load: load.filter(|_| self.reporter.decides).map(Load::bounded),
             calls_per_pick: self
                 .consecutive
                 .map_or(1.0, |_| (self.calls_per_pick as f64 / 1000.0).max(1.0)),
             // The classes still name the failures that the policy ignores.
-            timeouts: failures_of(["timeout", "504"]).min(failures),
+            timeouts: failures_of(&["timeout", "504"]).min(failures),
             throttled: throttled.min(failures),
+            invalid: counted_invalid.map(|(_, count)| count).sum::<u64>().min(failures),
             slow_ms: policy.slow_call_duration_ms,
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Machine;
 use super::policy_resolver::ResolvedPolicy;
 use super::report_events::record_decisions;
-use crate::decision::{Action, Decision, Shed, Waiting};
+use crate::decision::{Action, Decision, ProbeOrder, Shed, Waiting};
 use crate::ids::{CircuitId, CircuitName};
 use crate::observation::Observations;
 use crate::policy::EffectivePolicy;
@@ -33,8 +33,8 @@ pub struct ControlledCircuit<'a> {
     pub suspended: &'a BTreeMap<u128, Suspended>,
     /// When the current or the next half-open state begins.
     pub half_opens_at: Option<ClusterTime>,
-    /// Whether that state has an order of probes.
-    pub has_probe_order: bool,
+    /// The order of probes of that state.
+    pub probe_order: Option<&'a ProbeOrder>,
     /// The last open period in milliseconds, if the controller has chosen it.
     pub period_ms: Option<u64>,
     /// What it admits, and when that ends without another decision.
@@ -81,7 +81,7 @@ impl Machine {
             half_opens_at: circuit
                 .expires_at()
                 .or((state == StateName::HalfOpen).then_some(circuit.changed_at)),
-            has_probe_order: fleet.probe_order.is_some(),
+            probe_order: fleet.probe_order.as_ref(),
             period_ms: fleet.period_ms.filter(|_| resolved.has_built_in_expiry),
             has_built_in_expiry: resolved.has_built_in_expiry,
             policy: resolved.policy,

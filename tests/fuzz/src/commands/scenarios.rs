@@ -77,7 +77,7 @@ fn opening() -> Scenario {
         spare_probes: 1,
         next_period_ms: Some(1250),
     }));
-    assert!(scenario.controlled().has_probe_order);
+    assert!(scenario.controlled().probe_order.is_some());
     scenario.wait(1000);
     scenario.wait(300);
     for (client, outcome) in [(1, Outcome::Failure), (2, Outcome::Success)] {

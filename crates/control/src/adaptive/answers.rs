@@ -1,0 +1,71 @@
+//! Selects the successes whose time says something about a queue.
+//!
+//! A queue delays the quickest calls too. So a call that much quicker ones have overtaken was slow
+//! for a reason of its own, such as its path or its host. Each judgement needs two clients, so that
+//! a single one can neither show a queue nor hide it. In a fleet of two, the quicker one is right.
+
+use brama_core::ClusterTime;
+
+use super::demand::{ClientLoad, LONGEST_CALL};
+use super::seconds;
+
+/// Two times that differ by more than this factor belong to different kinds of calls.
+const APART: f64 = 3.0;
+
+/// The last success of one client.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    /// A part of its session.
+    client: u64,
+    at: ClusterTime,
+    took: f64,
+}
+
+/// The last successes of three clients, the newest first. None of them was overtaken.
+#[derive(Debug, Default)]
+pub(super) struct LastAnswers([Option<Answer>; 3]);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Pace {
+    Typical,
+    /// Calls that began much later have succeeded before it. A queue explains at most this time.
+    Overtaken(f64),
+    /// No other client has such times.
+    Doubtful,
+}
+
+impl LastAnswers {
+    /// Judges a success that has just ended. `clients`: the size of the fleet.
+    pub(super) fn judge(
+        &mut self,
+        session: u128,
+        load: &ClientLoad,
+        clients: usize,
+        at: ClusterTime,
+    ) -> Pace {
+        let (client, took, answers) = (session as u64, load.latency, || self.0.iter().flatten());
+        let age = |other: &Answer| other.took + seconds(other.at, at);
+        let overtaking = || answers().filter(|other| age(other) < took && APART * other.took < took);
+        if overtaking().count() > usize::from(clients > 2) {
+            return Pace::Overtaken(APART * overtaking().map(age).fold(0.0, f64::max));
+        }
+        let is_recent = |other: &Answer| seconds(other.at, at) < other.took.max(1.0);
+        let slower =
+            answers().filter(|other| other.client != client && is_recent(other) && other.took > APART * took);
+        let others = answers().filter(|other| other.client != client).count();
+        let is_doubtful =
+            slower.count() >= others.max(2) || (others == 0 && took > LONGEST_CALL && load.timeout_ms == 0);
+        let own = self
+            .0
+            .iter()
+            .position(|other| other.is_some_and(|other| other.client == client));
+        let place = own.unwrap_or(self.0.len() - 1);
+        self.0[place] = Some(Answer { client, at, took });
+        self.0[..=place].rotate_right(1);
+        if is_doubtful {
+            Pace::Doubtful
+        } else {
+            Pace::Typical
+        }
+    }
+}

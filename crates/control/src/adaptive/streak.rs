@@ -1,0 +1,58 @@
+//! Measures what a dependency serves while it refuses many calls, and no limit applies yet.
+
+use brama_core::ClusterTime;
+
+use super::refusals::Refusal;
+use super::seconds;
+use super::tally::Tally;
+use super::traffic::Traffic;
+
+/// The fewest refusals that begin a limit. A measurement needs `4 * MEASURED` calls.
+pub(super) const MEASURED: f64 = 20.0;
+
+/// The calls since refusals of one kind have become frequent.
+#[derive(Debug)]
+pub(super) struct Streak {
+    pub(super) since: ClusterTime,
+    /// They decay with further refusals.
+    pub(super) calls: Tally,
+}
+
+/// The streak of each kind of refusal. `None`: such refusals are rare.
+#[derive(Debug, Default)]
+pub(super) struct Streaks([Option<Box<Streak>>; 2]);
+
+impl Streaks {
+    pub(super) fn of(&self, refusal: Refusal) -> Option<&Streak> {
+        self.0[refusal as usize].as_deref()
+    }
+
+    /// Counts the calls of a report. `clients`: the size of the fleet.
+    pub(super) fn count(&mut self, new: &Tally, clients: usize, at: ClusterTime) {
+        for refusal in [Refusal::Throttled, Refusal::Failures] {
+            let (place, refused) = (&mut self.0[refusal as usize], refusal.count(new));
+            if refused > 0.0 {
+                place.get_or_insert_with(|| {
+                    Box::new(Streak {
+                        since: at,
+                        calls: Tally::default(),
+                    })
+                });
+            }
+            let Some(Streak { since, calls }) = place.as_deref_mut() else {
+                continue;
+            };
+            // The first reports still have calls from before.
+            if seconds(*since, at) - new.time >= Traffic::report_lag(clients) {
+                calls.add((-(refused / (8.0 * MEASURED)).min(new.time / 2.0)).exp(), new);
+            }
+            if refusal.count(calls) + 2.0 < refusal.many() * (calls.successes + calls.failures) {
+                *place = None;
+            }
+        }
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.0.iter().flatten().count() * size_of::<Streak>()
+    }
+}

@@ -1,0 +1,117 @@
+//! Exact counts of the calls of a fleet. They arrive later than picked calls, but have no error of
+//! sampling.
+
+use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+
+/// The calls of some time. A wrong request counts as ignored.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    pub(super) time: f64,
+    pub(super) successes: f64,
+    pub(super) failures: f64,
+    /// Those failures with a 429.
+    pub(super) throttled: f64,
+    pub(super) ignored: f64,
+    pub(super) rejected: f64,
+    /// The change of the number of running calls.
+    pub(super) begun: f64,
+}
+
+/// How many calls the dependency serves.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Yield {
+    /// The successes a second.
+    pub(super) rate: f64,
+    /// Their share of the calls that the fleet wants to make.
+    pub(super) share: f64,
+}
+
+impl Yield {
+    pub(super) fn midpoint(self, other: Self) -> Self {
+        Self {
+            rate: self.rate.midpoint(other.rate),
+            share: self.share.midpoint(other.share),
+        }
+    }
+}
+
+impl Tally {
+    /// The calls of a report. `time`: that since the last report of any client.
+    pub(super) fn of(calls: &ReportedCalls, more: &AdaptiveCalls, begun: f64, time: f64) -> Self {
+        let all = &calls.summary;
+        let mut new = Self {
+            time,
+            ..Self::default()
+        };
+        if calls.is_suspended {
+            return new;
+        }
+        // Clients report rejections under any generation, and their load in any item.
+        (new.rejected, new.ignored, new.begun) = (all.rejected as f64, all.ignored as f64, begun);
+        if !calls.is_late {
+            new.successes = all.successes as f64;
+            new.failures = all.failures.saturating_sub(more.invalid) as f64;
+            new.throttled = more.throttled as f64;
+            new.ignored += more.invalid as f64;
+        }
+        new
+    }
+
+    /// Multiplies these calls by `kept`, and adds others.
+    pub(super) fn add(&mut self, kept: f64, other: &Self) {
+        for (sum, added) in [
+            (&mut self.time, other.time),
+            (&mut self.successes, other.successes),
+            (&mut self.failures, other.failures),
+            (&mut self.throttled, other.throttled),
+            (&mut self.ignored, other.ignored),
+            (&mut self.rejected, other.rejected),
+            (&mut self.begun, other.begun),
+        ] {
+            *sum = kept * *sum + added;
+        }
+    }
+
+    /// The calls that have begun and have not failed. Long calls count before they succeed.
+    pub(super) fn accepted(&self) -> f64 {
+        (self.successes + self.begun).max(0.0)
+    }
+
+    pub(super) fn ended(&self) -> f64 {
+        self.successes + self.failures + self.ignored
+    }
+
+    /// The share of the admitted calls that are not ignored.
+    pub(super) fn counted_share(&self) -> f64 {
+        1.0 - self.ignored / (self.ended() + 1.0)
+    }
+
+    /// The calls that would have succeeded or failed without a limit. `counted_share`: the share
+    /// of the calls that are not ignored.
+    pub(super) fn wanted(&self, counted_share: f64) -> f64 {
+        self.accepted() + self.failures + counted_share * self.rejected
+    }
+
+    /// The yield of calls that no limit has applied to.
+    pub(super) fn free_yield(self) -> Yield {
+        self.to_yield(0.0)
+    }
+
+    /// As [`Tally::free_yield`], with one standard error added to the share.
+    pub(super) fn best_yield(self) -> Yield {
+        let Yield { rate, share } = self.free_yield();
+        let error = (share * (1.0 - share) / self.wanted(0.0).max(1.0)).sqrt();
+        Yield {
+            rate,
+            share: share + error,
+        }
+    }
+
+    /// `counted_share`: see [`Tally::wanted`].
+    pub(super) fn to_yield(self, counted_share: f64) -> Yield {
+        Yield {
+            rate: self.accepted() / self.time.max(f64::MIN_POSITIVE),
+            share: self.accepted() / self.wanted(counted_share).max(1.0),
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! Each law and the check, with made-up calls. `bench/outages` judges them together.
+
+use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::report::{Load, Outcome};
+use brama_core::{ClusterTime, Summary};
+
+use super::check::{Check, Claim};
+use super::demand::{ClientLoad, Demand};
+use super::limit::{Law, Limit, Start, Step};
+use super::queue::Queue;
+use super::refusals::Refusal;
+use super::streak::Streaks;
+use super::tally::{Tally, Yield};
+use super::traffic::Traffic;
+use super::{Fleet, after, stop};
+use crate::Rule;
+
+const CLIENTS: usize = 10;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Call {
+    /// A success of this time.
+    Took(f64),
+    /// A success of a client that states no times. `true`: it is slow.
+    Untimed(bool),
+    Refused,
+    Throttled,
+    TimedOut,
+    Ignored,
+    Rejected,
+}
+use Call::*;
+
+/// Ten clients with a timeout of 1 s, which call in turn.
+struct Bench {
+    traffic: Traffic,
+    streaks: Streaks,
+    check: Check,
+    loads: [ClientLoad; CLIENTS],
+    calls: usize,
+    now: ClusterTime,
+}
+
+impl Bench {
+    /// After 20 s with 40 of these calls a second.
+    fn after(usual: Call) -> Self {
+        let mut bench = Self {
+            traffic: Traffic::default(),
+            streaks: Streaks::default(),
+            check: Check::default(),
+            loads: Default::default(),
+            calls: 0,
+            now: ClusterTime::from_micros(1_700_000_000_000_000),
+        };
+        bench.play(20.0, 40.0, &[usual]);
+        bench
+    }
+
+    /// Repeats these calls for a time, at a rate.
+    fn play(&mut self, time: f64, rate: f64, calls: &[Call]) {
+        for _ in 0..(time * rate).round() as usize {
+            self.now = after(self.now, 1.0 / rate);
+            self.report(self.calls % CLIENTS, calls[self.calls % calls.len()], 1.0 / rate);
+            self.calls += 1;
+        }
+    }
+
+    fn report(&mut self, client: usize, call: Call, gap: f64) {
+        let summary = match call {
+            Took(_) => Summary::of(Outcome::Success),
+            Untimed(is_slow) => Summary {
+                slow: is_slow.into(),
+                ..Summary::of(Outcome::Success)
+            },
+            Refused | Throttled | TimedOut => Summary::of(Outcome::Failure),
+            Ignored => Summary::of(Outcome::Ignored),
+            Rejected => Summary {
+                rejected: 1,
+                ..Summary::default()
+            },
+        };
+        let success_us = if let Took(time) = call {
+            (1e6 * time) as u64
+        } else {
+            0
+        };
+        let more = AdaptiveCalls {
+            load: (!matches!(call, Untimed(_))).then_some(Load {
+                running: 0,
+                success_us,
+                timeout_ms: 1000,
+            }),
+            calls_per_pick: 1.0,
+            timeouts: (call == TimedOut).into(),
+            throttled: (call == Throttled).into(),
+            invalid: 0,
+            slow_ms: 500,
+        };
+        let calls = ReportedCalls {
+            client: Some(client as u128),
+            // As the Go client reports them.
+            is_late: call == Rejected,
+            is_suspended: false,
+            is_probe: false,
+            summary,
+            picked: None,
+            class: None,
+            limit: 5,
+            reason: None,
+            window: None,
+            window_per_client: false,
+            adaptive: Some(more),
+        };
+        let (load, new) = (&mut self.loads[client], Tally::of(&calls, &more, 0.0, gap));
+        load.count(&calls, &more, Some(gap));
+        (self.traffic).count(
+            &calls,
+            &more,
+            Some((client as u128, load)),
+            CLIENTS,
+            true,
+            self.now,
+        );
+        self.streaks.count(&new, CLIENTS, self.now);
+        self.check.count(&new, self.now);
+    }
+
+    fn fleet<'a>(&'a self, demand: &'a Demand) -> Fleet<'a> {
+        Fleet {
+            traffic: &self.traffic,
+            demand,
+            now: self.now,
+        }
+    }
+
+    fn limit(&self, law: Law, rate: f64) -> Limit {
+        let reason = Rule::Adjust.with([]);
+        Limit::begin(
+            &Start {
+                law,
+                rate,
+                reason,
+                baseline: None,
+            },
+            self.now,
+        )
+    }
+
+    /// Plays the calls with a step after each fifth of a second. Returns the last step.
+    fn step(&mut self, limit: &mut Limit, time: f64, rate: f64, calls: &[Call]) -> Step {
+        let demand = Demand::equal(100.0, 0.0);
+        let step = |_| {
+            self.play(0.2, rate, calls);
+            limit.step(&self.fleet(&demand))
+        };
+        (0..(5.0 * time) as usize).map(step).last().unwrap()
+    }
+
+    /// Begins a limit after 4 s of these calls.
+    fn begin_check(&mut self, calls: &[Call]) -> Yield {
+        self.streaks = Streaks::default();
+        self.play(4.0, 40.0, calls);
+        let baseline = self.streaks.of(Refusal::Throttled).unwrap().calls;
+        self.check.begin(Rule::Throttled, Some(baseline), 1.0, self.now);
+        baseline.free_yield()
+    }
+
+    /// The objection to a limit of this rate, with evidence of this time.
+    fn objection(&mut self, rate: f64, evidence_at: ClusterTime) -> Option<Rule> {
+        let (demand, is_falling) = (&Demand::equal(40.0, 0.0), evidence_at == self.now);
+        let fleet = Fleet {
+            traffic: &self.traffic,
+            demand,
+            now: self.now,
+        };
+        let claim = Claim {
+            rate,
+            evidence_at,
+            is_falling,
+        };
+        self.check.objection(claim, &fleet).map(|reason| reason.rule)
+    }
+}
+
+#[test]
+fn slow_calls_beside_quick_ones_show_no_queue() {
+    let mut bench = Bench::after(Took(0.03));
+    bench.play(5.0, 40.0, &[Took(0.9), Took(0.9), Took(0.03)]);
+    assert!(bench.traffic.rise.is_none() && bench.traffic.latency < 0.04);
+    // The quick calls have to wait too.
+    bench.play(1.0, 40.0, &[Took(0.9), Took(0.9), Took(0.4)]);
+    assert!(bench.traffic.rise.is_some() && bench.traffic.latency > 0.4);
+}
+
+#[test]
+fn one_client_neither_shows_a_queue_nor_hides_it() {
+    for (of_others, of_one) in [(0.1, 600.0), (0.6, 0.000_001)] {
+        let mut bench = Bench::after(Took(of_others));
+        for call in 0..200 {
+            bench.now = after(bench.now, 0.025);
+            let (client, took) = if call % 2 == 0 {
+                (0, of_one)
+            } else {
+                (1 + call % 9, of_others)
+            };
+            bench.report(client, Took(took), 0.025);
+        }
+        assert!(
+            (bench.traffic.latency - of_others).abs() < 0.01,
+            "{}",
+            bench.traffic.latency
+        );
+    }
+}
+
+#[test]
+fn the_law_of_a_queue_follows_the_answers_and_keeps_half_of_the_timeout() {
+    let mut bench = Bench::after(Took(0.1));
+    let mut limit = bench.limit(Law::Queue(Queue::empty(&bench.traffic)), 40.0);
+    let step = bench.step(&mut limit, 3.0, 20.0, &[Took(0.75)]);
+    assert!(matches!(step, Step::IsFull { capacity } if (capacity - 20.0).abs() < 2.0));
+    assert!((17.0..23.0).contains(&limit.rate), "{}", limit.rate);
+    // Little's law: running calls = rate * latency.
+    let (_, running) = limit.admit(&bench.fleet(&Demand::equal(100.0, 0.0)));
+    assert!((running.total - 0.5 * limit.rate).abs() < 0.01, "{running:?}");
+    assert!(matches!(
+        bench.step(&mut limit, 8.0, 100.0, &[Took(0.1)]),
+        Step::IsUnused
+    ));
+}
+
+#[test]
+fn the_law_of_a_queue_drains_while_most_calls_time_out() {
+    let mut bench = Bench::after(Took(0.1));
+    let mut limit = bench.limit(Law::Queue(Queue::empty(&bench.traffic)), 20.0);
+    for took in [0.25, 0.6, 0.9] {
+        bench.step(&mut limit, 0.4, 20.0, &[Took(took)]);
+    }
+    assert!(!limit.drains());
+    bench.step(&mut limit, 0.6, 40.0, &[TimedOut]);
+    assert!(limit.drains());
+    bench.step(&mut limit, 1.0, 20.0, &[Took(0.1)]);
+    assert!(!limit.drains());
+}
+
+#[test]
+fn the_law_of_refusals_falls_to_the_accepted_rate_and_grows_without_refusals() {
+    for (refusal, refused) in [(Refusal::Throttled, Throttled), (Refusal::Failures, Refused)] {
+        let mut bench = Bench::after(Took(0.1));
+        let mut limit = bench.limit(Law::Refusals(refusal), 100.0);
+        bench.step(&mut limit, 3.0, 100.0, &[Took(0.1), refused]);
+        assert!((45.0..55.0).contains(&limit.rate), "{refusal:?}: {}", limit.rate);
+        assert!(matches!(
+            bench.step(&mut limit, 12.0, 100.0, &[Took(0.1)]),
+            Step::IsUnused
+        ));
+    }
+}
+
+#[test]
+fn the_law_of_refusals_lowers_the_rate_once_while_a_quota_blocks_all_calls() {
+    let mut bench = Bench::after(Took(0.1));
+    let mut limit = bench.limit(Law::Refusals(Refusal::Throttled), 100.0);
+    bench.step(&mut limit, 2.0, 100.0, &[Throttled]);
+    assert!(limit.drains());
+    assert_eq!(limit.rate, 85.0);
+}
+
+#[test]
+fn the_ramp_stays_below_slow_answers_and_rises_slowly() {
+    let mut bench = Bench::after(Untimed(false));
+    let mut limit = bench.limit(Law::Ramp, 60.0);
+    bench.step(&mut limit, 2.0, 40.0, &[Untimed(true)]);
+    assert!((28.0..32.0).contains(&limit.rate), "{}", limit.rate);
+    bench.step(&mut limit, 5.0, 40.0, &[Untimed(false)]);
+    assert!((40.0..48.0).contains(&limit.rate), "{}", limit.rate);
+}
+
+#[test]
+fn a_stop_has_a_capacity_only_after_a_queue() {
+    let demand = Demand::equal(40.0, 0.0);
+    let mut dead = Bench::after(Took(0.1));
+    dead.play(0.5, 40.0, &[Refused]);
+    assert_eq!(stop::cause(None, &dead.fleet(&demand)), (None, false));
+
+    let mut full = Bench::after(Took(0.1));
+    for took in [0.2, 0.35, 0.5, 0.7, 0.9] {
+        full.play(0.4, 20.0, &[Took(took)]);
+    }
+    full.play(0.5, 40.0, &[TimedOut]);
+    let (capacity, hangs) = stop::cause(None, &full.fleet(&demand));
+    assert!(
+        hangs && capacity.is_some_and(|rate| (rate - 20.0).abs() < 2.0),
+        "{capacity:?}"
+    );
+}
+
+#[test]
+fn the_check_keeps_a_limit_that_only_replaces_refusals() {
+    let mut bench = Bench::after(Took(0.1));
+    bench.begin_check(&[Took(0.1), Throttled]);
+    for _ in 0..60 {
+        bench.play(1.0, 40.0, &[Took(0.1), Rejected]);
+        assert_eq!(bench.objection(20.0, bench.now), None);
+    }
+}
+
+#[test]
+fn the_check_ends_a_limit_that_costs_successes_and_each_next_try_waits_longer() {
+    let mut bench = Bench::after(Took(0.1));
+    for wait in [120.0, 240.0] {
+        let free = bench.begin_check(&[Took(0.1), Throttled]);
+        bench.play(1.5, 40.0, &[Took(0.1), Rejected, Throttled, Rejected]);
+        assert_eq!(bench.objection(20.0, bench.now), Some(Rule::CostsSuccesses));
+        bench.check.end();
+        let allows = |rule, free, time| bench.check.allows(rule, free, after(bench.now, time));
+        assert!(!allows(Rule::Throttled, free, wait - 1.0) && allows(Rule::Throttled, free, wait));
+        // Other signs of load need not wait, and neither does a fleet that fares as badly anyway.
+        assert!(allows(Rule::Queue, free, 0.0));
+        assert!(allows(
+            Rule::Throttled,
+            Yield {
+                rate: 10.0,
+                share: 0.25
+            },
+            0.0
+        ));
+        bench.now = after(bench.now, wait);
+    }
+}
+
+#[test]
+fn the_check_ends_a_limit_whose_successes_fall_with_its_rate() {
+    let mut bench = Bench::after(Took(0.9));
+    bench.check.begin(Rule::Queue, None, 1.0, bench.now);
+    let objections = [40.0, 30.0, 20.0].map(|rate| {
+        bench.play(1.0, rate, &[Took(0.9)]);
+        bench.objection(rate, bench.now)
+    });
+    assert_eq!(objections, [None, None, Some(Rule::CostsSuccesses)]);
+}
+
+#[test]
+fn ignored_and_rejected_calls_are_no_evidence() {
+    for (calls, time) in [
+        ([Ignored, Rejected], 1.0),
+        ([Took(0.1), Rejected], 20.0),
+        ([Rejected; 2], 20.0),
+    ] {
+        let mut bench = Bench::after(Took(0.1));
+        let began_at = bench.now;
+        bench.check.begin(Rule::Queue, None, 1.0, began_at);
+        bench.play(time - 0.2, 40.0, &calls);
+        assert_eq!(bench.objection(20.0, began_at), None);
+        bench.play(0.4, 40.0, &calls);
+        assert_eq!(bench.objection(20.0, began_at), Some(Rule::NoEvidence));
+    }
+}

@@ -1,0 +1,113 @@
+//! Why the controller has made a decision.
+
+use std::fmt;
+
+use brama_core::decision::Decision;
+
+/// Declares [`Rule`] with the name of each variant.
+macro_rules! rules {
+    ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
+        /// The rule behind a decision. Any release can change the rules and their names.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        #[non_exhaustive]
+        pub enum Rule {
+            $($(#[$doc])* $variant,)*
+        }
+
+        impl Rule {
+            /// All rules, in the order of their discriminants.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// Its name in logs and metrics.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+rules! {
+    /// The calls of one client meet a rule while others work: it is suspended.
+    SickClient = "sick_client",
+    /// The probe of a suspended client has failed.
+    NextPause = "next_pause",
+    /// A run of failures needs clients that have never succeeded: the circuit stays closed.
+    UnprovenRun = "unproven_run",
+    /// A rate is reached only through some clients, or too early: the circuit stays closed.
+    RateOfFew = "rate_of_few",
+    /// The fleet meets a rule of the policy: the circuit opens.
+    RuleMet = "rule_met",
+    /// No client works: the circuit opens.
+    NoneWorks = "none_works",
+    /// The only client of an adaptive circuit has few calls, and meets `max_attempts`.
+    SingleClient = "single_client",
+    /// A client was only the first to notice an outage: its suspension ends.
+    FirstToNotice = "first_to_notice",
+    /// Healthier clients probe first.
+    ProbeOrder = "probe_order",
+    /// The latency rises towards the timeout: a limit begins.
+    Queue = "queue",
+    /// Calls get a 429: a limit begins.
+    Throttled = "throttled",
+    /// Suddenly most calls fail: a limit begins.
+    Collapse = "collapse",
+    /// Clients that state no times have slow calls: a limit begins.
+    SlowCalls = "slow_calls",
+    /// No call succeeds: the fleet stops, except for a trickle.
+    NothingSucceeds = "nothing_succeeds",
+    /// A call of the trickle has succeeded: the stop ends.
+    Recovery = "recovery",
+    /// A law moves the rate of a limit or of a trickle.
+    Adjust = "adjust",
+    /// The lease of an unchanged shedding is half over.
+    Renew = "renew",
+    /// The limit is above the demand: it ends.
+    Unused = "unused",
+    /// Fewer calls succeed than without the limit: it ends.
+    CostsSuccesses = "costs_successes",
+    /// No recent call speaks for the limit or the stop: it ends.
+    NoEvidence = "no_evidence",
+    /// All calls have passed for a while, or nobody calls: the incident ends.
+    Calm = "calm",
+    /// The policy is no longer adaptive: the shedding ends.
+    NotAdaptive = "not_adaptive",
+}
+
+/// A rule, and the figures by which it has decided.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Reason {
+    /// The rule.
+    pub rule: Rule,
+    /// Its inputs by name. Times are seconds, and rates are calls a second.
+    pub inputs: Vec<(&'static str, f64)>,
+}
+
+/// A decision with its reason. Only the decision is replicated.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Explained {
+    /// What the leader proposes.
+    pub decision: Decision,
+    /// Why it does.
+    pub reason: Reason,
+}
+
+impl Rule {
+    pub(crate) fn with(self, inputs: impl IntoIterator<Item = (&'static str, f64)>) -> Reason {
+        let inputs = inputs.into_iter().collect();
+        Reason { rule: self, inputs }
+    }
+}
+
+/// For example `queue: latency=0.42 timeout=1`.
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        f.write_str(self.rule.name())?;
+        for (index, (name, value)) in self.inputs.iter().enumerate() {
+            let colon = if index == 0 { ":" } else { "" };
+            write!(f, "{colon} {name}={}", (1000.0 * value).round() / 1000.0)?;
+        }
+        Ok(())
+    }
+}
