@@ -3,6 +3,8 @@
 //! Every node feeds its controller, so that of a new leader is ready. The leader proposes the
 //! decisions beside its [timers](crate::timers).
 
+mod reasons;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -10,12 +12,14 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use brama_control::Controller;
 pub use brama_control::Tuning;
+use brama_control::{Controller, Explained};
 use brama_core::command::{CircuitId, Due, ReportBatch};
-use brama_core::decision::{Action, Decision};
+use brama_core::decision::Action;
 use brama_core::{ClusterTime, Machine};
 use brama_raft::{ProposeError, Replica};
+
+use self::reasons::Reasons;
 
 /// The time between two feedings on a follower. The state machine keeps the observations of that
 /// time for 160,000 report items a second.
@@ -42,6 +46,7 @@ struct Figures {
     decided_until: AtomicU64,
     bytes: AtomicU64,
     panics: AtomicU64,
+    reasons: Reasons,
 }
 
 impl Control {
@@ -80,6 +85,32 @@ impl Control {
         self.figures.panics.load(Relaxed)
     }
 
+    /// The name of each rule, and the decisions by it that this node has proposed as the leader.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.figures.reasons.counts()
+    }
+
+    /// Counts a decision that is proposed, and logs its reason.
+    fn explain(&self, Explained { decision, reason }: &Explained) {
+        let Some(skipped) = self.figures.reasons.count(reason.rule, Instant::now()) else {
+            return;
+        };
+        let name = self
+            .replica
+            .read(|machine| machine.circuit_name(decision.circuit).map(ToString::to_string));
+        let client = match decision.action {
+            Action::Suspend { client, .. } | Action::Resume { client } => Some(format!("{client:032x}")),
+            _ => None,
+        };
+        let skipped = (skipped > 0).then_some(skipped);
+        tracing::info!(
+            circuit = name,
+            session = client,
+            skipped,
+            "the controller decides by {reason}"
+        );
+    }
+
     /// Removes the timers that must wait for the decisions about their circuits. On a new or a busy
     /// leader, the timer of a wait would otherwise open the circuit for the whole expiry. A timer
     /// waits for at most one call of [`Control::propose`] that begins after its deadline.
@@ -96,7 +127,7 @@ impl Control {
         });
     }
 
-    fn decide(&self, circuit: CircuitId) -> Vec<Decision> {
+    fn decide(&self, circuit: CircuitId) -> Vec<Explained> {
         self.with(|controller, machine, now| controller.decide(machine, circuit, now))
     }
 
@@ -130,7 +161,9 @@ impl Control {
         let began = self.replica.now();
         let (mut decisions, mut named) = (Vec::new(), 0);
         for circuit in self.with(Controller::due) {
-            for decision in self.decide(circuit) {
+            for explained in self.decide(circuit) {
+                self.explain(&explained);
+                let decision = explained.decision;
                 named += match &decision.action {
                     Action::OrderProbes(order) => 1 + order.delays_ms.len(),
                     _ => 1,
@@ -167,7 +200,7 @@ impl Control {
             circuits.retain(|circuit| {
                 self.decide(*circuit)
                     .iter()
-                    .any(|decision| decision.stops(client))
+                    .any(|explained| explained.decision.stops(client))
             });
             if circuits.is_empty()
                 || Instant::now() >= deadline

@@ -238,3 +238,24 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
     assert_eq!(failures.iter().flat_map(Value::as_u64).sum::<u64>(), 4);
     assert_eq!(traffic["circuits"][0]["status"]["state"], "closed");
 }
+
+#[test]
+fn the_leader_logs_and_counts_the_reasons_of_its_decisions() {
+    let node = OneNode::start("");
+    let endpoint = &node.endpoints[0];
+    run(&node.endpoints, &["register", "db"]);
+    sync(endpoint, ("shop", 1), 1, "db", &["success"; 6]);
+    sync(endpoint, ("shop", 2), 1, "db", &["failure"; 5]);
+    let log = node
+        .process
+        .wait_for_log(0, "the controller decides by sick_client: figure=5 threshold=5");
+    assert!(
+        log.contains(&format!(r#"circuit="db" session="{:032x}""#, 2)),
+        "{log}"
+    );
+    let (_, metrics) = http::request(endpoint, "GET", "/metrics", "");
+    assert!(
+        metrics.contains(r#"brama_controller_decisions_total{rule="sick_client"} 1"#),
+        "{metrics}"
+    );
+}

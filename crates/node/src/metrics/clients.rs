@@ -91,6 +91,12 @@ pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet) -> fmt::Resu
         "Memory of the controller, which has a fixed limit",
         fleet.control.bytes(),
     )?;
+    encoder.counters(
+        "brama_controller_decisions_total",
+        "Decisions of the controller that this node has proposed as the leader",
+        ["rule"],
+        fleet.control.decisions().map(|(rule, count)| ([rule], count)),
+    )?;
     encoder.counter(
         "brama_controller_panics_total",
         "Bugs after which the controller has forgotten the clients of one circuit",
