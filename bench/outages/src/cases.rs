@@ -20,6 +20,7 @@ pub use self::generate::Limits;
 pub use self::properties::{Property, Trial, Verdict};
 pub use self::run::Run;
 pub use self::tally::Tally;
+use crate::fleet::Nonsense;
 use crate::simulation::Request;
 
 /// The longest call that succeeds without a queue, as a multiple of the mean.
@@ -58,12 +59,26 @@ pub enum Kind {
     Queue,
     /// The dependency refuses the calls above a quota
     Quota,
+    /// One key with 15 to 70 % of the calls has a quota of its own, and exceeds it
+    Key,
+    /// 10 to 35 % of the calls fail, and name a time to retry
+    ShardRetry,
+    /// The share of a slow path rises, beside a quick path with a shorter timeout
+    Paths,
+    /// 50 to 90 % of the calls get a 404, which the callers count as a failure
+    Invalid,
 }
 
 impl Kind {
     /// Whether it is a total outage.
     pub fn is_outage(self) -> bool {
         matches!(self, Self::Refuse | Self::Hang)
+    }
+
+    /// Whether the dependency has room for all calls: it is not full, and the fleet never fails
+    /// as a whole for longer than a blip.
+    fn has_room(self) -> bool {
+        !self.is_outage() && !matches!(self, Self::Rollout | Self::Queue | Self::Quota)
     }
 
     /// Whether it hits only the sick processes.
@@ -93,6 +108,17 @@ pub struct Fault {
     cuts: bool,
     /// The share of the calls that it hits, or the capacity as a share of the load.
     share: f64,
+    /// For [`Kind::Key`]: the quota, as a share of the calls of that key.
+    quota: f64,
+}
+
+/// Calls that are much quicker than the others.
+#[derive(Clone, Copy, Debug)]
+struct QuickPath {
+    /// Their share of all calls, except during [`Kind::Paths`].
+    share: f64,
+    latency: f64,
+    timeout: f64,
 }
 
 /// When the requests arrive.
@@ -136,6 +162,10 @@ pub struct Case {
     pub faults: Vec<Fault>,
     /// When the node of the leader is killed.
     pub leader_dies_at: Option<f64>,
+    /// When a node is down, before that.
+    restart: Option<Range<f64>>,
+    /// What is wrong in the reports of the first process.
+    nonsense: Option<Nonsense>,
     /// The policy of the circuit.
     pub policy: Policy,
     /// The requests a second of the fleet, without jobs.
@@ -143,6 +173,13 @@ pub struct Case {
     /// The mean time of a success.
     latency: f64,
     timeout: f64,
+    quick_path: Option<QuickPath>,
+    /// Whether the clients see the timeouts. Otherwise they guess them.
+    states_timeouts: bool,
+    /// Whether each request guards a function, whose call the same circuit guards.
+    pub is_nested: bool,
+    /// The parallel calls of each request. The first error cancels the others.
+    pub parts: u32,
     /// The share of the calls that fail by chance, until the last fault has ended.
     noise: f64,
     /// The share of the answers that guards ignore.
@@ -186,6 +223,18 @@ impl Case {
 
     fn is_adaptive(&self) -> bool {
         self.policy.adaptive == Some(true)
+    }
+
+    /// The mean time of a success and the timeout, on the path of a request.
+    fn path(&self, request: &Request) -> (f64, f64) {
+        let shift =
+            (self.faults.iter()).find(|fault| fault.kind == Kind::Paths && fault.time.contains(&request.at));
+        match self.quick_path {
+            Some(quick) if request.key < shift.map_or(quick.share, |fault| 1.0 - fault.share) => {
+                (quick.latency, quick.timeout)
+            }
+            _ => (self.latency, self.timeout),
+        }
     }
 
     /// Whether a fault makes all calls of a process fail that begin at this time.

@@ -4,6 +4,7 @@
 //!  process ◄── network ──► server ◄──► log
 //!  CircuitLogic            FleetLogic  Machine
 //!  ReportSchedule          Group
+//!                          Controller
 //! ```
 //!
 //! The first row has the models, which stand for tasks, connections and Raft. Below each are the
@@ -12,6 +13,7 @@
 mod journal;
 mod log;
 mod network;
+mod nonsense;
 mod process;
 mod server;
 
@@ -25,6 +27,7 @@ use rand::Rng;
 pub use self::journal::{Decisions, Journal, Note};
 use self::log::{Entry, Log};
 use self::network::{Request as SyncRequest, Response};
+pub use self::nonsense::Nonsense;
 use self::process::Process;
 use self::server::Server;
 use crate::scenario::Scenario;
@@ -46,6 +49,26 @@ pub struct Setup {
     pub leader_dies_at: Option<f64>,
     /// Whether the clients obey only a share, as those of 0.8.0.
     pub has_released_clients: bool,
+    /// When a random node is down, in seconds. It returns with an empty controller. The time must
+    /// outlast an election, and end before the leader is killed.
+    pub restart: Option<Range<f64>>,
+    /// What is wrong in the reports of the first process.
+    pub nonsense: Option<Nonsense>,
+}
+
+impl Setup {
+    /// A cluster of the newest level without faults, and processes that never end.
+    pub fn new(policy: Policy, processes: usize) -> Self {
+        Self {
+            level: FeatureLevel::NEWEST,
+            policy,
+            lives: vec![0.0..f64::INFINITY; processes],
+            leader_dies_at: None,
+            has_released_clients: false,
+            restart: None,
+            nonsense: None,
+        }
+    }
 }
 
 /// Runs a scenario on a cluster of this feature level. The policy gets the expiry of the scenario.
@@ -53,10 +76,8 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
     let expiry = Expiry::Ms((scenario.parameters.expiry * 1000.0) as u64);
     let setup = Setup {
         level,
-        policy: policy.clone().expiry(expiry),
-        lives: vec![0.0..f64::INFINITY; scenario.parameters.replicas],
-        leader_dies_at: None,
         has_released_clients: scenario.parameters.released_clients,
+        ..Setup::new(policy.clone().expiry(expiry), scenario.parameters.replicas)
     };
     let mut world = World::new(scenario.clone(), seed);
     let journal = simulate(&mut world, seed, &setup);
@@ -67,7 +88,7 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
 pub fn simulate(load: &mut dyn Load, seed: u64, setup: &Setup) -> Journal {
     simulation::run(load, seed, |clock| Fleet::start(setup, clock))
         .log
-        .journal
+        .into_journal()
 }
 
 /// Each number is that of a node or of a process, as the name of the event says.
@@ -97,7 +118,11 @@ enum Event {
     Commit(Entry),
     /// A timer of the state machine may be due.
     Timer,
+    /// The controllers of the followers judge what is due.
+    Follow,
     KillLeader,
+    Kill(usize),
+    Restart(usize),
 
     /// A process begins.
     Start(usize),
@@ -131,12 +156,18 @@ impl Fleet {
         for (index, life) in setup.lives.iter().enumerate() {
             let mut process = Process::new(index, life.end, clock);
             process.is_released = setup.has_released_clients;
+            process.nonsense = setup.nonsense.filter(|_| index == 0);
             fleet.log.journal.add_session(process.session(), index);
             fleet.processes.push(process);
             clock.after(life.start, Event::Start(index));
         }
         if let Some(at) = setup.leader_dies_at {
             clock.after(at, Event::KillLeader);
+        }
+        if let Some(down) = &setup.restart {
+            let node = clock.dice.random_range(0..NODES);
+            clock.after(down.start, Event::Kill(node));
+            clock.after(down.end, Event::Restart(node));
         }
         fleet
     }
@@ -164,10 +195,9 @@ impl Fleet {
         }
     }
 
-    fn kill_leader(&mut self, clock: &mut Clock<Self>) {
-        let node = clock.dice.random_range(0..NODES);
+    fn kill(&mut self, node: usize, clock: &mut Clock<Self>) {
         self.servers[node] = None;
-        self.log.elect(clock);
+        self.log.remove(node, clock);
         for (index, process) in self.processes.iter().enumerate() {
             if process.node() == Some(node) {
                 network::send(Event::Broken(index), clock);
@@ -214,7 +244,13 @@ impl Guard for Fleet {
             Event::FastTick(node) => self.serve(node, clock, |s, _| s.fast_tick()),
             Event::Commit(entry) => self.commit(entry, clock),
             Event::Timer => self.log.fire_timers(clock),
-            Event::KillLeader => self.kill_leader(clock),
+            Event::Follow => self.log.follow(clock),
+            Event::KillLeader => self.kill(self.log.leader(), clock),
+            Event::Kill(node) => self.kill(node, clock),
+            Event::Restart(node) => {
+                self.log.add(node);
+                self.servers[node] = Some(Server::new(node, self.log.state(), clock));
+            }
             Event::Start(process) | Event::Broken(process) => {
                 let node = self.live_node(clock);
                 self.processes[process].connect(node, clock);

@@ -13,7 +13,7 @@ use comfy_table::presets::ASCII_MARKDOWN;
 use crate::name;
 
 /// Generates fleets and faults from seeds, and sends the same requests through Brama and through a
-/// breaker in each process, in simulated time. Prints how many cases break each of four properties.
+/// breaker in each process, in simulated time. Prints how many cases break each property.
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// The seed of the first case. The others follow
@@ -86,7 +86,9 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         println!("{}", Trial::of_brama(&arguments.case(*seed)));
     }
     let (mut all, mut by_kind) = (Tally::default(), BTreeMap::<_, Tally>::new());
+    let mut by_expiry = [Tally::default(); 2];
     for (seed, verdict) in &verdicts {
+        by_expiry[usize::from(verdict.has_fixed_expiry)].add(verdict);
         all.add(verdict);
         by_kind.entry(verdict.kind).or_default().add(verdict);
         for property in Property::ALL {
@@ -100,7 +102,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
     }
     println!("\ncases that break each property, of those to which it applies");
-    println!("{}", table(&by_kind, &all));
+    println!("{}", table(&by_kind, &by_expiry, &all));
     if let [calls, local @ (1..)] = all.refused_calls {
         let ratio = calls as f64 / local as f64;
         println!("a refusing dependency gets {ratio:.2} times the calls that local breakers send");
@@ -138,7 +140,7 @@ fn judge(arguments: &Arguments, seeds: &[u64]) -> anyhow::Result<BTreeMap<u64, V
     verdicts.into_iter().map(check).collect()
 }
 
-fn table(by_kind: &BTreeMap<Kind, Tally>, all: &Tally) -> Table {
+fn table(by_kind: &BTreeMap<Kind, Tally>, by_expiry: &[Tally; 2], all: &Tally) -> Table {
     let mut table = Table::new();
     let properties = Property::ALL.map(|property| property.to_string());
     let header = ["kind".to_owned()].into_iter().chain(properties);
@@ -146,7 +148,12 @@ fn table(by_kind: &BTreeMap<Kind, Tally>, all: &Tally) -> Table {
         .load_preset(ASCII_MARKDOWN)
         .set_header(header.chain(["Brama is better".to_owned()]));
     let rows = by_kind.iter().map(|(kind, tally)| (kind.to_string(), tally));
-    for (name, tally) in rows.chain([("all".to_owned(), all)]) {
+    let sums = [
+        ("all, no expiry set", &by_expiry[0]),
+        ("all, expiry set", &by_expiry[1]),
+        ("all", all),
+    ];
+    for (name, tally) in rows.chain(sums.map(|(name, tally)| (name.to_owned(), tally))) {
         let shares = Property::ALL.map(|property| tally.share(property));
         table.add_row([name].into_iter().chain(shares).chain([tally.better.to_string()]));
     }

@@ -9,6 +9,7 @@
 pub mod cases;
 pub mod fleet;
 pub mod local;
+pub mod ordinary;
 pub mod scenario;
 pub mod score;
 pub mod servers;

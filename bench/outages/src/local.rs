@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use rand::Rng;
 
 use crate::scenario::Scenario;
-use crate::simulation::{self, Clock, Ending, Guard, Load, Request};
+use crate::simulation::{self, Clock, Ending, Guard, Load, Request, Shape};
 use crate::world::World;
 
 /// The time that [`Local::Throttle`] remembers.
@@ -90,7 +90,7 @@ impl Guard for Replicas {
         let ticket = match &mut self.0[request.replica] {
             Replica::Unguarded => Some(0),
             Replica::AllKnowing => (!clock.load.predict(&request, now).ending.is_wasted()).then_some(0),
-            Replica::Breaker(breaker) => breaker.ask(now),
+            Replica::Breaker(breaker) => breaker.ask(request.shape, now),
             Replica::Throttle { requests, accepts } => {
                 let [asked, accepted] = [&mut *requests, accepts].map(|times| {
                     times.drain(..times.partition_point(|at| *at <= now - THROTTLE_WINDOW));
@@ -117,7 +117,7 @@ impl Guard for Replicas {
             Replica::Unguarded | Replica::AllKnowing => {}
             Replica::Breaker(breaker) if breaker.generation != generation => {}
             // An ignored probe gives its permit back.
-            Replica::Breaker(breaker) if ending == Ending::Ignored => breaker.permits += 1,
+            Replica::Breaker(breaker) if !has_failed && ending != Ending::Success => breaker.permits += 1,
             Replica::Breaker(breaker) => breaker.count(has_failed, now),
             Replica::Throttle { requests, accepts } => {
                 requests.push_back(now);
@@ -152,6 +152,8 @@ struct Breaker {
     generation: u64,
     permits: usize,
     open_until: Option<f64>,
+    /// The shape of the last probe.
+    probe: Option<Shape>,
 }
 
 impl Breaker {
@@ -166,9 +168,15 @@ impl Breaker {
         }
     }
 
-    fn ask(&mut self, now: f64) -> Option<u64> {
+    /// The calls inside and beside a probe pass without counting. Most libraries reject them, and
+    /// then never close.
+    fn ask(&mut self, shape: Shape, now: f64) -> Option<u64> {
         if let Some(until) = self.open_until {
+            if shape == Shape::Inner || (matches!(shape, Shape::Part(_)) && self.probe == Some(shape)) {
+                return Some(u64::MAX);
+            }
             self.permits = self.permits.checked_sub(1).filter(|_| now >= until)?;
+            self.probe = Some(shape);
         }
         Some(self.generation)
     }

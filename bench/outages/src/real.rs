@@ -116,9 +116,9 @@ async fn serve(mut request: Request, world: Arc<Mutex<World>>, circuits: Arc<[Ci
         sleep(Duration::from_secs_f64(answer.took)).await;
         match answer.ending {
             Ending::Success => permit.success(),
-            Ending::Ignored => permit.ignore(),
+            Ending::Ignored | Ending::Cancelled => permit.ignore(),
             Ending::TimedOut => permit.failure("timed out"),
-            Ending::Chance | Ending::Refused | Ending::Throttled => permit.failure("refused"),
+            _ => permit.failure("refused"),
         }
         let Some(retry) = world
             .lock()

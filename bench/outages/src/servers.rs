@@ -3,13 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use brama_core::FeatureLevel;
 use brama_core::policy::{Expiry, Policy};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use crate::fleet::{self, Journal, Setup};
-use crate::simulation::{Answer, Ending, Load, Request, exponential};
+use crate::simulation::{Answer, Ending, Load, Request, exponential, log_normal};
 
 /// The healthy capacity, as a multiple of the load.
 const HEADROOM: f64 = 1.5;
@@ -104,13 +103,7 @@ impl Overload {
         if has_slow_limit {
             policy = policy.slow_call_duration(Duration::from_secs_f64(self.timeout / 2.0));
         }
-        let setup = Setup {
-            level: FeatureLevel::NEWEST,
-            policy,
-            lives: vec![0.0..f64::INFINITY; self.replicas + self.workers.min(2)],
-            leader_dies_at: None,
-            has_released_clients: false,
-        };
+        let setup = Setup::new(policy, self.replicas + self.workers.min(2));
         let mut run = Run::new(self, seed);
         let journal = fleet::simulate(&mut run, seed, &setup);
         Served {
@@ -150,23 +143,13 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn new(s: &'a Overload, seed: u64) -> Self {
         let dice = &mut SmallRng::seed_from_u64(seed);
-        let request = |replica, at, key, id| Request {
-            replica,
-            at,
-            attempt: 0,
-            key,
-            id,
-        };
+        let request = Request::new;
         let of_job = |worker| request(s.replicas + worker % 2, 10.0 + dice.random::<f64>(), s.latency, 0);
         let mut requests: Vec<_> = (0..s.workers).map(of_job).collect();
         let (mut at, mut possible) = (0.0, 0.0);
         while at < 48.0 * s.stretch {
-            let normal =
-                (2.0 * exponential(dice)).sqrt() * dice.random_range(0.0..std::f64::consts::TAU).cos();
-            let (replica, mut takes) = (
-                dice.random_range(0..s.replicas),
-                s.latency * (normal / 2.0 - 0.125).exp(),
-            );
+            let mut takes = s.latency * log_normal(0.5, dice) * (-0.125_f64).exp();
+            let replica = dice.random_range(0..s.replicas);
             let (mut rate, mut share) = (s.rate, 1.0);
             if s.has_fault(at) {
                 (takes, rate) = (takes * s.slowdown + s.added, rate * s.spike);
@@ -259,7 +242,7 @@ impl Load for Run<'_> {
         (request.replica >= self.scenario.replicas && self.scenario.has_fault(now)).then_some(PAUSE)
     }
 
-    fn time_limit(&self, replica: usize) -> Option<f64> {
-        Some(self.scenario.timeout_of(replica))
+    fn time_limit(&self, request: &Request) -> Option<f64> {
+        Some(self.scenario.timeout_of(request.replica))
     }
 }

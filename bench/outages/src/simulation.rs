@@ -1,7 +1,7 @@
 //! Runs a [`Load`] through a [`Guard`] in simulated time. A seed repeats a run exactly.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -23,9 +23,47 @@ pub struct Request {
     /// Decides which shard it needs.
     pub(crate) key: f64,
     pub(crate) id: u64,
+    /// How its call relates to other calls.
+    pub shape: Shape,
+}
+
+/// How a call relates to other calls of its process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// It is independent.
+    Single,
+    /// It guards a function, which makes one [`Shape::Inner`] call and ends with it.
+    Outer,
+    /// It runs inside an admitted call.
+    Inner,
+    /// It is one of the parallel calls of this page. The first error cancels the others.
+    Part(u64),
 }
 
 impl Request {
+    /// An independent request that has made no call yet.
+    pub(crate) fn new(replica: usize, at: f64, key: f64, id: u64) -> Self {
+        let (attempt, shape) = (0, Shape::Single);
+        Self {
+            replica,
+            at,
+            attempt,
+            key,
+            id,
+            shape,
+        }
+    }
+
+    /// The request from its start: a retry of an inner call repeats the outer one too.
+    fn outermost(self) -> Self {
+        let shape = if self.shape == Shape::Inner {
+            Shape::Outer
+        } else {
+            self.shape
+        };
+        Self { shape, ..self }
+    }
+
     /// Decides what this attempt gets. So it gets the same with each guard.
     pub(crate) fn dice(&self) -> SmallRng {
         SmallRng::seed_from_u64(self.id.wrapping_add(self.attempt.into()))
@@ -44,6 +82,10 @@ pub enum Ending {
     Success,
     /// It has an answer that says nothing about the dependency, such as "not found".
     Ignored,
+    /// Another call of its page has failed or was rejected.
+    Cancelled,
+    /// The caller has made a mistake, and counts the 404 as a failure.
+    Invalid,
     /// It fails as some calls always do, and no guard can avoid that.
     Chance,
     /// The fault makes it fail at once.
@@ -52,17 +94,22 @@ pub enum Ending {
     TimedOut,
     /// A quota has refused it with a 429.
     Throttled,
+    /// The fault makes it fail at once, with a 503 that names a time to retry.
+    Deferred,
 }
 
 impl Ending {
     /// Whether a guard counts it as a failure.
     pub fn is_failure(self) -> bool {
-        !matches!(self, Self::Success | Self::Ignored)
+        !matches!(self, Self::Success | Self::Ignored | Self::Cancelled)
     }
 
     /// Whether the fault has caused it.
     pub fn is_wasted(self) -> bool {
-        matches!(self, Self::Refused | Self::TimedOut | Self::Throttled)
+        matches!(
+            self,
+            Self::Refused | Self::TimedOut | Self::Throttled | Self::Deferred
+        )
     }
 }
 
@@ -89,8 +136,8 @@ pub trait Load {
     fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request>;
     /// A guard has rejected a call. Returns the pause after which its caller asks again.
     fn reject(&mut self, request: &Request, now: f64) -> Option<f64>;
-    /// The time limit of the calls of a replica, if its client knows it.
-    fn time_limit(&self, _replica: usize) -> Option<f64> {
+    /// The time limit of a call, if its client knows it.
+    fn time_limit(&self, _request: &Request) -> Option<f64> {
         None
     }
     /// Whether its callers give a timeout its class.
@@ -129,6 +176,10 @@ pub struct Clock<'a, G: Guard> {
     steps: Vec<Option<Step<G>>>,
     free_places: Vec<usize>,
     scheduled: u64,
+    /// The outer calls that run, by the id of their request.
+    outer_calls: BTreeMap<u64, G::Ticket>,
+    /// By page: the places of the ends of its calls. `None`: the page has failed.
+    pages: BTreeMap<u64, Option<Vec<usize>>>,
 }
 
 enum Step<G: Guard> {
@@ -136,19 +187,73 @@ enum Step<G: Guard> {
     Retry(Request),
     End(Request, G::Ticket, Ending),
     Guard(G::Event),
+    /// Ends an outer call whose inner one was rejected.
+    Abandon(Request),
+    /// What is left of the end of a cancelled call.
+    Nothing,
 }
 
 impl<G: Guard> Clock<'_, G> {
     /// Makes a call.
     pub fn admit(&mut self, request: Request, ticket: G::Ticket) {
+        if request.shape == Shape::Outer {
+            self.outer_calls.insert(request.id, ticket);
+            let shape = Shape::Inner;
+            self.schedule_after(0.0, Step::Retry(Request { shape, ..request }));
+            return;
+        }
         let answer = self.load.call(&request, self.now);
-        self.schedule_after(answer.took, Step::End(request, ticket, answer.ending));
+        let place = self.schedule_after(answer.took, Step::End(request, ticket, answer.ending));
+        if let Shape::Part(page) = request.shape {
+            match self.pages.entry(page).or_insert(Some(Vec::new())) {
+                Some(places) => places.push(place),
+                None => self.cancel(place, page),
+            }
+        }
     }
 
     /// Rejects a call.
     pub fn reject(&mut self, request: Request) {
+        if request.shape == Shape::Inner {
+            self.schedule_after(0.0, Step::Abandon(request));
+        }
+        self.fail_page(&request);
         if let Some(pause) = self.load.reject(&request, self.now) {
-            self.schedule_after(pause, Step::Retry(request));
+            self.schedule_after(pause, Step::Retry(request.outermost()));
+        }
+    }
+
+    /// The admitted call inside which this one runs.
+    pub fn outer_call(&self, request: &Request) -> Option<&G::Ticket> {
+        self.outer_calls
+            .get(&request.id)
+            .filter(|_| request.shape == Shape::Inner)
+    }
+
+    fn fail_page(&mut self, request: &Request) {
+        if let Shape::Part(page) = request.shape {
+            for place in self.pages.insert(page, None).flatten().unwrap_or_default() {
+                self.cancel(place, page);
+            }
+        }
+    }
+
+    /// Ends the call at this place now, unless it has ended and another step has the place.
+    fn cancel(&mut self, place: usize, page: u64) {
+        let runs =
+            |step: &mut Step<G>| matches!(step, Step::End(call, ..) if call.shape == Shape::Part(page));
+        if let Some(Step::End(request, ticket, _)) = self.steps[place].take_if(runs) {
+            self.steps[place] = Some(Step::Nothing);
+            self.schedule_after(0.0, Step::End(request, ticket, Ending::Cancelled));
+        }
+    }
+
+    /// Ends the call inside which this one has run.
+    fn end_outer_call(&mut self, guard: &mut G, request: &Request, ending: Ending) {
+        if request.shape == Shape::Inner
+            && let Some(ticket) = self.outer_calls.remove(&request.id)
+        {
+            guard.end(request.replica, ticket, ending, self);
         }
     }
 
@@ -167,11 +272,12 @@ impl<G: Guard> Clock<'_, G> {
         self.schedule(nanos, Step::Guard(event));
     }
 
-    fn schedule_after(&mut self, delay: f64, step: Step<G>) {
-        self.schedule(self.nanos + to_nanos(delay), step);
+    fn schedule_after(&mut self, delay: f64, step: Step<G>) -> usize {
+        self.schedule(self.nanos + to_nanos(delay), step)
     }
 
-    fn schedule(&mut self, nanos: u64, step: Step<G>) {
+    /// Returns the place of the step.
+    fn schedule(&mut self, nanos: u64, step: Step<G>) -> usize {
         let place = self.free_places.pop().unwrap_or_else(|| {
             self.steps.push(None);
             self.steps.len() - 1
@@ -180,6 +286,7 @@ impl<G: Guard> Clock<'_, G> {
         self.scheduled += 1;
         self.queue
             .push(Reverse((nanos.max(self.nanos), self.scheduled, place)));
+        place
     }
 
     fn schedule_arrival(&mut self) {
@@ -212,6 +319,8 @@ pub fn run<G: Guard>(load: &mut dyn Load, seed: u64, start: impl FnOnce(&mut Clo
         steps: Vec::new(),
         free_places: Vec::new(),
         scheduled: 0,
+        outer_calls: BTreeMap::new(),
+        pages: BTreeMap::new(),
     };
     let mut guard = start(&mut clock);
     clock.schedule_arrival();
@@ -224,10 +333,16 @@ pub fn run<G: Guard>(load: &mut dyn Load, seed: u64, start: impl FnOnce(&mut Clo
             Step::Retry(request) => guard.ask(request, &mut clock),
             Step::End(request, ticket, ending) => {
                 guard.end(request.replica, ticket, ending, &mut clock);
+                clock.end_outer_call(&mut guard, &request, ending);
+                if ending.is_failure() {
+                    clock.fail_page(&request);
+                }
                 if let Some(retry) = clock.load.end(request, ending, clock.now) {
-                    clock.schedule_after(RETRY_PAUSE, Step::Retry(retry));
+                    clock.schedule_after(RETRY_PAUSE, Step::Retry(retry.outermost()));
                 }
             }
+            Step::Abandon(request) => clock.end_outer_call(&mut guard, &request, Ending::Ignored),
+            Step::Nothing => {}
             Step::Guard(event) => guard.handle(event, &mut clock),
         }
     }
@@ -237,4 +352,10 @@ pub fn run<G: Guard>(load: &mut dyn Load, seed: u64, start: impl FnOnce(&mut Clo
 /// A random time with the mean 1.
 pub(crate) fn exponential(random: &mut SmallRng) -> f64 {
     -(1.0 - random.random::<f64>()).ln()
+}
+
+/// A log-normal factor with the median 1. `sigma`: the standard deviation of its logarithm.
+pub(crate) fn log_normal(sigma: f64, random: &mut SmallRng) -> f64 {
+    let normal = (2.0 * exponential(random)).sqrt() * random.random_range(0.0..std::f64::consts::TAU).cos();
+    (sigma * normal).exp()
 }

@@ -141,17 +141,12 @@ impl Load for World {
     fn next_request(&mut self) -> Option<Request> {
         let (load, random) = (self.load(), &mut self.arrivals);
         let replica = random.random_range(0..self.scenario.parameters.replicas);
-        let request = Request {
-            replica: if random.random_bool(self.scenario.busy) {
-                0
-            } else {
-                replica
-            },
-            at: self.next_at,
-            attempt: 0,
-            key: random.random(),
-            id: random.random(),
+        let replica = if random.random_bool(self.scenario.busy) {
+            0
+        } else {
+            replica
         };
+        let request = Request::new(replica, self.next_at, random.random(), random.random());
         self.next_at += exponential(random) / load;
         (request.at < self.scenario.parameters.length).then_some(request)
     }
@@ -162,9 +157,10 @@ impl Load for World {
         self.recent_calls = (self.calls_a_second(now) * LOAD_MEMORY + 1.0, now);
         match answer.ending {
             Ending::Success => self.good[(request.at / STEP) as usize] += 1,
-            Ending::Ignored | Ending::Chance => {}
-            _ if now >= self.scenario.parameters.length => {}
-            Ending::Refused | Ending::Throttled | Ending::TimedOut => self.wasted[(now / STEP) as usize] += 1,
+            ending if ending.is_wasted() && now < self.scenario.parameters.length => {
+                self.wasted[(now / STEP) as usize] += 1;
+            }
+            _ => {}
         }
         answer
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use clap::ValueEnum;
 
-use super::{Case, Fault, Kind, Process, Property, Spacing, Verdict};
+use super::{Case, Fault, Kind, Process, Property, QuickPath, Spacing, Verdict};
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -22,7 +22,14 @@ impl fmt::Display for Fault {
         )?;
         let percent = 100.0 * self.share;
         match self.kind {
-            Kind::Shard | Kind::Flaky => write!(f, ", {percent:.0} % of the calls")?,
+            Kind::Shard | Kind::ShardRetry | Kind::Flaky | Kind::Invalid | Kind::Paths => {
+                write!(f, ", {percent:.0} % of the calls")?
+            }
+            Kind::Key => write!(
+                f,
+                ", {percent:.0} % of the calls, quota for {:.0} % of them",
+                100.0 * self.quota
+            )?,
             Kind::Queue | Kind::Quota => write!(f, ", capacity for {percent:.0} % of the load")?,
             _ => {}
         }
@@ -86,9 +93,30 @@ impl fmt::Display for Case {
                 pause.recip()
             )?;
         }
+        match self.parts {
+            1 if self.is_nested => f.write_str(", nested calls")?,
+            1 => {}
+            parts => write!(f, ", a fan-out of {parts} calls")?,
+        }
+        if let Some(nonsense) = self.nonsense {
+            write!(f, ", process 0 reports nonsense ({nonsense:?})")?;
+        }
         let [noise, ignored] = [self.noise, self.ignored].map(|share| 100.0 * share);
         write!(f, "\ncalls    {latency:.3} s, timeout {timeout:.1} s")?;
+        f.write_str(if self.states_timeouts { "" } else { " (guessed)" })?;
         write!(f, ", {noise:.1} % stray errors, {ignored:.0} % ignored")?;
+        if let Some(QuickPath {
+            share,
+            latency,
+            timeout,
+        }) = self.quick_path
+        {
+            write!(
+                f,
+                ", {:.0} % on a quick path of {latency:.3} s, timeout {timeout:.1} s",
+                100.0 * share
+            )?;
+        }
         write!(
             f,
             "\npolicy   {} failures, expiry {} s",
@@ -114,7 +142,10 @@ impl Verdict {
                 format!("{guarded:.1} % good requests against {local:.1} %")
             }
             Property::Shared => match self.outage_calls {
-                Some([guarded, local]) => format!("{guarded} calls in the outage against {local}"),
+                Some([guarded, local]) => format!(
+                    "{guarded} calls in the outage against {local} and {} probes",
+                    self.promised_probes
+                ),
                 None => "no total outage".to_owned(),
             },
             Property::Recovers => {
@@ -126,6 +157,16 @@ impl Verdict {
                 None if self.needs_incident => "an incident".to_owned(),
                 None => "no incident is needed".to_owned(),
             },
+            Property::Harmless => match self.good_of_healthy {
+                Some([guarded, unguarded]) => {
+                    format!("{guarded} good requests against {unguarded} without a guard")
+                }
+                None => "no adaptive fleet whose dependency has room".to_owned(),
+            },
+            Property::Ends => format!(
+                "{} controllers keep a stop or a limit",
+                self.limiting_nodes.unwrap_or(0)
+            ),
         }
     }
 }

@@ -9,9 +9,10 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-use super::{Case, Fault, Kind, LONGEST_CALL, Process, Spacing};
+use super::{Case, Fault, Kind, LONGEST_CALL, Process, QuickPath, Spacing};
+use crate::fleet::Nonsense;
 use crate::scenario::positive;
-use crate::simulation::{Request, exponential};
+use crate::simulation::{Request, Shape, exponential};
 
 /// The healthy time before the first fault, unless calls take a minute.
 const FAULT_AT: f64 = 20.0;
@@ -90,7 +91,18 @@ impl Case {
             random: SmallRng::seed_from_u64(seed),
             is_basic: limits.basic,
         };
-        let (kind, has_long_calls) = (limits.kind_of(seed), dice.feature(0.07));
+        // Dice of their own, so that these features do not change the basic case of a seed.
+        let more = &mut Dice {
+            random: SmallRng::seed_from_u64(!seed),
+            is_basic: limits.basic,
+        };
+        let kind = limits.kind_of(seed);
+        let has_paths = more.feature(0.08) || kind == Kind::Paths;
+        let has_long_calls = dice.feature(0.07) && !has_paths;
+        let parts = match more.feature(0.06) && !has_long_calls {
+            true => more.log_uniform(3.0, 50.0) as u32,
+            false => 1,
+        };
         let (latency, fault_at, max_load) = if has_long_calls {
             let latency = dice.uniform(40.0, 80.0);
             (
@@ -99,7 +111,12 @@ impl Case {
                 limits.load.min(MAX_LOAD_OF_LONG_CALLS),
             )
         } else {
-            (dice.log_uniform(0.005, 5.0), FAULT_AT, limits.load)
+            let shortest = if has_paths { 1.0 } else { 0.005 };
+            (
+                dice.log_uniform(shortest, 5.0),
+                FAULT_AT,
+                limits.load / f64::from(parts),
+            )
         };
         let timeout = dice.uniform(1.0, 5.0).max(2.0 * latency);
         let clients = match dice.feature(0.06) {
@@ -107,7 +124,7 @@ impl Case {
             false => dice.log_uniform(2.0, f64::from(limits.clients) + 1.0) as usize,
         };
         let faults = faults(kind, fault_at, dice);
-        let retries = (kind.has_sick_clients() && dice.chance(0.3)) || dice.feature(0.1);
+        let retries = ((kind.has_sick_clients() && dice.chance(0.3)) || dice.feature(0.1)) && parts == 1;
         let near_fault = faults[dice.random.random_range(0..faults.len())].time.clone();
         let mut case = Self {
             seed,
@@ -116,11 +133,22 @@ impl Case {
             leader_dies_at: (dice.feature(0.15))
                 .then(|| dice.uniform(near_fault.start - 1.0, near_fault.end + 1.0)),
             policy: policy(is_adaptive, (timeout / 2.0).max(LONGEST_CALL * latency), dice),
+            restart: None,
+            nonsense: (more.feature(0.1))
+                .then(|| Nonsense::ALL[more.random.random_range(0..Nonsense::ALL.len())]),
+            quick_path: has_paths.then(|| QuickPath {
+                share: more.uniform(0.8, 0.98),
+                latency: more.log_uniform(0.005, 0.1),
+                timeout: more.uniform(0.3, 1.0),
+            }),
+            states_timeouts: more.feature(0.6),
+            is_nested: more.feature(0.08) && parts == 1,
+            parts,
             load: 0.0,
             latency,
             timeout,
             noise: dice.uniform(-0.02, 0.05).max(0.0),
-            ignored: if dice.feature(0.2) {
+            ignored: if dice.feature(0.2) && parts == 1 {
                 dice.uniform(0.2, 0.8)
             } else {
                 0.0
@@ -141,6 +169,12 @@ impl Case {
             requests: Vec::new(),
             faults,
         };
+        if more.feature(0.2) {
+            let latest = case.leader_dies_at.unwrap_or(near_fault.end + 1.0);
+            let end = more.uniform((near_fault.start - 5.0).min(latest - 1.0), latest - 0.5);
+            case.restart = Some(end - more.uniform(2.0, 5.0)..end);
+        }
+        case.processes[0].loop_pause.take_if(|_| parts > 1);
         case.load = case.processes.iter().map(|process| process.rate).sum();
         if case.spacing == Spacing::Even && dice.chance(0.5) {
             case.spacing = Spacing::InTurn;
@@ -213,13 +247,25 @@ impl Case {
             };
             let mut at = process.life.start + first / process.rate;
             while at < process.life.end.min(self.length) {
-                self.requests.push(Request {
-                    replica,
-                    at,
-                    attempt: 0,
-                    key: 0.0,
-                    id: random.random(),
-                });
+                let id = random.random();
+                let calls = &mut SmallRng::seed_from_u64(id);
+                for part in 0..self.parts {
+                    // The time of a call tells it from all others.
+                    let at = at + 1e-6 * f64::from(part);
+                    let request = Request::new(replica, at, calls.random(), id);
+                    self.requests.push(match (self.parts, self.is_nested) {
+                        (1, false) => request,
+                        (1, true) => Request {
+                            shape: Shape::Outer,
+                            ..request
+                        },
+                        _ => Request {
+                            shape: Shape::Part(id),
+                            id: calls.random(),
+                            ..request
+                        },
+                    });
+                }
                 let is_random = self.spacing == Spacing::Random;
                 at += if is_random { exponential(random) } else { 1.0 } / process.rate;
             }
@@ -248,6 +294,7 @@ fn fault(kind: Kind, at: f64, dice: &mut Dice) -> Fault {
     let lasts = match kind {
         Kind::Blip => dice.uniform(0.1, 1.0),
         Kind::Once | Kind::Job | Kind::Shard | Kind::None => LASTING,
+        Kind::Key | Kind::ShardRetry | Kind::Invalid => LASTING,
         Kind::Rollout => dice.uniform(70.0, 140.0),
         Kind::Flaky => dice.log_uniform(10.0, 150.0),
         _ if kind.has_sick_clients() && dice.chance(0.7) => LASTING,
@@ -261,10 +308,16 @@ fn fault(kind: Kind, at: f64, dice: &mut Dice) -> Fault {
         hangs: kind == Kind::Hang || (may_hang && dice.chance(0.3)),
         cuts: (kind.is_outage() || kind == Kind::Blip) && dice.chance(0.5),
         share: match kind {
-            Kind::Shard => dice.uniform(0.1, 0.35),
-            Kind::Flaky => dice.uniform(0.5, 0.9),
+            Kind::Shard | Kind::ShardRetry => dice.uniform(0.1, 0.35),
+            Kind::Key => dice.uniform(0.15, 0.7),
+            Kind::Paths => dice.uniform(0.3, 0.7),
+            Kind::Flaky | Kind::Invalid => dice.uniform(0.5, 0.9),
             Kind::Queue | Kind::Quota => dice.uniform(0.3, 0.8),
             _ => 1.0,
+        },
+        quota: match kind {
+            Kind::Key => dice.uniform(-0.2, 0.6).max(0.0),
+            _ => 0.0,
         },
     }
 }

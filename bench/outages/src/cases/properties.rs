@@ -1,9 +1,9 @@
-//! The four properties that a guard must have in each case.
+//! The properties that a guard must have in each case.
 
 use std::fmt;
 use std::ops::Range;
 
-use brama_core::{FeatureLevel, shedding};
+use brama_core::shedding;
 
 use super::run::{Record, Run, Step};
 use super::{Case, Kind, LONGEST_CALL};
@@ -15,6 +15,11 @@ use crate::simulation::Ending;
 /// [`MIN_LOST_REQUESTS`] fewer.
 const MAX_LOST_POINTS: f64 = 5.0;
 const MIN_LOST_REQUESTS: f64 = 10.0;
+/// The same limit in points against no guard, if the dependency has room for all calls.
+const MAX_HARM_POINTS: f64 = 3.0;
+/// The open periods that the manual promises: the first one, and the factor to the next.
+const FIRST_PERIOD: f64 = 1.0;
+const PERIOD_GROWTH: f64 = 1.25;
 /// The time for this many requests at the mean rate has none with a probability of 1 in 22,000.
 const GAP_REQUESTS: f64 = 10.0;
 /// The round trips of an adaptive recovery: the first success, and three doublings of the share.
@@ -35,17 +40,30 @@ const ADAPTIVE_RUN: u32 = 10;
 pub enum Property {
     /// The guard serves about as many good requests as a breaker in each process, or more.
     NotWorse,
-    /// In a total outage, the dependency gets no more calls than with those breakers.
+    /// In a total outage, the dependency gets no more calls than with those breakers, and one
+    /// probe for each short open period.
     Shared,
     /// All calls pass again within [`Case::recovery_bound`] after the last fault.
     Recovers,
     /// A fleet that has failed for 30 s longer than its policy needs has an incident.
     Told,
+    /// If the dependency has room for all calls, an adaptive fleet serves about as many good
+    /// requests as without a guard. Sick processes do not count, because every breaker stops them.
+    Harmless,
+    /// When all calls pass again, no controller keeps a stop or a limit.
+    Ends,
 }
 
 impl Property {
     /// All properties.
-    pub const ALL: [Self; 4] = [Self::NotWorse, Self::Shared, Self::Recovers, Self::Told];
+    pub const ALL: [Self; 6] = [
+        Self::NotWorse,
+        Self::Shared,
+        Self::Recovers,
+        Self::Told,
+        Self::Harmless,
+        Self::Ends,
+    ];
 }
 
 impl fmt::Display for Property {
@@ -55,6 +73,8 @@ impl fmt::Display for Property {
             Self::Shared => "shared",
             Self::Recovers => "recovers",
             Self::Told => "told",
+            Self::Harmless => "harmless",
+            Self::Ends => "ends",
         })
     }
 }
@@ -103,7 +123,8 @@ pub struct Trial<'a> {
     pub(super) journal: Journal,
     /// With a breaker in each process.
     pub(super) local: Run<'a>,
-    unguarded_good: u32,
+    /// Without a guard: the good requests, and those of the healthy processes.
+    unguarded_good: [u32; 2],
 }
 
 /// The figures of a case. Each pair has the judged guard first, and then the local breakers.
@@ -111,12 +132,21 @@ pub struct Trial<'a> {
 pub struct Verdict {
     /// The kind of the first fault.
     pub kind: Kind,
+    /// Whether the policy sets `max_attempts` and a fixed `expiry`.
+    pub has_fixed_expiry: bool,
     /// The good requests.
     pub good: [u32; 2],
     /// The most good requests of these two and of no guard. A point is 1 % of them.
     pub possible: u32,
     /// The calls that began in a total outage. `None`: the case has none.
     pub outage_calls: Option<[u32; 2]>,
+    /// The probes of the short open periods in those outages.
+    pub promised_probes: u32,
+    /// The good requests of the healthy processes, with the judged guard and without any. `None`:
+    /// [`Property::Harmless`] does not apply.
+    pub good_of_healthy: Option<[u32; 2]>,
+    /// The controllers with a stop or a limit at the end. `None`: the policy is not adaptive.
+    pub limiting_nodes: Option<usize>,
     /// The seconds from the end of the last fault to the last rejection.
     pub recovery: f64,
     /// See [`Case::recovery_bound`].
@@ -131,15 +161,15 @@ impl<'a> Trial<'a> {
     /// Judges Brama at its newest feature level.
     pub fn of_brama(case: &'a Case) -> Self {
         let setup = Setup {
-            level: FeatureLevel::NEWEST,
-            policy: case.policy.clone(),
             lives: case
                 .processes
                 .iter()
                 .map(|process| process.life.clone())
                 .collect(),
             leader_dies_at: case.leader_dies_at,
-            has_released_clients: false,
+            restart: case.restart.clone(),
+            nonsense: case.nonsense,
+            ..Setup::new(case.policy.clone(), 0)
         };
         Self::new(case, |run| fleet::simulate(run, case.seed, &setup))
     }
@@ -162,7 +192,7 @@ impl<'a> Trial<'a> {
             guarded,
             journal,
             local,
-            unguarded_good: unguarded.good,
+            unguarded_good: [unguarded.good, unguarded.good_of_healthy],
         }
     }
 
@@ -180,10 +210,18 @@ impl<'a> Trial<'a> {
             let mut incidents = self.journal.incidents.iter();
             incidents.any(|incident| incident.start <= time.end && time.start <= incident.end)
         };
+        // A single client has a plain breaker, as the Elixir library fixes it.
+        let has_room = case.clients > 1 && case.faults.iter().all(|fault| fault.kind.has_room());
+        let outages = case.faults.iter().filter(|fault| fault.kind.is_outage());
         Verdict {
+            promised_probes: outages.map(|fault| probes_in(&fault.time)).sum(),
+            good_of_healthy: (case.is_adaptive() && has_room)
+                .then_some([self.guarded.good_of_healthy, self.unguarded_good[1]]),
+            limiting_nodes: case.is_adaptive().then_some(self.journal.limiting_nodes),
             kind: case.kind(),
+            has_fixed_expiry: case.policy.expiry.is_some(),
             good: runs.map(|run| run.good),
-            possible: self.unguarded_good.max(self.guarded.good).max(self.local.good),
+            possible: self.unguarded_good[0].max(self.guarded.good).max(self.local.good),
             outage_calls: has_outage.then(|| runs.map(|run| outage_calls(case, &run.records))),
             recovery: (last_rejection(case, &self.guarded) - case.healthy_at()).max(0.0),
             recovery_bound: case.recovery_bound(),
@@ -197,10 +235,16 @@ impl Verdict {
     /// Whether the case has this property. `None`: the property does not apply to it.
     pub fn holds(&self, property: Property) -> Option<bool> {
         match property {
-            Property::NotWorse => Some(!self.is_behind(self.good)),
-            Property::Shared => self.outage_calls.map(|[guarded, local]| guarded <= local),
+            Property::NotWorse => Some(!is_behind(self.good, self.possible, MAX_LOST_POINTS)),
+            Property::Shared => self
+                .outage_calls
+                .map(|[guarded, local]| guarded <= local + self.promised_probes),
             Property::Recovers => Some(self.recovery <= self.recovery_bound),
             Property::Told => self.needs_incident.then_some(self.untold_at.is_none()),
+            Property::Harmless => self
+                .good_of_healthy
+                .map(|good| !is_behind(good, good[1], MAX_HARM_POINTS)),
+            Property::Ends => self.limiting_nodes.map(|nodes| nodes == 0),
         }
     }
 
@@ -211,18 +255,25 @@ impl Verdict {
 
     /// Whether the local breakers would break [`Property::NotWorse`] against the judged guard.
     pub fn is_better(&self) -> bool {
-        self.is_behind([self.good[1], self.good[0]])
+        is_behind([self.good[1], self.good[0]], self.possible, MAX_LOST_POINTS)
     }
 
     /// These good requests in points.
     pub(super) fn points(&self, good: u32) -> f64 {
         100.0 * f64::from(good) / f64::from(self.possible.max(1))
     }
+}
 
-    fn is_behind(&self, [own, other]: [u32; 2]) -> bool {
-        let lost = other.saturating_sub(own);
-        f64::from(lost) >= MIN_LOST_REQUESTS && self.points(lost) > MAX_LOST_POINTS
-    }
+/// Whether a guard has lost too many good requests to another. A point is 1 % of `possible`.
+fn is_behind([own, other]: [u32; 2], possible: u32, max_points: f64) -> bool {
+    let lost = f64::from(other.saturating_sub(own));
+    lost >= MIN_LOST_REQUESTS && 100.0 * lost > max_points * f64::from(possible)
+}
+
+/// The number of growing open periods that end within an outage:
+/// `n = log(1 + time * (growth - 1) / first) / log(growth)`.
+fn probes_in(time: &Range<f64>) -> u32 {
+    (1.0 + (time.end - time.start) * (PERIOD_GROWTH - 1.0) / FIRST_PERIOD).log(PERIOD_GROWTH) as u32
 }
 
 fn outage_calls(case: &Case, records: &[Record]) -> u32 {
@@ -245,7 +296,7 @@ fn last_rejection(case: &Case, run: &Run) -> f64 {
             Step::Ended(ending) => {
                 running[process] -= 1;
                 has_failed[process] =
-                    ending.is_failure() || (has_failed[process] && ending == Ending::Ignored);
+                    ending.is_failure() || (has_failed[process] && ending != Ending::Success);
             }
             Step::Rejected(_) if running[process] > 0 && has_failed[process] => {}
             Step::Rejected(_) => last = at,
@@ -263,7 +314,9 @@ fn last_rejection(case: &Case, run: &Run) -> f64 {
 fn failing_times(case: &Case, records: &[Record]) -> Vec<Range<f64>> {
     let needed = (case.max_attempts()).max(if case.is_adaptive() { ADAPTIVE_RUN } else { 0 }) as usize;
     let is_failure = |record: &&Record| matches!(record.step, Step::Ended(ending) if ending.is_failure());
-    let without_success = records.split(|record| record.step == Step::Ended(Ending::Success));
+    // For an adaptive circuit, the answer to a wrong request shows that the dependency works.
+    let works = |ending| ending == Ending::Success || (ending == Ending::Invalid && case.is_adaptive());
+    let without_success = records.split(|record| matches!(record.step, Step::Ended(ending) if works(ending)));
     let failing_time = |run: &[Record]| {
         let began_at = run.iter().find(is_failure)?.at;
         let met_at = run.iter().filter(is_failure).nth(needed - 1)?.at;

@@ -1,9 +1,11 @@
 //! The requests of a case with one guard: the model of its dependency, and what has happened.
 
+use std::collections::BTreeMap;
+
 use rand::Rng;
 
 use super::{Case, Fault, Kind, LONGEST_CALL};
-use crate::simulation::{Answer, Ending, Load, Request};
+use crate::simulation::{Answer, Ending, Load, Request, Shape};
 
 /// The time of a call that is refused or ignored.
 const QUICK: f64 = 0.003;
@@ -39,6 +41,8 @@ pub struct Run<'a> {
     pub(super) records: Vec<Record>,
     /// The scored requests that have got an answer.
     pub(super) good: u32,
+    /// Those of them in processes that no fault makes sick.
+    pub(super) good_of_healthy: u32,
     /// Whether the guard has admitted or rejected each request.
     is_decided: Vec<bool>,
     arrived: usize,
@@ -48,6 +52,8 @@ pub struct Run<'a> {
     called_at: Vec<f64>,
     /// The id of the request on which the worker of each process loops.
     looping: Vec<Option<u64>>,
+    /// The successes of each page.
+    pages: BTreeMap<u64, u32>,
 }
 
 impl<'a> Run<'a> {
@@ -57,11 +63,13 @@ impl<'a> Run<'a> {
             case,
             records: Vec::new(),
             good: 0,
+            good_of_healthy: 0,
             is_decided: vec![false; case.requests.len()],
             arrived: 0,
             busy_until: 0.0,
             called_at: case.processes.iter().map(|process| process.life.start).collect(),
             looping: vec![None; case.processes.len()],
+            pages: BTreeMap::new(),
         }
     }
 
@@ -87,20 +95,31 @@ impl<'a> Run<'a> {
     fn answer(&self, request: &Request, now: f64) -> (Answer, f64) {
         let (case, mut dice) = (self.case, request.dice());
         let answer = |ending, took| Answer { ending, took };
-        let failure = |fault: &Fault, after: f64| match fault.hangs {
-            true => answer(Ending::TimedOut, case.timeout),
-            false => answer(Ending::Refused, after + QUICK),
+        let (latency, timeout) = case.path(request);
+        let failure = |fault: &Fault, after: f64| match fault.kind {
+            _ if fault.hangs => answer(Ending::TimedOut, timeout),
+            Kind::Key | Kind::Quota => answer(Ending::Throttled, QUICK),
+            Kind::ShardRetry => answer(Ending::Deferred, QUICK),
+            Kind::Invalid => answer(Ending::Invalid, latency / 2.0),
+            _ => answer(Ending::Refused, after + QUICK),
         };
-        let mut took = case.latency * dice.random_range(2.0 - LONGEST_CALL..LONGEST_CALL);
+        let mut took = latency * dice.random_range(2.0 - LONGEST_CALL..LONGEST_CALL);
         let [stray, ignored, luck] = [(); 3].map(|()| dice.random::<f64>());
         let mut busy_until = self.busy_until;
         for fault in case.faults.iter().filter(|fault| fault.time.contains(&now)) {
-            let (wait, work) = ((busy_until - now).max(0.0), 1.0 / (fault.share * case.load));
+            let capacity = fault.share * case.load * f64::from(case.parts);
+            let (wait, work) = ((busy_until - now).max(0.0), 1.0 / capacity);
             let is_hit = match fault.kind {
                 Kind::Once if self.called_at[request.replica] < fault.time.start => {
                     return (answer(Ending::Chance, QUICK), busy_until);
                 }
-                Kind::None | Kind::Once => false,
+                Kind::None | Kind::Once | Kind::Paths => false,
+                Kind::Key if luck >= fault.share => false,
+                Kind::Key if wait >= QUOTA_BURST || fault.quota == 0.0 => true,
+                Kind::Key => {
+                    busy_until = now + wait + work / fault.quota;
+                    false
+                }
                 Kind::Quota if wait >= QUOTA_BURST => true,
                 Kind::Quota => {
                     busy_until = now + wait + work;
@@ -123,13 +142,20 @@ impl<'a> Run<'a> {
         }
         let is_cut = |fault: &&Fault| fault.cuts && (now..now + took).contains(&fault.time.start);
         let answer = match case.faults.iter().find(is_cut) {
-            _ if took > case.timeout => answer(Ending::TimedOut, case.timeout),
+            _ if took > timeout => answer(Ending::TimedOut, timeout),
             _ if ignored < case.ignored => answer(Ending::Ignored, QUICK),
             Some(fault) => failure(fault, fault.time.start - now),
             None if stray < case.noise && now < case.healthy_at() => answer(Ending::Chance, took),
             None => answer(Ending::Success, took),
         };
         (answer, busy_until)
+    }
+
+    fn count_good(&mut self, request: &Request) {
+        if request.at < self.case.scored_until {
+            self.good += 1;
+            self.good_of_healthy += u32::from(!self.case.processes[request.replica].is_sick);
+        }
     }
 
     fn is_alive(&self, request: &Request, now: f64) -> bool {
@@ -155,13 +181,22 @@ impl Load for Run<'_> {
         let answer;
         (answer, self.busy_until) = self.answer(request, now);
         self.called_at[request.replica] = now;
-        self.good += u32::from(!answer.ending.is_failure() && request.at < self.case.scored_until);
+        if !answer.ending.is_failure() && self.case.parts == 1 {
+            self.count_good(request);
+        }
         self.record(request, Step::Began(answer.ending), now);
         answer
     }
 
     fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request> {
         self.record(&request, Step::Ended(ending), now);
+        if let (Shape::Part(page), Ending::Success) = (request.shape, ending) {
+            let successes = self.pages.entry(page).or_default();
+            *successes += 1;
+            if *successes == self.case.parts {
+                self.count_good(&request);
+            }
+        }
         let looping = &mut self.looping[request.replica];
         looping.take_if(|id| *id == request.id && !ending.is_failure());
         let may_retry = *looping == Some(request.id) || request.attempt < self.case.retries;
@@ -184,5 +219,9 @@ impl Load for Run<'_> {
         let pause = self.case.processes[request.replica].loop_pause?;
         let is_taken = *self.looping[request.replica].get_or_insert(request.id) == request.id;
         (is_taken && self.is_alive(request, now)).then_some(pause)
+    }
+
+    fn time_limit(&self, request: &Request) -> Option<f64> {
+        self.case.states_timeouts.then(|| self.case.path(request).1)
     }
 }

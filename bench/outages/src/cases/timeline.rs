@@ -11,7 +11,7 @@ const ROWS: f64 = 40.0;
 /// The time of a row is a multiple of this.
 const ROW_STEP: f64 = 5.0;
 /// A row shows at most this many decisions: its first ones, and its last.
-const MAX_NOTES: usize = 5;
+const MAX_NOTES: usize = 8;
 
 impl fmt::Display for Trial<'_> {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
@@ -36,6 +36,12 @@ impl fmt::Display for Trial<'_> {
             }
             let notes = self.journal.notes.iter().filter(|note| time.contains(&note.at));
             let mut lines: Vec<_> = notes.map(|note| (note.at, self.text(note))).collect();
+            if lines.len() > MAX_NOTES {
+                // The reasons say more than the events and the shares that follow from them.
+                let last = lines.pop();
+                lines.retain(|(_, text)| text.starts_with("by "));
+                lines.extend(last);
+            }
             if lines.len() > MAX_NOTES {
                 let hidden = MAX_NOTES - 2..lines.len() - 1;
                 let line = (
@@ -78,6 +84,10 @@ impl Trial<'_> {
             case.leader_dies_at
                 .map(|at| (at, "THE LEADER IS KILLED".to_owned())),
         );
+        if let Some(down) = &case.restart {
+            marks.push((down.start, "A NODE STOPS".to_owned()));
+            marks.push((down.end, "THE NODE RETURNS".to_owned()));
+        }
         for fault in &case.faults {
             marks.push((fault.time.start, format!("FAULT BEGINS: {}", fault.kind)));
             marks.push((fault.time.end, format!("FAULT ENDS: {}", fault.kind)));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use brama_control::{Explained, Rule};
 use brama_core::Machine;
 use brama_core::event::{Event, EventKind, EventSubkind};
 
@@ -45,6 +46,10 @@ pub struct Journal {
     pub notes: Vec<Note>,
     /// When the circuit had an incident, in seconds. One that lasts has an infinite end.
     pub incidents: Vec<Range<f64>>,
+    /// The nodes whose controller has a stop or a limit at the end of the run.
+    pub limiting_nodes: usize,
+    /// How often the leader has decided by each rule.
+    pub rules: BTreeMap<Rule, u32>,
     /// The process of each session.
     processes: BTreeMap<u128, usize>,
     /// The journal has the events up to this revision.
@@ -64,6 +69,15 @@ impl Journal {
 
     pub(super) fn add_session(&mut self, session: u128, process: usize) {
         self.processes.insert(session, process);
+    }
+
+    /// Notes why the leader proposes a decision.
+    pub(super) fn explain(&mut self, explained: &Explained, now: f64) {
+        let rule = explained.reason.rule;
+        *self.rules.entry(rule).or_default() += 1;
+        if !matches!(rule, Rule::Adjust | Rule::Renew | Rule::NextPause) {
+            self.note(format!("by {}", explained.reason), None, now);
+        }
     }
 
     /// Reads what the last entry has changed.

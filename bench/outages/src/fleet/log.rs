@@ -1,9 +1,10 @@
 //! The model of Raft: one state machine, which all nodes see change at the same time.
+//! Each node has a controller of its own, as in `brama_node::control`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use brama_control::Controller;
+use brama_control::{Controller, Explained};
 use brama_core::command::{Bootstrap, Caller, IfExists, Register};
 use brama_core::decision::Decision;
 use brama_core::limits::MAX_FIRE;
@@ -13,13 +14,15 @@ use brama_node::fleet::LocalState;
 use rand::Rng;
 
 use super::network::{self, Alarm, CIRCUIT};
-use super::{Event, Fleet, Journal, Setup};
+use super::{Event, Fleet, Journal, NODES, Setup};
 use crate::simulation::Clock;
 
 /// The mean time from a proposal until all nodes have applied it.
 const COMMIT_TIME: f64 = 0.003;
 /// The default election timeouts of a node.
 const ELECTION_TIME: std::ops::Range<f64> = 0.5..1.0;
+/// The time after which a follower judges what is due, and drops its decisions.
+const FOLLOW_TIME: f64 = 0.1;
 
 /// The state machine and the cluster time. Cheap to clone.
 #[derive(Clone)]
@@ -44,8 +47,10 @@ pub(super) struct Entry {
 pub(super) struct Log {
     pub(super) journal: Journal,
     state: State,
-    /// All nodes apply the same entries at the same time, so they share one.
-    controller: Controller,
+    /// By node. `None`: the node is down.
+    controllers: [Option<Controller>; NODES],
+    /// The leader, or the winner of the election that runs.
+    leader: usize,
     term: u64,
     /// When the last election ends, and when the last entry is applied, in nanoseconds.
     elected_at: u64,
@@ -65,13 +70,15 @@ impl Log {
         let mut log = Self {
             journal: Journal::default(),
             state: State(Rc::new(state)),
-            controller: Controller::default(),
+            controllers: [(); NODES].map(|()| Some(Controller::default())),
+            leader: 0,
             term: 1,
             elected_at: 0,
             applied_at: 0,
             timer: Alarm::default(),
             is_firing: false,
         };
+        clock.after(FOLLOW_TIME, Event::Follow);
         let bootstrap = Bootstrap {
             feature_level: setup.level,
             ..Bootstrap::default()
@@ -111,10 +118,38 @@ impl Log {
         clock.nanos() >= self.elected_at
     }
 
-    /// Begins the next term. New entries wait for its leader.
-    pub(super) fn elect(&mut self, clock: &mut Clock<Fleet>) {
+    pub(super) fn leader(&self) -> usize {
+        self.leader
+    }
+
+    /// Ends the run.
+    pub(super) fn into_journal(self) -> Journal {
+        let id = self.state.read(|machine| machine.circuit_id(&CIRCUIT));
+        let limits = |controller: &&Controller| id.is_some_and(|id| controller.limits_calls(id));
+        let mut journal = self.journal;
+        journal.limiting_nodes = self.controllers.iter().flatten().filter(limits).count();
+        journal
+    }
+
+    /// A node starts again. Its controller knows nothing of the reports so far.
+    pub(super) fn add(&mut self, node: usize) {
+        let mut controller = Controller::default();
+        self.state.read(|machine| controller.skip(machine));
+        self.controllers[node] = Some(controller);
+    }
+
+    /// A node stops. If it has led, the next term begins, and new entries wait for its leader.
+    pub(super) fn remove(&mut self, node: usize, clock: &mut Clock<Fleet>) {
+        self.controllers[node] = None;
+        if node != self.leader {
+            return;
+        }
+        while self.controllers[self.leader].is_none() {
+            self.leader = clock.dice.random_range(0..NODES);
+        }
         self.term += 1;
         self.elected_at = clock.nanos() + (1e9 * clock.dice.random_range(ELECTION_TIME)) as u64;
+        self.await_timers(clock);
     }
 
     /// Entries are applied in the order in which they are proposed.
@@ -142,7 +177,10 @@ impl Log {
         let replies = answers.into_iter().collect::<Result<_, _>>();
         self.state.read(|machine| {
             self.journal.follow(machine, clock.now);
-            self.controller.follow(machine);
+            self.controllers
+                .iter_mut()
+                .flatten()
+                .for_each(|controller| controller.follow(machine));
         });
         self.is_firing &= entry.proposer.is_some();
         self.await_timers(clock);
@@ -152,15 +190,22 @@ impl Log {
         )
     }
 
-    /// The decisions that are due.
-    pub(super) fn decisions(&mut self) -> Vec<Decision> {
+    /// The decisions that the controller of a node finds due.
+    pub(super) fn decisions(&mut self, node: usize) -> Vec<Explained> {
         let decide = |machine: &Machine| {
-            Some(
-                self.controller
-                    .decide(machine, machine.circuit_id(&CIRCUIT)?, self.state.now()),
-            )
+            let (controller, id) = (self.controllers[node].as_mut()?, machine.circuit_id(&CIRCUIT)?);
+            Some(controller.decide(machine, id, self.state.now()))
         };
         self.state.read(decide).unwrap_or_default()
+    }
+
+    /// Lets the followers judge what is due. Nobody applies their decisions.
+    pub(super) fn follow(&mut self, clock: &mut Clock<Fleet>) {
+        let leader = self.leader;
+        for node in (0..NODES).filter(|node| *node != leader) {
+            self.decisions(node);
+        }
+        clock.after(FOLLOW_TIME, Event::Follow);
     }
 
     /// Proposes the decisions and the timers that are due, as `brama_node::timers` does.
@@ -175,7 +220,15 @@ impl Log {
             term,
             decisions: part.to_vec(),
         };
-        let mut commands: Vec<_> = self.decisions().chunks(MAX_FIRE).map(decide).collect();
+        let explained = self.decisions(self.leader);
+        let decisions: Vec<_> = explained
+            .iter()
+            .map(|explained| explained.decision.clone())
+            .collect();
+        explained
+            .iter()
+            .for_each(|explained| self.journal.explain(explained, clock.now));
+        let mut commands: Vec<_> = decisions.chunks(MAX_FIRE).map(decide).collect();
         let due = self.state.read(|machine| machine.due(self.state.now(), MAX_FIRE));
         commands.extend((!due.is_empty()).then_some(Command::Fire { term, due }));
         if commands.is_empty() {
@@ -187,7 +240,10 @@ impl Log {
     }
 
     fn await_timers(&mut self, clock: &mut Clock<Fleet>) {
-        let deadlines = [self.state.read(Machine::next_due), self.controller.next_due()];
+        let of_controller = self.controllers[self.leader]
+            .as_ref()
+            .and_then(Controller::next_due);
+        let deadlines = [self.state.read(Machine::next_due), of_controller];
         if let Some(due) = deadlines.into_iter().flatten().min().filter(|_| !self.is_firing) {
             let nanos = network::nanos(network::instant(clock) + due.since(self.state.now()));
             self.timer.set(nanos, Event::Timer, clock);

@@ -1,5 +1,5 @@
 //! Runs the [`CircuitLogic`] of one Rust client, in place of its tasks and of its connection. The
-//! client has its default settings, and its calls have no time limit.
+//! client has its default settings, and no time limit shortens its waits.
 
 use std::time::{Duration, Instant};
 
@@ -8,11 +8,12 @@ use brama_client::logic::{
     Source, Stalled, Verdict, View, Wait,
 };
 use brama_core::command::{PermitId, ReportBatch, SessionStamp};
+use brama_core::limits::SESSION_IDLE_MS;
 use brama_proto::v1;
 use rand::Rng;
 
 use super::network::{self, Alarm, Body, CIRCUIT, Request as SyncRequest, Response};
-use super::{Event, Fleet};
+use super::{Event, Fleet, Nonsense};
 use crate::simulation::{Clock, Ending, RETRY_PAUSE, Request};
 
 /// The interval of heartbeats that a client asks for, in milliseconds.
@@ -43,6 +44,7 @@ pub(super) struct Process {
     life: Life,
     /// Whether it neither states its load nor obeys a limit, as a client of 0.8.0.
     pub(super) is_released: bool,
+    pub(super) nonsense: Option<Nonsense>,
     /// It closes its client at this time, or after its last call. `None`: never.
     closes_at: Option<Instant>,
     alarm: Alarm,
@@ -53,6 +55,8 @@ pub(super) struct Process {
     pace: v1::Pace,
     /// With the sequence of the next batch.
     session: SessionStamp,
+    /// The last batch of the session.
+    reported_at: Option<Instant>,
     /// The batch in flight.
     report: Option<SyncRequest>,
     /// Set if outcomes need an early report: whether the node may delay it.
@@ -77,14 +81,13 @@ impl Process {
             schedule: ReportSchedule::new(REPORT_INTERVAL, clock.dice.random()),
             life: Life::Running,
             is_released: false,
+            nonsense: None,
             closes_at: lifetime.map(|lifetime| network::instant(clock) + lifetime),
             alarm: Alarm::default(),
             node: None,
             pace: v1::Pace::default(),
-            session: SessionStamp {
-                id: clock.dice.random::<u128>() | 1,
-                sequence: 1,
-            },
+            session: new_session(clock),
+            reported_at: None,
             report: None,
             early: None,
             running: 0,
@@ -125,10 +128,15 @@ impl Process {
     pub(super) fn ask(&mut self, request: Request, clock: &mut Clock<Fleet>) {
         let now = network::instant(clock);
         self.logic
-            .on_time_limit(clock.load.time_limit(self.index).map(Duration::from_secs_f64));
-        match self.logic.decide(Inside::Nothing, now) {
+            .on_time_limit(clock.load.time_limit(&request).map(Duration::from_secs_f64));
+        let inside = match clock.outer_call(&request) {
+            Some(outer) if outer.is_probe() => Inside::Probe,
+            Some(_) if !self.is_released => Inside::Call,
+            _ => Inside::Nothing,
+        };
+        match self.logic.decide(inside, now) {
             Some(verdict) => self.obey(request, verdict, clock),
-            None => self.poll(request, Wait::new(None, now), clock),
+            None => self.poll(request, Wait::new(None, now).inside(inside), clock),
         }
         self.advance(clock);
     }
@@ -140,6 +148,12 @@ impl Process {
         let ending = match ending {
             Ending::Success => logic::Ending::Success,
             Ending::Ignored => logic::Ending::Ignored,
+            Ending::Cancelled => logic::Ending::Dropped,
+            Ending::Invalid => failure("not found", Some("404")),
+            Ending::Deferred => {
+                let pause = Some(Duration::from_secs(1));
+                logic::Ending::Failure(Outcomes::failure("unavailable", Some("503".into()), pause))
+            }
             Ending::Chance | Ending::Refused => failure("refused", None),
             Ending::TimedOut => failure("timed out", clock.load.has_classes().then_some("timeout")),
             Ending::Throttled => failure("too many requests", Some("429")),
@@ -317,13 +331,19 @@ impl Process {
 
     fn send_batch(&mut self, kind: ReportKind, now: Instant, clock: &mut Clock<Fleet>) {
         let (can_wait, mut items) = (self.early.take().unwrap_or(true), Vec::new());
-        let take = |item| {
+        let take = |mut item| {
+            self.nonsense.inspect(|nonsense| nonsense.spoil(&mut item));
             items.push(item);
             true
         };
         self.logic.take_items(kind, take, now);
         if items.is_empty() {
             return;
+        }
+        // A real client begins a new session when the node says that its last one has expired.
+        let is_expired = |at: Instant| now > at + Duration::from_millis(SESSION_IDLE_MS - 1000);
+        if self.reported_at.replace(now).is_some_and(is_expired) {
+            self.session = new_session(clock);
         }
         let needs_views = logic::needs_views(can_wait, items.iter());
         let batch = ReportBatch {
@@ -356,4 +376,9 @@ impl Process {
     fn report_pace(&self) -> Duration {
         Duration::from_millis(self.pace.report_ms.into())
     }
+}
+
+fn new_session(clock: &mut Clock<Fleet>) -> SessionStamp {
+    let id = clock.dice.random::<u128>() | 1;
+    SessionStamp { id, sequence: 1 }
 }

@@ -275,9 +275,9 @@ impl Server {
     pub(super) fn finish(&mut self, log: &mut Log, clock: &mut Clock<Fleet>) {
         for caller in std::mem::take(&mut self.settling) {
             if log
-                .decisions()
+                .decisions(self.node)
                 .iter()
-                .any(|decision| decision.stops(caller.session))
+                .any(|explained| explained.decision.stops(caller.session))
             {
                 self.settling.push(caller);
             } else {

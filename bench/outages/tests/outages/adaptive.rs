@@ -192,3 +192,15 @@ fn a_healthy_dependency_with_errors_loses_under_one_call_in_a_thousand() {
         assert!(good > 99.9, "{replicas} replicas: {good} %, {decided:?}");
     }
 }
+
+/// Late reports of earlier successes must not delay the stop.
+#[test]
+fn a_large_fleet_stops_within_a_third_of_a_second() {
+    let scenario = Scenario::named("down", &fleet_of(size(250, 2500), 2.0)).unwrap();
+    let scenario = scenario.with(|s| {
+        let p = &mut s.parameters;
+        (p.expiry, p.lasts, p.length) = (60.0, 2.0, p.from + 3.0);
+    });
+    let (score, _) = run(&scenario, &adaptive());
+    assert!(score.stop.unwrap() <= 0.35, "{score:?}");
+}

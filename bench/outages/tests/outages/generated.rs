@@ -1,6 +1,6 @@
 //! Brama in a fixed sample of the generated cases.
 
-use brama_outages::cases::{Case, Limits, Property, Tally, Trial};
+use brama_outages::cases::{Case, Limits, Property, Trial};
 
 /// A low load keeps the sample cheap in a debug build.
 const LIMITS: Limits = Limits {
@@ -8,44 +8,40 @@ const LIMITS: Limits = Limits {
     load: 10.0,
     basic: false,
 };
-const CASES: u64 = 60;
+/// Three of each kind.
+const CASES: u64 = 57;
 
-/// `allowed`: the cases that break each of [`Property::ALL`]. Lower it when a change mends some.
-fn assert_breaks_at_most(is_adaptive: bool, allowed: [u32; 4]) {
-    let (mut tally, mut lines) = (Tally::default(), String::new());
+/// `known`: each seed that breaks a property, with that property. A mended one must leave the list.
+fn assert_breaks_only(is_adaptive: bool, known: &[(u64, Property)]) {
+    let (mut broken, mut lines) = (Vec::new(), String::new());
     for seed in 1..=CASES {
         let verdict = Trial::of_brama(&Case::generate(seed, &LIMITS, is_adaptive)).verdict();
-        tally.add(&verdict);
         for property in verdict.broken() {
+            broken.push((seed, property));
             lines += &format!(
                 "seed {seed} breaks \"{property}\": {}\n",
                 verdict.figures(property)
             );
         }
     }
-    let broken = Property::ALL.map(|property| tally.broken(property));
     let Limits { clients, load, .. } = LIMITS;
     let policy = if is_adaptive { "adaptive" } else { "built-in" };
-    assert!(
-        broken
-            .iter()
-            .zip(allowed)
-            .all(|(broken, allowed)| *broken <= allowed),
-        "{broken:?} cases break the properties, and {allowed:?} may\n{lines}\
-         scripts/bench cases --policy {policy} --clients {clients} --load {load} --cases 1 --seed SEED"
+    assert_eq!(
+        broken, known,
+        "\n{lines}scripts/bench cases --policy {policy} --clients {clients} --load {load} --cases 1 --seed SEED"
     );
 }
 
 #[test]
-fn the_built_in_policy_breaks_no_more_cases_than_it_did() {
-    // In two outages, a client is suspended before the others fail. Its first probes are 1 and 4
-    // calls more than local breakers send.
-    assert_breaks_at_most(false, [6, 2, 0, 0]);
+fn the_built_in_policy_breaks_only_the_known_cases() {
+    // Each has a long open period, which ends later than those of the local breakers.
+    assert_breaks_only(false, &[16, 51, 54].map(|seed| (seed, Property::NotWorse)));
 }
 
 #[test]
-fn the_adaptive_policy_breaks_no_more_cases_than_it_did() {
-    assert_breaks_at_most(true, [1, 9, 0, 0]);
+fn the_adaptive_policy_breaks_only_the_known_cases() {
+    // The trickle has more calls than the breakers of a few clients send.
+    assert_breaks_only(true, &[1, 3, 4, 54].map(|seed| (seed, Property::Shared)));
 }
 
 /// Each run has hash tables with other keys.

@@ -1,4 +1,4 @@
-//! The generator and the four properties, with guards whose faults are known.
+//! The generator and the properties, with guards whose faults are known.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -43,7 +43,7 @@ impl Guard for SharedBreaker {
     fn end(&mut self, _: usize, generation: u64, ending: Ending, clock: &mut Clock<Self>) {
         match ending {
             _ if generation != self.generation => {}
-            Ending::Ignored => self.open_until = self.open_until.and(Some(clock.now)),
+            Ending::Ignored | Ending::Cancelled => self.open_until = self.open_until.and(Some(clock.now)),
             Ending::Success => {
                 self.failures = 0;
                 if self.open_until.take().is_some() {
@@ -105,16 +105,22 @@ fn local(case: &Case, guard: Local, incidents: Vec<Range<f64>>) -> Trial<'_> {
     })
 }
 
-/// The cases have both policies, in turn.
+/// The cases have both policies, in turn. They lack nested calls and fan-outs, with which the probe
+/// of a [`SharedBreaker`] never succeeds.
 fn tally(cases: u64, trial: impl Fn(&Case) -> Trial) -> Tally {
     let mut tally = Tally::default();
-    for seed in 0..cases {
-        tally.add(&trial(&Case::generate(seed, &LIMITS, seed % 2 == 0)).verdict());
+    let all = (0..).map(|seed| Case::generate(seed, &LIMITS, seed % 2 == 0));
+    for case in all.filter(has_independent_calls).take(cases as usize) {
+        tally.add(&trial(&case).verdict());
     }
     tally
 }
 
-fn broken(tally: &Tally) -> [u32; 4] {
+fn has_independent_calls(case: &Case) -> bool {
+    !case.is_nested && case.parts == 1
+}
+
+fn broken(tally: &Tally) -> [u32; 6] {
     Property::ALL.map(|property| tally.broken(property))
 }
 
@@ -132,7 +138,7 @@ fn a_guard_that_knows_the_faults_has_all_properties() {
 #[test]
 fn a_shared_breaker_without_delays_recovers_and_tells() {
     let tally = tally(size(150, 1000), |case| shared_breaker(case, case.pause()));
-    assert!(matches!(broken(&tally), [(1..), _, 0, 0]), "{tally:?}");
+    assert!(matches!(broken(&tally), [(1..), _, 0, 0, (1..), 0]), "{tally:?}");
     assert!(tally.applies(Property::Told) > 20, "{tally:?}");
 }
 
@@ -181,6 +187,19 @@ fn a_guard_that_lets_calls_wait_for_ever_does_not_recover() {
 }
 
 #[test]
+fn a_controller_that_keeps_its_limit_breaks_only_ends() {
+    let case = Case::generate(10, &LIMITS, true);
+    assert_eq!(case.kind(), Kind::None);
+    let trial = Trial::new(&case, |run| {
+        Local::None.simulate(run, case.seed, case.processes.len(), 5, 60.0);
+        let mut journal = Journal::of_incidents(vec![0.0..f64::INFINITY; 1]);
+        journal.limiting_nodes = 1;
+        journal
+    });
+    assert_eq!(trial.verdict().broken().collect::<Vec<_>>(), [Property::Ends]);
+}
+
+#[test]
 fn an_incident_that_has_ended_tells_nothing_of_a_later_outage() {
     let early = tally(60, |case| local(case, Local::None, vec![0.0..1.0, 2.0..3.0]));
     assert!(early.applies(Property::Told) > 0, "{early:?}");
@@ -204,6 +223,11 @@ fn the_cases_have_each_kind_and_feature() {
         "replaced from",
         "slow after",
         "3 failures",
+        "nested calls",
+        "a fan-out of",
+        "reports nonsense",
+        "on a quick path",
+        "(guessed)",
     ] {
         assert!(texts.contains(feature), "{feature}");
     }

@@ -9,6 +9,7 @@ mod built_in;
 mod fidelity;
 mod generated;
 mod judge;
+mod ordinary;
 mod servers;
 
 /// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
