@@ -50,7 +50,7 @@ impl Judge<'_> {
         period_ms + ((self.tuning.period_growth - 1.0) * (period_ms + elapsed_ms) as f64) as u64
     }
 
-    /// With short periods: the next order of a half-open state in which sick clients get their turn.
+    /// With short periods: the next order of a half-open state in which the sick get their turn.
     ///
     /// If healthier clients are present, the probes of the sick ones become spare. After such a
     /// probe has failed, only the sick clients wait for another period.

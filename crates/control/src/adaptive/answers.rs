@@ -7,6 +7,7 @@
 use brama_core::ClusterTime;
 
 use super::demand::{ClientLoad, LONGEST_CALL};
+use super::queue::NOISE;
 use super::seconds;
 
 /// Two times that differ by more than this factor belong to different kinds of calls.
@@ -45,8 +46,10 @@ impl LastAnswers {
     ) -> Pace {
         let (client, took, answers) = (session as u64, load.latency, || self.0.iter().flatten());
         let age = |other: &Answer| other.took + seconds(other.at, at);
-        let overtaking = || answers().filter(|other| age(other) < took && APART * other.took < took);
-        if overtaking().count() > usize::from(clients > 2) {
+        let overtaking = || answers().filter(|other| age(other) < NOISE * took && APART * other.took < took);
+        // A client can always discount its own time.
+        if overtaking().count() > usize::from(clients > 2) || overtaking().any(|other| other.client == client)
+        {
             return Pace::Overtaken(APART * overtaking().map(age).fold(0.0, f64::max));
         }
         let is_recent = |other: &Answer| seconds(other.at, at) < other.took.max(1.0);

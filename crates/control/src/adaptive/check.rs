@@ -21,7 +21,7 @@ const LOST: f64 = 0.04;
 /// rate, until the sign of load goes away. A figure within this factor of another is no change.
 const KEPT_OF_BEST: f64 = 0.6;
 /// Evidence is recent for this time, or for that of the longest call. Counts decay in this time.
-const RECENT: f64 = 20.0;
+pub(super) const RECENT: f64 = 20.0;
 /// The first and the longest wait before the next try.
 pub(super) const FIRST_WAIT: f64 = 120.0;
 const LONGEST_WAIT: f64 = 960.0;

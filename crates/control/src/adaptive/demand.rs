@@ -266,7 +266,11 @@ impl Demand {
 /// `usual`: the usual rate of the fleet. `longest_call`: the running calls that a rate of 1 allows.
 fn bound_claims(asks: &mut [Ask], usual: f64, longest_call: f64) {
     let total: f64 = asks.iter().map(|ask| ask.rate).sum();
-    if let Some((ask, next)) = largest(asks, |ask| ask.rate) {
+    let largest_rate = match asks {
+        [only] if usual > 0.0 => Some((only, usual)),
+        _ => largest(asks, |ask| ask.rate),
+    };
+    if let Some((ask, next)) = largest_rate {
         let unexplained = usual - (total - ask.rate);
         ask.rate = ask.rate.min(ask.ended_rate + unexplained.max(OUTLIER * next));
     }
@@ -350,6 +354,13 @@ mod tests {
         ];
         bound_claims(&mut asks, 4.0, 2.0);
         assert_eq!((asks[1].rate, asks[1].running, asks[1].excess), (10.0, 1.0, 0.0));
+    }
+
+    #[test]
+    fn the_only_client_asks_for_at_most_a_multiple_of_the_usual_rate() {
+        let mut asks = [Ask { rate: 1e6, ..QUIET }];
+        bound_claims(&mut asks, 30.0, 2.0);
+        assert_eq!(asks[0].rate, 122.0);
     }
 
     #[test]

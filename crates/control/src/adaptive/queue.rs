@@ -23,7 +23,7 @@ const GUESSED_BUDGET: f64 = 8.0;
 /// A latency is the mean of at least these picks, and of half the time of a call.
 const LATENCY_PICKS: f64 = 6.0;
 /// Two latencies that differ by less than this factor are the same.
-const NOISE: f64 = 1.2;
+pub(super) const NOISE: f64 = 1.2;
 /// The share of timeouts that is no chance, and the share that only a queue explains.
 const MANY_TIMEOUTS: f64 = 0.15;
 const MOST: f64 = 0.5;

@@ -2,6 +2,7 @@
 
 use brama_core::ClusterTime;
 
+use super::check::RECENT;
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
@@ -31,6 +32,8 @@ impl Streaks {
     pub(super) fn count(&mut self, new: &Tally, clients: usize, at: ClusterTime) {
         for refusal in [Refusal::Throttled, Refusal::Failures] {
             let (place, refused) = (&mut self.0[refusal as usize], refusal.count(new));
+            // An idle time would lower the measured rates.
+            place.take_if(|_| new.time > RECENT);
             if refused > 0.0 {
                 place.get_or_insert_with(|| {
                     Box::new(Streak {

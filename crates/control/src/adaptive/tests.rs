@@ -193,6 +193,16 @@ fn slow_calls_beside_quick_ones_show_no_queue() {
 }
 
 #[test]
+fn the_slow_calls_of_one_fan_out_show_no_queue() {
+    let mut bench = Bench::after(Took(0.01));
+    bench.now = after(bench.now, 3.0);
+    bench.report(0, Took(0.01), 3.0);
+    bench.now = after(bench.now, 0.8);
+    (0..5).for_each(|_| bench.report(0, Took(0.8), 0.0));
+    assert!(bench.traffic.rise.is_none());
+}
+
+#[test]
 fn one_client_neither_shows_a_queue_nor_hides_it() {
     for (of_others, of_one) in [(0.1, 600.0), (0.6, 0.000_001)] {
         let mut bench = Bench::after(Took(of_others));
