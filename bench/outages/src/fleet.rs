@@ -110,7 +110,7 @@ enum Event {
         node: usize,
         process: usize,
     },
-    /// The delayed reports of a node may be due.
+    /// The delayed reports or answers of a node may be due.
     Release(usize),
     Tick(usize),
     FastTick(usize),

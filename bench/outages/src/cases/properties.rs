@@ -98,16 +98,26 @@ impl Case {
         let bound = self.timeout + self.pause() + rounds * round + CLUSTER_TIME;
         let is_busy = self.load * (1.0 - self.ignored) >= BUSY_LOAD && LONGEST_CALL * self.latency < 1.0;
         let is_short = self.healthy_at() - self.faults[0].time.start <= SHORT_FAULT;
-        match self.is_adaptive() && self.clients > 1 && is_busy && is_short {
+        match self.is_adaptive() && !self.can_seem_single() && is_busy && is_short {
             true => bound.min(QUICK_RECOVERY),
             false => bound,
         }
     }
 
+    /// Whether one client with few calls can be the only one that has called lately. It then opens
+    /// an adaptive circuit for its expiry.
+    fn can_seem_single(&self) -> bool {
+        let busiest = self
+            .processes
+            .iter()
+            .filter(|process| process.client < self.clients);
+        let busiest = busiest.map(|process| process.rate).fold(0.0, f64::max);
+        self.clients == 1 || (busiest < BUSY_LOAD && (self.load - busiest) * UNTOLD_TIME < GAP_REQUESTS)
+    }
+
     /// The longest time between a failure and the next call that the policy allows, in seconds.
     pub fn pause(&self) -> f64 {
-        // One client with few calls opens an adaptive circuit for its expiry.
-        if self.is_adaptive() && self.clients > 1 {
+        if self.is_adaptive() && !self.can_seem_single() {
             self.expiry().min(shedding::MAX_PAUSE_MS as f64 / 1000.0)
         } else {
             self.expiry()

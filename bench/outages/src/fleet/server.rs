@@ -24,6 +24,8 @@ use crate::simulation::Clock;
 
 /// About the size of a request with one item.
 const REPORT_BYTES: usize = 200;
+/// As in `brama_node::control`: the leader may never make the decision that a follower expects.
+const MAX_ANSWER_DELAY: Duration = Duration::from_millis(200);
 
 /// What the logic can wake.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,8 +76,8 @@ pub(super) struct Server {
     delayed: Option<Group<Caller>>,
     release: Alarm,
     has_fast_tick: bool,
-    /// The callers whose reports are applied, and who may wait for a decision.
-    settling: Vec<Caller>,
+    /// The callers whose reports are applied, and who may wait for a decision until this time.
+    settling: Vec<(Caller, Instant)>,
     /// The requests for permits that go into the log next.
     acquires: Vec<(Caller, Command)>,
     /// The callers of each proposed entry. Those of reports have their [`Queued::due_at`].
@@ -223,7 +225,8 @@ impl Server {
                 _ => None,
             };
             if caller.settles {
-                self.settling.push(caller);
+                self.settling.push((caller, now(clock) + MAX_ANSWER_DELAY));
+                clock.after(MAX_ANSWER_DELAY.as_secs_f64(), Event::Release(self.node));
             } else {
                 self.respond(caller, admission, clock);
             }
@@ -273,13 +276,14 @@ impl Server {
 
     /// Does what follows from any event: runs the woken tasks, and proposes what is due.
     pub(super) fn finish(&mut self, log: &mut Log, clock: &mut Clock<Fleet>) {
-        for caller in std::mem::take(&mut self.settling) {
-            if log
-                .decisions(self.node)
-                .iter()
-                .any(|explained| explained.decision.stops(caller.session))
+        for (caller, until) in std::mem::take(&mut self.settling) {
+            if now(clock) < until
+                && log
+                    .decisions(self.node)
+                    .iter()
+                    .any(|explained| explained.decision.stops(caller.session))
             {
-                self.settling.push(caller);
+                self.settling.push((caller, until));
             } else {
                 self.respond(caller, None, clock);
             }
