@@ -243,7 +243,7 @@ fn every_node_names_the_failing_replica_also_without_a_majority() {
 fn the_leader_logs_and_counts_the_reasons_of_its_decisions() {
     let node = OneNode::start("");
     let endpoint = &node.endpoints[0];
-    run(&node.endpoints, &["register", "db"]);
+    run(&node.endpoints, &["register", "db", "--adaptive"]);
     sync(endpoint, ("shop", 1), 1, "db", &["success"; 6]);
     sync(endpoint, ("shop", 2), 1, "db", &["failure"; 5]);
     let log = node
