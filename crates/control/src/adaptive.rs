@@ -146,7 +146,7 @@ impl Adaptive {
             .traffic
             .count(calls, more, client, clients, self.is_free(), at);
         if self.is_free() {
-            self.streaks.count(&new, clients, at);
+            self.streaks.count(&new, self.traffic.report_lag(clients), at);
         }
         let needs_check = self.check.count(&new, at);
         match &mut self.phase {
@@ -284,7 +284,10 @@ impl Adaptive {
         let fleet = &Fleet { traffic, demand, now };
         let limit = match &mut self.phase {
             Phase::Stopped(outage) if outage.has_success => {
-                let limit = Limit::after_stop(self.capacity, fleet);
+                let is_relapse = self
+                    .applied
+                    .is_some_and(|shed| outage.is_relapse(shed.shedding.since));
+                let limit = Limit::after_stop(self.capacity, is_relapse, fleet);
                 let reason = Rule::Recovery.with([("stopped_for", outage.age(now)), ("rate", limit.rate)]);
                 match self.check.allows(Rule::Recovery, fleet.last_yield(), now) {
                     true => self.enter(Phase::Limited(limit), Rule::Recovery, None, now),

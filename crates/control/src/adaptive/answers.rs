@@ -50,7 +50,9 @@ impl LastAnswers {
         // A client can always discount its own time.
         if overtaking().count() > usize::from(clients > 2) || overtaking().any(|other| other.client == client)
         {
-            return Pace::Overtaken(APART * overtaking().map(age).fold(0.0, f64::max));
+            // After a silence, the age of an answer says nothing about a queue.
+            let explained = |other: &Answer| APART * age(other).min(APART * other.took);
+            return Pace::Overtaken(overtaking().map(explained).fold(0.0, f64::max));
         }
         let is_recent = |other: &Answer| seconds(other.at, at) < other.took.max(1.0);
         let slower =

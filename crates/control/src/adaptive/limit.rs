@@ -136,7 +136,7 @@ impl Limit {
         Self::new(law, rate, capacity.is_some(), now)
     }
 
-    pub(super) fn after_stop(capacity: Option<f64>, fleet: &Fleet) -> Self {
+    pub(super) fn after_stop(capacity: Option<f64>, is_relapse: bool, fleet: &Fleet) -> Self {
         // Long calls are reported late, so the demand seems low.
         let demand = fleet.wanted().max(fleet.traffic.usual_rate());
         let part = if fleet.traffic.latency > 0.0 {
@@ -144,7 +144,7 @@ impl Limit {
         } else {
             OF_DEMAND
         };
-        let gentle = (part * demand).max(LIGHT_LOAD.min(demand));
+        let gentle = (part * demand).max(if is_relapse { 0.0 } else { LIGHT_LOAD.min(demand) });
         let rate = capacity.map_or(gentle, |capacity| BELOW_CAPACITY * capacity);
         Self::resume(rate, capacity, fleet.traffic, fleet.now)
     }

@@ -2,21 +2,23 @@
 
 use brama_core::ClusterTime;
 use brama_core::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::report::Load;
 use brama_core::shedding::RunningLimit;
 
 use super::check::Claim;
-use super::numbers::FEW;
+use super::numbers::{FEW, OUTLIER, PAUSE};
 use super::{Fleet, after, seconds};
 use crate::judge::Judge;
 
 /// The trickle has at most `FIRST_TRICKLE / sqrt(age)` calls a second. `age` begins at 1 s.
 const FIRST_TRICKLE: f64 = 22.0;
 /// To stay near what breakers in the processes send, the trickle also has at most
-/// `clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry) + CONFIRMING / age^2`.
+/// `max(clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry), CONFIRMING / age^2)`.
 const CALLS_BY_AGE: f64 = 0.15;
 const CALLS_BY_EXPIRY: f64 = 0.8;
-/// The early calls that can refute a wrong stop, as when nine calls in ten fail.
-const CONFIRMING: f64 = 12.0;
+/// The early calls that can refute a wrong stop, as when nine calls in ten fail. Calls that hang
+/// get none, because they could fill a queue.
+const CONFIRMING: f64 = 14.0;
 /// The longest time between two calls. So all calls pass within ten seconds after the outage.
 const LONGEST_PAUSE: f64 = 4.5;
 /// A low share would leave long gaps by chance. So a trickle below this rate pauses after each
@@ -59,7 +61,10 @@ impl Outage {
         if calls.is_late || calls.summary.successes + calls.summary.failures == 0 {
             return false;
         }
-        self.hangs |= more.timeouts > 0;
+        // Not every program gives a timeout its class. But a quick refusal leaves no call running.
+        let waits =
+            |load: Load| load.running > 0 && self.age(at) > PAUSE + OUTLIER * load.success_us as f64 / 1e6;
+        self.hangs |= more.timeouts > 0 || more.load.is_some_and(waits);
         // The answer to a wrong request also shows that the dependency is back.
         (self.ended_at, self.has_success) = (at, calls.summary.trailing_failures <= more.invalid);
         true
@@ -72,6 +77,11 @@ impl Outage {
             evidence_at: self.ended_at,
             is_falling: false,
         }
+    }
+
+    /// Whether calls hang again in an incident that began before, perhaps by the returning load.
+    pub(super) fn is_relapse(&self, incident_since: ClusterTime) -> bool {
+        self.hangs && after(incident_since, PAUSE) < self.since
     }
 
     pub(super) fn age(&self, now: ClusterTime) -> f64 {
@@ -94,8 +104,8 @@ impl Outage {
             .map_or(f64::MAX, |ms| ms as f64 / 1000.0);
         // No pause is longer than a short open period of a plain breaker at that age.
         let pause = (1.0 + (age - 1.0) * (judge.tuning.period_growth - 1.0)).min(LONGEST_PAUSE);
-        let of_breakers =
-            demand.clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry) + CONFIRMING / age.powi(2);
+        let of_breakers = demand.clients * (CALLS_BY_AGE / age + CALLS_BY_EXPIRY / expiry);
+        let of_breakers = of_breakers.max(CONFIRMING * f64::from(!self.hangs) / age.powi(2));
         let mean = (of_breakers.min(FIRST_TRICKLE / age.sqrt())).max(1.0 / pause);
         let (rate, mean) = if self.hangs {
             judge.has_come(after(now, age / 2.0));

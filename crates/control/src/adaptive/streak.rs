@@ -6,7 +6,6 @@ use super::check::RECENT;
 use super::refusals::Refusal;
 use super::seconds;
 use super::tally::Tally;
-use super::traffic::Traffic;
 
 /// The fewest refusals that begin a limit. A measurement needs `4 * MEASURED` calls.
 pub(super) const MEASURED: f64 = 20.0;
@@ -28,8 +27,8 @@ impl Streaks {
         self.0[refusal as usize].as_deref()
     }
 
-    /// Counts the calls of a report. `clients`: the size of the fleet.
-    pub(super) fn count(&mut self, new: &Tally, clients: usize, at: ClusterTime) {
+    /// Counts the calls of a report. `lag`: the time for which reports still have earlier calls.
+    pub(super) fn count(&mut self, new: &Tally, lag: f64, at: ClusterTime) {
         for refusal in [Refusal::Throttled, Refusal::Failures] {
             let (place, refused) = (&mut self.0[refusal as usize], refusal.count(new));
             // An idle time would lower the measured rates.
@@ -45,8 +44,7 @@ impl Streaks {
             let Some(Streak { since, calls }) = place.as_deref_mut() else {
                 continue;
             };
-            // The first reports still have calls from before.
-            if seconds(*since, at) - new.time >= Traffic::report_lag(clients) {
+            if seconds(*since, at) - new.time >= lag {
                 calls.add((-(refused / (8.0 * MEASURED)).min(new.time / 2.0)).exp(), new);
             }
             if refusal.count(calls) + 2.0 < refusal.many() * (calls.successes + calls.failures) {

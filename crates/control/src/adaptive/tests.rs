@@ -121,7 +121,8 @@ impl Bench {
             true,
             self.now,
         );
-        self.streaks.count(&new, CLIENTS, self.now);
+        self.streaks
+            .count(&new, self.traffic.report_lag(CLIENTS), self.now);
         self.check.count(&new, self.now);
     }
 

@@ -7,7 +7,7 @@ use brama_core::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::answers::{LastAnswers, Pace};
 use super::demand::ClientLoad;
-use super::numbers::{FEW, MANY_PICKS, REPORT_TIME, SILENT_CALLS};
+use super::numbers::{FEW, MANY_PICKS, PAUSE, REPORT_TIME, SILENT_CALLS};
 use super::seconds;
 
 /// The history has this many slices. Each has at least this time, and an eighth of the latency.
@@ -369,8 +369,10 @@ impl Traffic {
         (self.ignored.count - self.ignored.sum + 1.0) / (self.ignored.count + 1.0)
     }
 
-    /// The time after which the reports have the calls that were not picked.
-    pub(super) fn report_lag(clients: usize) -> f64 {
-        if clients > FEW_CLIENTS { 1.0 } else { REPORT_TIME }
+    /// The time after which the reports have the calls that were not picked, and the long calls
+    /// that have begun.
+    pub(super) fn report_lag(&self, clients: usize) -> f64 {
+        self.latency
+            .clamp(if clients > FEW_CLIENTS { 1.0 } else { REPORT_TIME }, PAUSE)
     }
 }
