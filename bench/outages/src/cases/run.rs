@@ -114,6 +114,7 @@ impl<'a> Run<'a> {
                     return (answer(Ending::Chance, QUICK), busy_until);
                 }
                 Kind::None | Kind::Once | Kind::Paths => false,
+                Kind::Invalid if case.is_dead(request.replica, now) => false,
                 Kind::Key if luck >= fault.share => false,
                 Kind::Key if wait >= QUOTA_BURST || fault.quota == 0.0 => true,
                 Kind::Key => {

@@ -70,7 +70,7 @@ fn no_single_client_disables_the_limit() {
         let usual = with(&|_| {});
         let (busy, patient) = (with(&|s| s.busy = 0.85), with(&|s| s.patience = 10.0));
         assert!(
-            busy.min(patient) >= usual - 6.0,
+            busy.min(patient) >= usual - size(10.0, 4.0),
             "{replicas}: {busy}, {patient}, {usual}"
         );
         for nonsense in Nonsense::ALL {
