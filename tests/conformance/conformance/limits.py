@@ -53,6 +53,7 @@ def _limited_json(line: bytes, limit: Json) -> bytes:
         if view["admit"] == "all":
             view |= {"shedding": {"share": _SHARE, "cause": "overload", "reason": _REASON}, "limit": limit}
             view["ramp"] = {"elapsed_ms": 0, "total_ms": _RAMP_MS, "min": 0.0}
+            view["rejection"] = limit.get("rejection")
             if share := limit.get("only_shedding"):
                 view["shedding"]["share"] = view["ramp"]["min"] = share
                 del view["limit"]
