@@ -138,6 +138,12 @@
         <configuration>
           <!-- Without MetaspaceSize, the classes of Spring cause several full collections. -->
           <argLine>-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m -Xms256m</argLine>
+          <systemPropertyVariables>
+            <!-- A time limiter answers from another thread. After that, Reactor Netty can stop reading
+                 the connection, so a later request on it hangs, with or without Brama:
+                 https://github.com/reactor/reactor-netty/issues/4361 -->
+            <server.netty.max-keep-alive-requests>1</server.netty.max-keep-alive-requests>
+          </systemPropertyVariables>
         </configuration>
       </plugin>
       <plugin>
