@@ -57,10 +57,13 @@ class Dependency(BaseHTTPRequestHandler):
             path = "503" if "Authorization" in self.headers else "401"
         if path == "hang-up":
             return
-        self.send_response_only(200 if path == "no-body" else int(path))
+        self.send_response_only({"no-body": 200, "late-clock": 503}.get(path) or int(path))
         self.send_header("Content-Length", "9" if path == "no-body" else "0")
         if path == "429":
             self.send_header("Retry-After", "300")
+        if path == "late-clock":
+            self.send_header("Date", "Mon, 01 Jan 2001 00:00:00 GMT")
+            self.send_header("Retry-After", "Mon, 01 Jan 2001 00:05:00 GMT")
         if path == "401":
             self.send_header("WWW-Authenticate", 'Digest realm="bank", nonce="1", qop="auth"')
         self.end_headers()

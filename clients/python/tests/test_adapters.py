@@ -14,6 +14,7 @@ import brama.httpx
 import brama.httpx2
 import brama.requests
 from brama import Circuit, Client, Policy, Rejected
+from conformance.expect import until
 from support import totals
 
 
@@ -115,3 +116,23 @@ def test_a_client_keeps_its_proxy(brama_client: Client, url: str, monkeypatch: p
         closed.bind(("127.0.0.1", 0))
         assert client.get(f"http://127.0.0.1:{closed.getsockname()[1]}/503").status_code == 503
     assert totals(circuit) == (0, 1, 0, 0)
+
+
+@pytest.mark.parametrize("adapter", [False, True])
+def test_a_date_in_retry_after_counts_from_that_of_the_response(
+    client: Client, url: str, adapter: bool
+) -> None:
+    circuit = client.circuit(f"late clock {adapter}", Policy(max_attempts="off", honor_retry_after=True))
+    with requests.Session() as session:
+
+        def get() -> None:
+            session.get(f"{url}/late-clock").raise_for_status()
+
+        if adapter:
+            session.mount(url, brama.requests.Adapter(circuit))
+        with pytest.raises(requests.HTTPError):
+            get() if adapter else circuit.call(get)
+    until(lambda: circuit.state, "open")
+    with pytest.raises(brama.Rejected) as caught:
+        circuit.call(int)
+    assert 100 < (caught.value.retry_after or 0) <= 330

@@ -2,17 +2,19 @@
 
 import asyncio
 import inspect
+from asyncio import gather
 from collections.abc import AsyncGenerator, Generator
 from contextlib import suppress
 from functools import wraps
 from typing import Any
 
+import asyncpg
 import pytest
 import redis.asyncio
 from tortoise import Model, Tortoise, fields
 from twisted.internet import defer
 
-from brama import Client, Rejected
+from brama import Client, Policy, Rejected
 from conformance.expect import until
 from support import half_open, totals
 
@@ -134,3 +136,43 @@ def test_the_last_result_does_not_change_a_fallback(brama_client: Client, result
         assert get("plain") is None
 
     asyncio.run(main())
+
+
+def test_only_a_result_that_no_caller_sees_is_followed(brama_client: Client) -> None:
+    class Query:
+        def __await__(self) -> Generator[None, None, None]:
+            yield from ()
+            raise KeyError
+
+        def first(self) -> Any:
+            return asyncio.sleep(0, type(self))
+
+    async def wait_for(query: object) -> type:
+        return type(query)
+
+    circuit = brama_client.circuit("orders", Policy(max_attempts="off"))
+    find: Any = circuit(lambda *_, **__: Query())
+
+    async def main() -> None:
+        await gather(asyncio.sleep(0), find(1, key=2), find(*[1]), return_exceptions=True)
+        with pytest.raises(KeyError):
+            await asyncio.wait_for(asyncio.shield(find()), timeout=60)
+        assert totals(circuit) == (0, 3, 0, 0)
+        assert list(await asyncio.gather(find().first(), wait_for(find()))) == [Query, Query]
+        assert await asyncio.to_thread(type, find()) is Query
+        assert totals(circuit) == (3, 3, 0, 0)
+
+    asyncio.run(main())
+
+
+def test_a_call_that_has_waited_counts_its_await(client: Client) -> None:
+    circuit = client.circuit("awaited probe")
+    find = circuit(lambda: asyncpg.create_pool(host=__file__, user="test"))  # No socket is there.
+
+    async def main() -> None:
+        half_open(circuit)
+        with pytest.raises(NotADirectoryError):
+            await find()
+
+    asyncio.run(main())
+    until(lambda: circuit.state, "open")

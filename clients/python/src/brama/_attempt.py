@@ -230,7 +230,8 @@ class Attempt(Running):
             with suppress(Exception):
                 self.cancelled = is_interruption(error)
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
-        self.end(*self.rules.judge(error, self.duration(), in_block))
+        works = self.gate.recorder.succeeded_at > self.began
+        self.end(*self.rules.judge(error, self.duration(), works, in_block))
 
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""

@@ -2,18 +2,16 @@
 
 import inspect
 import re
-import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial, wraps
-from opcode import opname
-from types import CoroutineType, FrameType
+from types import CoroutineType
 from typing import Any, Protocol
 
 from ._attempt import Attempt
 from ._errors import Rejected
 from ._gate import Gate
-from ._later import FINISHED, Deferred, Followed, follow, resolved, run_async
+from ._later import FINISHED, Deferred, Followed, follow, goes_to_await, resolved, run_async
 from ._loops import asyncio_loop, in_task
 from ._rules import Rules
 from ._runtime import Runtime
@@ -34,8 +32,8 @@ class Guard(Protocol):
     def _begin(self) -> Attempt: ...
 
 
-def run(attempt: Attempt, function: Function, args: Any, kwargs: Any) -> Any:
-    """Makes an admitted call."""
+def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: bool = False) -> Any:
+    """Makes an admitted call. `awaited` says that the client itself awaits the result."""
     if attempt.timeout:
         result = run_part(attempt, lambda: function(*args, **kwargs))
     else:
@@ -50,7 +48,7 @@ def run(attempt: Attempt, function: Function, args: Any, kwargs: Any) -> Any:
             if lends:
                 attempt.leave()
     if type(result) not in FINISHED:
-        return follow(attempt, result)
+        return follow(attempt, result, awaited=awaited)
     attempt.succeed()
     return result
 
@@ -97,7 +95,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
     """The caller can await a `def`. Then it must wait and fall back as an `async def` does."""
     is_rpc = bool(_UNARY_RPC.fullmatch(f"{type(function).__module__}.{type(function).__name__}"))
     is_declared = is_rpc or _declares_awaitable(function)
-    # The type of all its results so far. `Awaitable` or `object` if they differ.
+    # The type of all its results so far. `Awaitable` if all were awaited, else `object` for a mix.
     returned: type | None = None
 
     async def call_after_wait(attempt: Attempt, args: Any, kwargs: Any) -> Any:
@@ -107,7 +105,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             if fallback is None:
                 raise
             return fallback(rejected, *args, **kwargs)
-        return noted(run(attempt, function, args, kwargs))
+        return noted(run(attempt, function, args, kwargs, awaited=True))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
         # A call of a steady circuit gets an `Attempt` only if its place or its end needs one.
@@ -131,7 +129,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
-            kind, failure = rules.judge(error, shared.now() - began)
+            kind, failure = rules.judge(error, shared.now() - began, gate.recorder.succeeded_at > began)
             if not (failure and gate.fail_quietly(ticket, began, failure)):
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began).end(kind, failure)
             raise
@@ -157,24 +155,25 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             if hasattr(returned, "_asyncio_future_blocking") and (loop := asyncio_loop()):
                 # The caller expects a future of asyncio. This attribute marks them.
                 return loop.create_task(resolved(value))
-            awaited = is_awaited() or (is_declared and not returned and in_task()) or is_rpc
+            expected = is_rpc or (returned is Awaitable if returned else is_declared and in_task())
+            awaited = expected or is_awaited()
             return Deferred(partial(_ready, value)) if awaited and not inspect.isawaitable(value) else value
         return noted(run(attempt, function, args, kwargs))
 
     def noted(result: Any) -> Any:
         nonlocal returned
         kind = result.__class__ if type(result) is Followed else type(result)
-        if returned not in (None, kind):
-            kind = Awaitable if hasattr(kind, "__await__") and hasattr(returned, "__await__") else object
+        if type(result) is Followed and hasattr(kind, "__await__") and not issubclass(kind, Coroutine):
+            kind = Awaitable
+        if returned and returned is not kind:
+            all_awaited = all(each is Awaitable or issubclass(each, Coroutine) for each in (kind, returned))
+            kind = Awaitable if all_awaited else object
         returned = kind
         return result
 
     def is_awaited() -> bool:
         """A coroutine must be awaited. Other awaitables, such as models, have other uses, too."""
-        if returned and issubclass(returned, Coroutine):
-            return True
-        can_be = hasattr(returned, "__await__") if returned else is_declared
-        return can_be and _is_at_await(sys._getframe(2).f_back)
+        return (returned is not None and issubclass(returned, Coroutine)) or goes_to_await()
 
     return guarded
 
@@ -194,9 +193,3 @@ def _declares_awaitable(function: Function) -> bool:
         is_client = hasattr(type(method.__self__), "__aenter__")
         return is_client and bool(_AWAITABLE_TYPE.search(str(method.__annotations__["return"])))
     return False
-
-
-def _is_at_await(caller: FrameType | None) -> bool:
-    """Whether the result goes straight to `await` or `async with`, so the caller never sees it."""
-    steps = (opname[code] for code in caller.f_code.co_code[caller.f_lasti + 2 :: 2]) if caller else ()
-    return next((step for step in steps if step != "CACHE"), "") in ("GET_AWAITABLE", "BEFORE_ASYNC_WITH")

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from email.utils import mktime_tz, parsedate_tz
+from traceback import walk_tb
 from typing import Any, NamedTuple
 
 from ._errors import Rejected
@@ -15,20 +16,20 @@ from ._reason import READ_CHARACTERS, Failure, class_name
 
 TIMEOUT = "timeout"
 _MAX_CAUSES = 8
-_HTTPX_MISTAKES = {"LocalProtocolError", "PoolTimeout", "UnsupportedProtocol", "InvalidURL", "StreamConsumed"}
-# The caller's own mistakes, and the pools, limiters and other breakers of its process, by package.
+_HTTPX = ("httpx", "httpx2", "httpcore", "httpcore2")
+_HTTPX_MISTAKES = {"LocalProtocolError", "UnsupportedProtocol", "InvalidURL", "StreamConsumed"}
+# The caller's own mistakes, and the refusals by pools, limiters and other breakers, by package.
 _MISTAKES = {
-    **dict.fromkeys(("httpx", "httpx2", "httpcore", "httpcore2"), _HTTPX_MISTAKES),
+    **dict.fromkeys(_HTTPX, _HTTPX_MISTAKES),
     "requests": {
         *("InvalidHeader", "InvalidURL", "InvalidProxyURL", "InvalidSchema", "MissingSchema"),
         *("InvalidJSONError", "URLRequired", "UnrewindableBodyError"),
     },
-    "urllib3": {"EmptyPoolError", "LocationParseError", "LocationValueError", "URLSchemeUnknown"},
+    "urllib3": {"LocationParseError", "LocationValueError", "URLSchemeUnknown"},
     "aiohttp": {"InvalidURL", "InvalidUrlClientError", "NonHttpUrlClientError"},
     "http": {"InvalidURL"},
     "botocore": {"ParamValidationError"},
     "redis": {"MaxConnectionsError", "DataError"},
-    "sqlalchemy": {"TimeoutError"},
     "concurrent": {"CancelledError"},
     "grpc": {"FutureCancelledError"},
     **dict.fromkeys(("pybreaker", "aiobreaker", "circuitbreaker"), frozenset({"CircuitBreakerError"})),
@@ -41,8 +42,14 @@ _MISTAKES = {
     "asyncio": {"QueueFull"},
     "queue": {"Full"},
 }
+# A call has waited in vain for a connection of its pool. A silent server causes that, too.
+_POOL_TIMEOUTS = {"sqlalchemy": "TimeoutError", "pymongo": "WaitQueueTimeoutError"}
+_POOL_TIMEOUTS |= dict.fromkeys(_HTTPX, "PoolTimeout") | {"urllib3": "EmptyPoolError"}
 # How http.client and aiohttp refuse a header.
-_INVALID_HEADER = ("Invalid header ", "Newline or carriage return", "Forbidden control character")
+_INVALID_HEADER = re.compile("Invalid header (name|value) |Newline or carriage return|Forbidden control char")
+_FILE_ERRORS = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
+# The attributes in which SDKs keep a part of a response.
+_OF_A_RESPONSE = re.compile("resp|body|content|header|hdrs|request_id|^_?(data|text|json|error)$")
 _TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
 _BROKEN_NAME = re.compile("Connection|NetworkError|RemoteProtocolError|IncompleteRead|PayloadError|gaierror")
 _FAILED_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "INTERNAL", "UNKNOWN", "DATA_LOSS")
@@ -78,7 +85,7 @@ def plain_failure(error: BaseException) -> Failure | None:
         if isinstance(argument, BaseException):
             return None
     text = str(error)
-    if kind is ValueError and text.startswith(_INVALID_HEADER):
+    if kind is ValueError and _INVALID_HEADER.match(text):
         return None
     text = text.lstrip()[:READ_CHARACTERS]
     types = (kind.__name__,) if error_class is TIMEOUT else ()
@@ -95,29 +102,57 @@ def is_interruption(error: BaseException) -> bool:
     )
 
 
-def is_the_callers(error: BaseException) -> bool:
-    """Whether the dependency has no part in the error, or in the one that it wraps."""
+def is_the_callers(error: BaseException, works: bool) -> bool:
+    """Whether the error, or one that it wraps, proves that the dependency has no part in it."""
     return any(
         isinstance(cause, Rejected)
-        or type(cause).__name__ in _MISTAKES.get(_package(type(cause)), ())
-        or (type(cause) is ValueError and str(cause).startswith(_INVALID_HEADER))
-        or (_package(type(cause)) == "redis" and str(cause) == "No connection available.")
+        or (type(cause).__name__ in _MISTAKES.get(_package(type(cause)), ()) and not _is_answer(error))
+        or (_is_pool_timeout(cause) and (works or _had_no_time(cause)))
+        or (type(cause) is ValueError and _INVALID_HEADER.match(str(cause)))
         or (_grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
         for cause in _causes(error)
     )
 
 
+def _is_answer(error: BaseException) -> bool:
+    """Whether an invalid URL is from a redirect, or requests wraps urllib3's `InvalidHeader`."""
+    return sum(_is_a(cause, "InvalidHeader") for cause in _causes(error)) > 1 or any(
+        frame.f_code.co_name == "resolve_redirects"  # requests
+        or (frame.f_code.co_name == "_send_handling_redirects" and frame.f_locals.get("history"))  # httpx
+        for cause in _causes(error)
+        for frame, _ in walk_tb(cause.__traceback__)
+    )
+
+
+def _is_pool_timeout(error: BaseException) -> bool:
+    of_redis = (package := _package(type(error))) == "redis" and str(error) == "No connection available."
+    return of_redis or _POOL_TIMEOUTS.get(package) == type(error).__name__
+
+
+def _had_no_time(error: BaseException) -> bool:
+    """Whether the pool that has raised the error has a timeout of 0, and so refuses at once."""
+    names = next((frame.f_locals for frame, _ in [*walk_tb(error.__traceback__)][-1:]), {})
+    pool = names.get("self")
+    return 0 in (names.get("timeout"), getattr(pool, "timeout", None), getattr(pool, "_timeout", None))
+
+
 def is_the_dependencys(error: BaseException) -> bool:
-    """Whether the error is or wraps a timeout, a broken connection or a failed status."""
+    """Whether the error is or wraps a timeout, a failed status, or an error of a connection."""
+    *_, root = causes = list(_causes(error))
+    # SQLite is in the process, and Tortoise derives `DoesNotExist` from this type.
+    if _is_a(root, "OperationalError") and _package(type(root)) not in ("sqlite3", "tortoise"):
+        return True
     return any(
         (traits := _traits_of(type(cause))).is_timeout
         or any(map(_BROKEN_NAME.search, traits.names))
-        # The drivers of databases have no type for a broken connection alone.
-        or (traits.kind.__name__ == "OperationalError" and _package(traits.kind).startswith("psycopg"))
+        or _is_pool_timeout(cause)
         or getattr(cause, "connection_invalidated", False)
+        # The classes of SQL for connections, resources, shutdowns and system errors.
+        or str(getattr(cause, "sqlstate", ""))[:2] in ("08", "53", "57", "58")
         or _grpc_code(cause) in _FAILED_CODES
-        or is_failure_status(_any_status(cause))
-        for cause in _causes(error)
+        or is_failure_status(status := _any_status(cause))
+        or (isinstance(cause, OSError) and not (status or cause.filename or isinstance(cause, _FILE_ERRORS)))
+        for cause in causes
     )
 
 
@@ -138,13 +173,18 @@ def text_of(error: BaseException) -> str:
     """SDKs copy the body of a response into their messages, and wrappers copy those messages."""
     name = type(error).__name__
     for cause in _causes(error):
-        if status := _any_status(cause):
+        if (status := _any_status(cause)) and (_has_response(cause) or not str(error)):
             return f"{name}: HTTP status {status}"
         if getattr(cause, "body", None):  # Such as an error event in a stream.
             return name
     code = _grpc_code(error)
     text = f"{code}: {_details(error)}" if code else str(error).lstrip()[:READ_CHARACTERS]
     return f"{name}: {text}".removesuffix(": ")
+
+
+def _has_response(error: BaseException) -> bool:
+    parts = (getattr(error, name, None) for name in dir(error) if _OF_A_RESPONSE.search(name))
+    return _package(type(error)) == "urllib3" or any(part is not None for part in parts)
 
 
 def class_of(error: BaseException) -> tuple[str, float | None]:
@@ -157,9 +197,9 @@ def class_of(error: BaseException) -> tuple[str, float | None]:
             break
         if _traits_of(type(cause)).is_timeout:
             return TIMEOUT, None
-        found, retry_after = _http_response(cause)
+        found, headers = _http_response(cause)
         if status := _valid(found):
-            return str(status), parse_retry_after(retry_after)
+            return str(status), parse_retry_after(headers)
         # A policy can have a rule for the program's own type, whatever that wraps.
         if _package(type(cause)) not in _WRAPPING_PACKAGES:
             break
@@ -170,10 +210,12 @@ def is_failure_status(status: int) -> bool:
     return status == 429 or status >= 500
 
 
-def parse_retry_after(header: str | None) -> float | None:
+def parse_retry_after(headers: Any) -> float | None:
+    """A date counts from the response's own `Date`, so a wrong clock on either side is harmless."""
+    wait, sent = (headers.get(name) or headers.get(name.lower()) or "" for name in ("Retry-After", "Date"))
     with suppress(ValueError, OverflowError):
-        date = parsedate_tz(header or "")
-        return mktime_tz(date) - time.time() if date else int(header or "")
+        date, now = parsedate_tz(wait), parsedate_tz(sent)
+        return mktime_tz(date) - (mktime_tz(now) if now else time.time()) if date else int(wait)
     return None
 
 
@@ -187,15 +229,15 @@ def _any_status(error: BaseException) -> int:
     return _valid(_http_response(error)[0]) or max(own)
 
 
-def _http_response(error: BaseException) -> tuple[object, str | None]:
+def _http_response(error: BaseException) -> tuple[object, Any]:
     response = getattr(error, "response", error)
     if isinstance(response, dict):  # botocore
         metadata = response.get("ResponseMetadata", {})
-        return metadata.get("HTTPStatusCode"), metadata.get("HTTPHeaders", {}).get("retry-after")
+        return metadata.get("HTTPStatusCode"), metadata.get("HTTPHeaders", {})
     if _package(type(error)) == "urllib3" and (retried := _RETRIED_STATUS.fullmatch(str(error))):
-        return int(retried[1]), None
+        return int(retried[1]), {}
     status = getattr(response, "status_code", None) or getattr(response, "status", None)
-    return status, (getattr(response, "headers", None) or {}).get("Retry-After") if status else None
+    return status, getattr(response, "headers", None) or {}
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
@@ -228,7 +270,7 @@ def _traits_of(kind: type) -> _Traits:
     is_plain = (
         issubclass(kind, Exception)
         and not issubclass(kind, Rejected)
-        and package not in _MISTAKES
+        and package not in _MISTAKES | _POOL_TIMEOUTS
         and names.isdisjoint(("BaseExceptionGroup", "RpcError", "NewConnectionError"))
         and all(_TELLING.isdisjoint(vars(base)) and "__getattr__" not in vars(base) for base in kind.__mro__)
     )

@@ -35,7 +35,8 @@ class Gate:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
         self.shared, self.name, self.key = shared, name, key_of(name)
         self.registration = Registration(shared, name, declared)
-        self.standing = Standing(shared, name, View(offline_view(self.registration.policy, {}), shared.now()))
+        own = offline_view(self.registration.policy, {}, shared.standalone)
+        self.standing = Standing(shared, name, View(own, shared.now()))
         self.recorder = Recorder(shared, self.key, self.standing, self.registration)
         self.load = self.recorder.load
         self.permits = Permits(shared, self.key, self.recorder)

@@ -16,7 +16,7 @@ def judge_headers(attempt: Attempt, request: Any, response: Any, is_failure: Cal
     if challenged and "Authorization" not in request.headers:
         attempt.end("ignored")  # As a success, it would separate the failures of the real requests.
     elif is_failure(status):
-        retry_after = parse_retry_after(headers.get("Retry-After"))
+        retry_after = parse_retry_after(headers)
         attempt.end("failures", attempt.rules.failure(f"HTTP status {status}", str(status), retry_after))
 
 

@@ -3,21 +3,28 @@
 A result gets a stand-in only if nothing else shows the end of its work.
 """
 
+import dis
 import inspect
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from contextlib import _GeneratorContextManagerBase
-from functools import cached_property, partial
-from opcode import opname
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from functools import cached_property, lru_cache, partial
+from itertools import accumulate
+from math import inf
+from types import AsyncGeneratorType, CodeType, CoroutineType, GeneratorType
 from typing import Any
 from weakref import proxy
 
 from ._attempt import Attempt
+from ._failure import is_failure_status
 from ._outcomes import Kind
 
 # The results of most calls, for a quick check.
 FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})
+_UNSEEN_END = "the circuit %s cannot see the end of a returned {}: await it inside a guarded `async def`"
+_AWAITS = {"GET_AWAITABLE": "await", "BEFORE_ASYNC_WITH": "await", "RETURN_VALUE": "return"}
+_OF_ASYNCIO = ("gather", "wait_for", "shield", "ensure_future")
+_PREFIXES = ("EXTENDED_ARG", "KW_NAMES", "NOP", "PRECALL")
 
 
 class Owner:
@@ -31,7 +38,7 @@ class Owner:
         self.attempt.end(self._kind)
 
 
-def follow(attempt: Attempt, result: Any, is_block: bool = False) -> Any:
+def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool = False) -> Any:
     """Ends `attempt` with the work of `result`. Returns what the caller gets."""
     kind = type(result)
     if kind is CoroutineType or (kind is GeneratorType and inspect.isawaitable(result)):
@@ -48,9 +55,40 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False) -> Any:
         return _follow_rpc(attempt, result)
     elif all(hasattr(kind, name) for name in ("add_done_callback", "exception", "cancelled")):
         result.add_done_callback(partial(_end_with, attempt))
+    elif (hasattr(kind, "__await__") or hasattr(kind, "__aenter__")) and (awaited or goes_to_await()):
+        return Followed(attempt, result)
     else:
         attempt.succeed()
+        if hasattr(kind, "__await__"):
+            attempt.gate.shared.warn(_UNSEEN_END.format(kind.__name__), attempt.gate, gap=inf)
     return result
+
+
+def goes_to_await() -> bool:
+    """Whether the result goes straight to `await`, `async with` or asyncio, unseen by callers."""
+    frame = sys._getframe(1)
+    while frame.f_back and frame.f_globals.get("__package__") == __package__:
+        frame = frame.f_back
+    while (names := _takers(frame.f_code, frame.f_lasti))[0] == "return" and frame.f_back:
+        frame = frame.f_back
+    imported = getattr(frame.f_globals.get(names[0]), "__module__", "") == "asyncio.tasks"
+    name = names[1] if names[0] == "asyncio" else imported and names[0]
+    return names[0] == "await" or name in _OF_ASYNCIO
+
+
+@lru_cache(maxsize=1024)
+def _takers(code: CodeType, offset: int) -> list[str]:
+    """What takes the result of the call at `offset`: `await`, `return`, or a function's names."""
+    steps = list(dis.get_instructions(code))
+    # The height of the stack after each step.
+    heights = accumulate(dis.stack_effect(step.opcode, step.arg, jump=False) for step in steps)
+    path = [pair for pair in zip(steps, heights, strict=True) if pair[0].opname not in _PREFIXES]
+    at = sum(step.offset <= offset for step, _ in path) - 1
+    taker, height = next((pair for pair in path[at + 1 :] if pair[1] <= path[at][1]), path[at])
+    if taker.opname.startswith("CALL") and height < path[at][1]:
+        start = max((index + 1 for index in range(at) if path[index][1] < height), default=0)
+        return [str(step.argval) for step, _ in path[start : at + 1] if step.opname != "PUSH_NULL"]
+    return [_AWAITS.get(step.opname, "") for step, _ in path[at + 1 : at + 2]] or [""]
 
 
 def _has_started(generator: Any) -> bool:
@@ -58,7 +96,7 @@ def _has_started(generator: Any) -> bool:
         return inspect.getasyncgenstate(generator) != inspect.AGEN_CREATED
     frame = generator.ag_frame
     return not frame or (
-        frame.f_lasti >= 0 and opname[frame.f_code.co_code[frame.f_lasti]] != "RETURN_GENERATOR"
+        frame.f_lasti >= 0 and dis.opname[frame.f_code.co_code[frame.f_lasti]] != "RETURN_GENERATOR"
     )
 
 
@@ -215,7 +253,7 @@ class _Awaitable(Coroutine[Any, Any, Any]):
 
 
 class Followed(_Awaitable):
-    """Stands for a coroutine that has further methods, such as a request of aiohttp."""
+    """Stands for a coroutine with further methods, or for a result that the caller never sees."""
 
     def __init__(self, attempt: Attempt, target: Any) -> None:
         self._owner, self._attempt, self._target = Owner(attempt), attempt, target
@@ -238,11 +276,13 @@ class Followed(_Awaitable):
         self._attempt.join_task()
         entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
         self._attempt.enter()
+        # After a failed status of aiohttp, each error of the block counts.
+        self._has_failed = type(entered).__name__ == "ClientResponse" and is_failure_status(entered.status)
         return entered
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
         if error is not None:
-            self._attempt.raised(error, in_block=True)
+            self._attempt.raised(error, in_block=not self._has_failed)
         return await run_async(self._attempt, lambda: self._target.__aexit__(kind, error, traceback))
 
     def __aiter__(self) -> AsyncIterator[Any]:

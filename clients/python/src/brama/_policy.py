@@ -9,6 +9,7 @@ from ._errors import ConfigError
 from ._json import Json
 
 _OFF = 2**32 - 1
+_ADAPTIVE_PAUSE_MS = 3000
 _DURATIONS = ("_expiry", "_timeout", "_duration")
 _SHARES = ("_rate_threshold", "ramp_min", "expiry_jitter")
 _COUNTS = ("_attempts", "_probes", "_successes", "_failures", "_calls", "_reporters")
@@ -106,7 +107,7 @@ def cluster_options(policy: Json) -> list[str]:
     return [*names, "window_calls"] if "calls" in policy.get("window", {}) else names
 
 
-def offline_view(policy: Json, defaults: Json) -> Json:
+def offline_view(policy: Json, defaults: Json, standalone: bool = False) -> Json:
     """The rules of a circuit that the cluster does not have: its policy over `defaults`."""
     rules = {"failures": 5, "rate": 0, "min_calls": 20, "window_ms": 10_000, "open_ms": 60_000} | defaults
     own = {"max_attempts": "failures", "failure_rate_threshold": "rate", "minimum_calls": "min_calls"}
@@ -116,6 +117,12 @@ def offline_view(policy: Json, defaults: Json) -> Json:
     rules["min_calls"] = min(rules["min_calls"], window.get("calls", _OFF))
     if "expiry" in policy:
         rules["open_ms"] = policy["expiry"].get("ms", math.inf)
+    further = {} if standalone else policy  # A standalone client ignores these options.
+    rules["failures"] = min(rules["failures"] or _OFF, further.get("failure_count_threshold") or _OFF)
+    if further.get("expiry_strategy") == "progressive":
+        rules["open_ms"] = further.get("initial_expiry_ms", rules["open_ms"])
+    if further.get("adaptive"):
+        rules["open_ms"] = min(rules["open_ms"], _ADAPTIVE_PAUSE_MS)
     classes = {
         name: rule | {"hold_after": rule.get("max_attempts", 0)}
         for name, rule in policy.get("classes", {}).get("rules", {}).items()

@@ -29,7 +29,7 @@ class Recorder:
         self.load = Load(shared)
         self.report_next_success = False
         self._shared, self._key, self._standing, self._registration = shared, key, standing, registration
-        self._recovered_at = -inf
+        self.succeeded_at = self._recovered_at = -inf
         # The calls of the current generation. If they reach the rate, a report is owed.
         self._window = Window()
         self._rate_report_at = -inf
@@ -43,6 +43,7 @@ class Recorder:
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
         """Counts a success if it changes nothing. It is picked if `draw` is below the share."""
+        self.succeeded_at = self._shared.now()
         if ticket is self._quiet and draw >= self._share and self._successes < self._room:
             self._successes += 1
             return True
@@ -139,8 +140,10 @@ class Recorder:
         if failure:
             excused = failure.error_class == TIMEOUT and call.lost_its_time(ticker, now)
             failure.error_class = self.class_of(failure)
-            if excused or failure.error_class in standing.view.ignored:
+            if excused or standing.view.rule_of(failure.error_class) in standing.view.ignored:
                 kind = "ignored"
+        elif kind == "successes":
+            self.succeeded_at = now
         call.counted = kind
         if kind == "ignored":
             if standing.breaker and standing.breaker.probe is call.ticket:
@@ -151,9 +154,10 @@ class Recorder:
             self._count_result(call, failure, draw, now)
 
     def class_of(self, failure: Failure) -> str:
-        """A rule for the type of the error comes before one for its status or for timeouts."""
-        for name in failure.types:
-            if name in self._standing.view.class_limits or name in self._registration.classes:
+        """A rule for the error's type comes first, unless its status or `timeout` is ignored."""
+        view = self._standing.view
+        for name in () if view.rule_of(failure.error_class) in view.ignored else failure.types:
+            if name in view.class_limits or name in self._registration.classes:
                 return name
         return failure.error_class
 
@@ -213,7 +217,7 @@ class Recorder:
             self._shared.agenda.check(self._key, self.check(now))
 
     def _rule(self, failure: Failure) -> str:
-        return failure.error_class if failure.error_class in self._standing.view.class_limits else ""
+        return self._standing.view.rule_of(failure.error_class)
 
     def _limit(self, rule: str) -> float:
         """The consecutive failures that open the breaker, or begin a hold."""

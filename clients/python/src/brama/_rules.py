@@ -42,9 +42,10 @@ class Rules:
     drop_limit: float | None = None
     on_call: Callable[[Any, Outcome, float], object] | None = None
 
-    def judge(self, error: BaseException, duration: float, in_block: bool = False) -> Verdict:
+    def judge(self, error: BaseException, duration: float, works: bool, in_block: bool = False) -> Verdict:
         """How a call counts that has raised `error` after `duration` seconds.
 
+        `works` says that another call of the circuit has succeeded in that time.
         Of the errors of a caller's `with` block, only those count that are known as a dependency's.
         """
         if not (self.reason or self.classify or in_block) and self.reasons == "text":
@@ -57,11 +58,11 @@ class Rules:
         if is_interruption(error) and not members(error):
             return self.judge_abandoned(duration)
         with suppress(Exception):
-            if is_the_callers(error):
+            if is_the_callers(error, works):
                 return "ignored", None
         if isinstance(error, Exception) and (verdict := self._filter(error)):
             return verdict
-        if verdicts := [self.judge(member, duration, in_block) for member in members(error)]:
+        if verdicts := [self.judge(member, duration, works, in_block) for member in members(error)]:
             kind, failure = min(verdicts, key=lambda verdict: _WEIGHTS.index(verdict[0]))
             if failure and failure.types:
                 failure.types += (type(error).__name__,)

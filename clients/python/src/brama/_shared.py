@@ -52,7 +52,7 @@ class Shared:
         self.dropped = 0
         self.last_error: str | None = None
         self._on_pause = on_pause
-        self._warned: dict[str, float] = {}
+        self._quiet_until: dict[str, float] = {}
 
     def report_interval(self) -> float:
         return max(self.settings.report_interval, self.pace)
@@ -68,8 +68,8 @@ class Shared:
         for listener in tuple(self.listeners) if self.alone else ():
             listener._offer(name, previous, state, reason)
 
-    def warn(self, message: str, *arguments: object) -> None:
-        """Logs a message at most every few seconds. Handlers can block, so hold no lock."""
-        if real_time() >= self._warned.get(message, -inf) + _WARNING_GAP:
-            self._warned[message] = real_time()
+    def warn(self, message: str, *arguments: object, gap: float = _WARNING_GAP) -> None:
+        """Logs a message at most once in `gap` seconds. Handlers can block, so hold no lock."""
+        if real_time() >= self._quiet_until.get(message, -inf):
+            self._quiet_until[message] = real_time() + gap
             log.warning(message, *arguments)

@@ -3,9 +3,12 @@
 Durations become seconds or times of the monotonic clock. "Never" and "off" become infinity.
 """
 
+import re
 from math import inf
 
 from ._json import Json
+
+_STATUS = re.compile("[45][0-9][0-9]")
 
 
 def seconds(message: Json, field: str, default: float = 0) -> float:
@@ -63,6 +66,13 @@ class View:
         self.ignored = {name for name, rule in classes if rule.get("ignored")}
         self.class_limits = {name: int(rule.get("hold_after", 0)) or inf for name, rule in classes}
         self.offline = OfflineRules(view.get("offline", {}))
+
+    def rule_of(self, error_class: str) -> str:
+        """The entry of `classes` that applies: the exact name, or its range. Empty for none."""
+        rules = self.class_limits
+        if rules and error_class not in rules and _STATUS.fullmatch(error_class):
+            error_class = f"{error_class[0]}xx"
+        return error_class if error_class in rules else ""
 
     def admitted_share(self, now: float) -> float:
         if self.shed_share is not None:
