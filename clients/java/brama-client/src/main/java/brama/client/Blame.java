@@ -4,7 +4,9 @@ import static java.util.Objects.requireNonNullElse;
 
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.net.MalformedURLException;
 import java.net.SocketException;
+import java.net.URISyntaxException;
 import java.util.List;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
@@ -29,13 +31,19 @@ enum Blame {
   private static final Pattern GRPC_CODE = Pattern.compile("^[A-Z_]{1,64}");
   private static final Pattern REQUEST_BUILDERS =
       Pattern.compile(
-          "jdk\\.internal\\.net\\.http\\.HttpRequestBuilderImpl|java\\.net\\.URI|okhttp3\\.(Headers|Request|HttpUrl).*");
+          "^(jdk\\.internal\\.net\\.http\\.HttpRequestBuilderImpl |java\\.net\\.URI |okhttp3\\.(Headers|Request|HttpUrl))");
   private static final Pattern OF_THE_CALLER =
       Pattern.compile(
           ".*\\.(CallNotPermittedException|Bulkhead(Full)?Exception|RequestNotPermitted"
               + "|CircuitBreakerOpenException|failsafe\\.RateLimitExceededException"
-              + "|Connection(Request|Pool)TimeoutException|PoolAcquire\\w+|RejectedExecutionException"
-              + "|URISyntaxException|MalformedURLException|RejectedException|VirtualMachineError)");
+              + "|PoolAcquirePendingLimitException|RejectedExecutionException"
+              + "|VirtualMachineError)|(.*\\.)?brama\\.client\\.RejectedException");
+
+  /** What gRPC says if the caller cancels. Servers and proxies send the same code. */
+  private static final Pattern OWN_CANCELLATION =
+      Pattern.compile(
+          "CANCELLED: (Thread interrupted|.*Context (was )?cancelled|(Call c|C)ancelled (without|by client)|GrpcFuture)");
+
   private static final Pattern CANCELLATIONS =
       Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
   private static final List<Blame> ALL = List.of(values());
@@ -66,23 +74,29 @@ enum Blame {
         }
       };
 
-  /** Returns the first verdict among the error and its causes. */
   static Blame of(Throwable error) {
-    Throwable cause = find(error, each -> ofOne(each) != DEPENDENCY);
-    return cause == null ? DEPENDENCY : ofOne(cause);
+    return of(error, false);
   }
 
-  private static Blame ofOne(Throwable error) {
+  /**
+   * Returns the first verdict among the error and its causes. A silent server fills a pool too, so
+   * only {@code othersSucceeded} during the call excuses the timeout of a pool.
+   */
+  static Blame of(Throwable error, boolean othersSucceeded) {
+    Throwable cause = find(error, each -> ofOne(each, othersSucceeded) != DEPENDENCY);
+    return cause == null ? DEPENDENCY : ofOne(cause, othersSucceeded);
+  }
+
+  private static Blame ofOne(Throwable error, boolean othersSucceeded) {
     String code = grpcCode(error);
     if (code != null) {
       return code.equals("DEADLINE_EXCEEDED")
           ? TIMEOUT
-          : code.equals("CANCELLED") ? CANCELLED : DEPENDENCY;
-    } else if (error instanceof IllegalArgumentException && isFromRequestBuilder(error)) {
+          : OWN_CANCELLATION.matcher(messageOf(error)).lookingAt() ? CANCELLED : DEPENDENCY;
+    } else if (isInvalidRequest(error) || isFromFullPool(error, othersSucceeded)) {
       return CALLER;
-    } else if (error.getCause() == null && isFromHikari(error)) {
-      return CALLER; // With a cause, the pool cannot connect.
-    } else if (error instanceof InterruptedIOException && "timeout".equals(messageOf(error))) {
+    } else if (error instanceof InterruptedIOException
+        && messageOf(error).matches("timeout|deadline reached")) {
       return TIMEOUT; // OkHttp
     } else if (error instanceof IOException && "Canceled".equals(messageOf(error))) {
       return CANCELLED; // OkHttp
@@ -147,14 +161,37 @@ enum Blame {
     return code.find() ? code.group() : null;
   }
 
-  private static boolean isFromHikari(Throwable error) {
-    return typeOf(error).equals("SQLTransientConnectionException")
-        && messageOf(error).contains("Connection is not available");
+  /** Returns whether a pool has refused at once or, if {@code orTimedOut}, after a wait. */
+  private static boolean isFromFullPool(Throwable error, boolean orTimedOut) {
+    return switch (typeOf(error)) {
+      case "ConnectionRequestTimeoutException", // Apache's HttpClient
+          "ConnectionPoolTimeoutException",
+          "PoolAcquireTimeoutException" -> // Reactor
+          orTimedOut;
+      case "SQLTransientConnectionException" -> // HikariCP. With a cause, it cannot connect.
+          orTimedOut
+              && error.getCause() == null
+              && messageOf(error).contains("Connection is not available");
+      case "PoolExhaustedException" -> // Tomcat
+          messageOf(error).contains(orTimedOut ? ": Pool empty" : "NoWait: Pool empty");
+      case "NoSuchElementException" -> // Commons Pool, in Jedis and DBCP
+          (messageOf(error).equals("Pool exhausted")
+                  || (orTimedOut && messageOf(error).startsWith("Timeout waiting for idle")))
+              && frames(error).limit(1).anyMatch(frame -> frame.contains("commons.pool2."));
+      default -> false;
+    };
   }
 
-  private static boolean isFromRequestBuilder(Throwable error) {
-    return Stream.of(error.getStackTrace())
-        .limit(5)
-        .anyMatch(frame -> REQUEST_BUILDERS.matcher(frame.getClassName()).matches());
+  /** An invalid URL in a redirect is a malformed response. */
+  private static boolean isInvalidRequest(Throwable error) {
+    return (error instanceof URISyntaxException
+            || error instanceof MalformedURLException
+            || (error instanceof IllegalArgumentException
+                && frames(error).limit(5).anyMatch(REQUEST_BUILDERS.asPredicate())))
+        && frames(error).limit(20).noneMatch(frame -> frame.contains("Redirect"));
+  }
+
+  private static Stream<String> frames(Throwable error) {
+    return Stream.of(error.getStackTrace()).map(at -> at.getClassName() + " " + at.getMethodName());
   }
 }

@@ -54,8 +54,11 @@ final class Gate {
   /** Whether the program has had a handle. */
   volatile boolean declared;
 
-  volatile View view = new View(Json.EMPTY, Json.EMPTY, 0);
+  volatile View view = new View(Json.EMPTY, Json.EMPTY, false, 0);
   volatile Reporting report = Reporting.of(Json.EMPTY);
+
+  /** A call has succeeded at this time or later. */
+  volatile long succeededAt = -NEVER;
 
   /** Whether {@link #report} is that of a stream. */
   boolean streamed;
@@ -207,7 +210,7 @@ final class Gate {
   }
 
   void setView(Json message, long now) {
-    View next = new View(message, registration.policy(), now);
+    View next = new View(message, registration.policy(), context.standalone, now);
     Origin origin = new Origin(next.generation, next.isMissing() ? "" : context.clusterId);
     boolean isNew = !origin.equals(origin());
     if (isNew || next.modeUntil != 0) {

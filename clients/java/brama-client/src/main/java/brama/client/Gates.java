@@ -97,7 +97,7 @@ final class Gates {
       for (Entry entry : entries.values()) {
         Gate gate = entry.gate;
         long age = created.get() - entry.askedAt;
-        if ((entry.released || age > KEPT)
+        if ((entry.released || (age > KEPT && !gate.registration.hasOnlyCopy()))
             && entry.use.refersTo(null)
             && gate.listeners.isEmpty()
             && (age > KEPT_IN_TROUBLE || gate.get(() -> isDispensable(gate, entry.released)))) {

@@ -22,11 +22,25 @@ final class HttpErrors {
         }
       };
 
+  private static final ClassValue<Boolean> HAS_RESPONSE =
+      new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+          String parts = "(?i).*(response|body|content|header|requestid|errordetails).*";
+          return Stream.of(type.getMethods()).anyMatch(getter -> getter.getName().matches(parts));
+        }
+      };
+
   private HttpErrors() {}
 
   /** Returns the first status among the error and its causes, or 0. */
   static int statusOf(Throwable error) {
     return statusIn(Blame.find(error, each -> statusIn(each, 3) != 0), 3);
+  }
+
+  /** Returns whether the error or a cause keeps a part of a response. */
+  static boolean hasResponse(Throwable error) {
+    return Blame.find(error, each -> HAS_RESPONSE.get(each.getClass())) != null;
   }
 
   /** Returns whether the message can quote a body, although the error has no status. */

@@ -7,7 +7,6 @@ import static java.util.Objects.requireNonNullElse;
 
 import java.time.Duration;
 import java.util.Objects;
-import java.util.Set;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
@@ -56,7 +55,7 @@ final class Judge {
 
   Outcome endWithError(Ticket ticket, Throwable thrown) {
     Throwable error = Blame.unwrap(thrown);
-    Blame blame = Blame.of(error);
+    Blame blame = ticket.blame(error);
     if (blame == Blame.CANCELLED) {
       return ticket.cancel();
     } else if (blame == Blame.CALLER) {
@@ -69,7 +68,7 @@ final class Judge {
     }
     return holds("accept", accept, error)
         ? ticket.succeed()
-        : ticket.end(Outcome.FAILURE, describe(error, blame, ticket.gate.view.classes.keySet()));
+        : ticket.end(Outcome.FAILURE, describe(error, blame, ticket.gate.view));
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */
@@ -81,20 +80,19 @@ final class Judge {
     return describe(new Failure(text + limit / MILLI + " ms", Failure.TIMEOUT, null));
   }
 
-  /** {@code ruled} has the classes for which the circuit has a rule. */
-  Cause describe(Throwable error, Blame blame, Set<String> ruled) {
+  /** A rule for the error's type comes first, unless its status or {@code timeout} is ignored. */
+  Cause describe(Throwable error, Blame blame, View view) {
     String type = Blame.typeOf(error);
     int status = HttpErrors.statusOf(error);
     String chosen = choose("classify", classify, error);
-    String errorClass;
+    String errorClass = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
+    if (status != 0 && !view.ruleOf(String.valueOf(status)).isEmpty()) {
+      errorClass = String.valueOf(status);
+    }
     if (chosen != null) {
       errorClass = Reasons.className(chosen);
-    } else if (ruled.contains(type)) {
+    } else if (view.classes.containsKey(type) && !view.ignores(errorClass)) {
       errorClass = type;
-    } else if (status != 0 && ruled.contains(String.valueOf(status))) {
-      errorClass = String.valueOf(status);
-    } else {
-      errorClass = blame == Blame.TIMEOUT ? Failure.TIMEOUT : Blame.classOf(error);
     }
     boolean isTimeout = chosen == null ? blame == Blame.TIMEOUT : chosen.equals(Failure.TIMEOUT);
     String text = choose("reason", reason, error);
@@ -107,10 +105,11 @@ final class Judge {
   private String textOf(Throwable error, int status) {
     if (context.settings.typeOnlyReasons) {
       return "";
-    } else if (status != 0) {
-      return "HTTP status " + status;
     }
-    return HttpErrors.isFromParser(error) ? "" : Blame.messageOf(error);
+    String message = HttpErrors.isFromParser(error) ? "" : Blame.messageOf(error);
+    return status != 0 && (message.isEmpty() || HttpErrors.hasResponse(error))
+        ? "HTTP status " + status
+        : message;
   }
 
   Cause describe(Failure failure) {

@@ -193,8 +193,7 @@ final class Recorder {
   }
 
   private boolean ignores(Ticket ticket, Cause failure, long now) {
-    View.ClassRule rule = gate.view.classes.get(failure.errorClass());
-    if (rule != null && rule.ignored()) {
+    if (gate.view.ignores(failure.errorClass())) {
       return true;
     } else if (!failure.isTimeout()) {
       return false;
@@ -264,7 +263,7 @@ final class Recorder {
   }
 
   private String ruleOf(Cause failure) {
-    return gate.view.classes.containsKey(failure.errorClass()) ? failure.errorClass() : "";
+    return gate.view.ruleOf(failure.errorClass());
   }
 
   private void extendRun(Item item, Cause failure, boolean picked, long now) {

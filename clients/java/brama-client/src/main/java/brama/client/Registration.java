@@ -21,12 +21,12 @@ final class Registration {
 
   private final Gate gate;
   private final Set<String> noted = new HashSet<>();
-  private @Nullable Policy policy;
+  private volatile @Nullable Policy policy;
   private Map<String, String> metadata = Map.of();
-  private boolean follows;
+  private volatile boolean follows;
 
   /** The cluster has answered a registration of this policy with {@code follow}. */
-  private boolean hasFollowed;
+  private volatile boolean hasFollowed;
 
   /** The cluster takes only this policy from the client, and has no note for a later one. */
   private @Nullable Json firstFollowed;
@@ -47,6 +47,12 @@ final class Registration {
 
   Json policy() {
     return policy == null ? Json.EMPTY : policy.json();
+  }
+
+  /** Returns whether the cluster lacks the declared policy. Needs no lock. */
+  boolean hasOnlyCopy() {
+    return policy != null
+        && (gate.context.isAlone() || gate.view.isMissing() || (follows && !hasFollowed));
   }
 
   /** Takes the options of a handle, and sends them if they are new. */
@@ -107,7 +113,7 @@ final class Registration {
 
   void onView(long revision, boolean removed) {
     boolean missing = gate.view.isMissing();
-    hasFollowed &= !missing;
+    hasFollowed = hasFollowed && !missing;
     firstFollowed = missing ? null : firstFollowed;
     unregistered = missing && (unregistered || removed);
     if (!missing) {
@@ -129,7 +135,7 @@ final class Registration {
   }
 
   void onFollowed(Json sent) {
-    hasFollowed |= sent.equals(policy());
+    hasFollowed = hasFollowed || sent.equals(policy());
     if (firstFollowed == null || noted.contains("refused")) {
       firstFollowed = sent;
     } else if (!sent.equals(firstFollowed)) {

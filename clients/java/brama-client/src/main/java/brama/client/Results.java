@@ -60,16 +60,23 @@ enum Results {
     if (status != 429 && status < 500) {
       return null;
     }
-    String wait = response.headers().firstValue("Retry-After").orElse("").strip();
-    return new Failure("HTTP status " + status, String.valueOf(status), retryAfter(wait));
+    return new Failure("HTTP status " + status, String.valueOf(status), retryAfter(response));
   }
 
-  private static @Nullable Duration retryAfter(String text) {
+  /** A date counts from the response's own {@code Date}, so a wrong clock is harmless. */
+  private static @Nullable Duration retryAfter(HttpResponse<?> response) {
+    String text = response.headers().firstValue("Retry-After").orElse("").strip();
     if (text.matches("\\d{0,9}")) {
       return text.isEmpty() ? null : Duration.ofSeconds(Long.parseLong(text));
     }
+    Instant until = date(text);
+    Instant now = response.headers().firstValue("Date").map(Results::date).orElse(Instant.now());
+    return until == null ? null : Duration.between(now, until);
+  }
+
+  private static @Nullable Instant date(String text) {
     try {
-      return Duration.between(Instant.now(), RFC_1123_DATE_TIME.parse(text, Instant::from));
+      return RFC_1123_DATE_TIME.parse(text.strip(), Instant::from);
     } catch (DateTimeParseException invalid) {
       return null;
     }

@@ -66,6 +66,10 @@ final class Ticket implements Call {
         && duration(now) - judge.context.clock.stalledSince(began) >= slow;
   }
 
+  Blame blame(Throwable error) {
+    return Blame.of(error, gate.succeededAt > began);
+  }
+
   /** Returns whether the call was running, and not yet slow. */
   boolean becomeSlow() {
     return PHASE.compareAndSet(this, RUNNING, SLOW);
@@ -99,12 +103,12 @@ final class Ticket implements Call {
     Throwable cause = Blame.unwrap(error);
     return judge.isRejectedInside(this, cause)
         ? endWith(cause)
-        : end(Outcome.FAILURE, judge.describe(cause, Blame.of(cause), gate.view.classes.keySet()));
+        : end(Outcome.FAILURE, judge.describe(cause, Blame.of(cause), gate.view));
   }
 
   @Override
   public Outcome failUnlessLocal(Throwable error) {
-    return Blame.of(error) == Blame.CALLER ? endWith(error) : fail(error);
+    return blame(error) == Blame.CALLER ? endWith(error) : fail(error);
   }
 
   @Override
@@ -192,10 +196,18 @@ final class Ticket implements Call {
         && began >= clock.resumedAt
         // The last tick often shows that the call was fast, which saves reading the clock.
         && (slow == 0 || duration(clock.tickedAt + Clock.LATE) < slow || !isSlow(clock.now()))) {
+      // This reads no clock, and the threads write to the shared field once in a millisecond.
+      long earliest = Math.max(began, clock.tickedAt < Clock.NEVER ? clock.tickedAt : 0);
+      if (earliest - gate.succeededAt > Clock.MILLI) {
+        gate.succeededAt = earliest;
+      }
       gate.lane.succeed(lane);
       return outcome;
     }
     long now = clock.now();
+    if (outcome == Outcome.SUCCESS) {
+      gate.succeededAt = now;
+    }
     try {
       return gate.get(now, () -> gate.recorder.end(this, was == SLOW, outcome, failure, draw, now));
     } finally {

@@ -6,6 +6,7 @@ import static brama.client.Clock.SECOND;
 
 import java.util.HashMap;
 import java.util.Map;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /** What a node says about a circuit, with times of this process in the place of durations. */
@@ -60,6 +61,8 @@ final class View {
   }
 
   static final Json DEFAULT_RULES = Json.of("failures", 5, "open_ms", 60_000);
+  private static final long ADAPTIVE_PAUSE = 3 * SECOND;
+  private static final Pattern STATUS = Pattern.compile("[45][0-9][0-9]");
 
   final Admit admit;
   final State state;
@@ -82,7 +85,7 @@ final class View {
   private final long rampTime;
 
   /** For a missing circuit, {@code policy} goes over the defaults in {@code json}. */
-  View(Json json, Json policy, long now) {
+  View(Json json, Json policy, boolean standalone, long now) {
     this.json = json;
     admit = json.choice("admit", Admit.MISSING);
     state = isMissing() ? State.CLOSED : json.choice("state", State.CLOSED);
@@ -100,10 +103,8 @@ final class View {
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
     // The views that a standalone client makes for a mode have no rules either.
     boolean declared = isMissing() || !json.has("offline");
-    offline =
-        rules(
-            json.has("offline") ? json.object("offline") : DEFAULT_RULES,
-            declared ? policy : Json.EMPTY);
+    Json base = json.has("offline") ? json.object("offline") : DEFAULT_RULES;
+    offline = rules(base, declared ? policy : Json.EMPTY, standalone);
     Json rules = declared ? policy.object("classes").object("rules") : json.object("classes");
     for (String name : rules.map().keySet()) {
       Json rule = rules.object(name);
@@ -117,6 +118,21 @@ final class View {
     return admit == Admit.MISSING;
   }
 
+  /** Returns the entry of {@link #classes} that applies: the exact name, its range, or "". */
+  String ruleOf(String errorClass) {
+    if (classes.containsKey(errorClass)) {
+      return errorClass;
+    }
+    boolean isStatus = errorClass.length() == 3 && STATUS.matcher(errorClass).matches();
+    String range = isStatus ? errorClass.charAt(0) + "xx" : "";
+    return classes.containsKey(range) ? range : "";
+  }
+
+  boolean ignores(String errorClass) {
+    ClassRule rule = classes.get(ruleOf(errorClass));
+    return rule != null && rule.ignored();
+  }
+
   /** Returns the share of calls that shedding or a ramp admits. */
   double admittedShare(long now) {
     if (shedShare >= 0) {
@@ -128,17 +144,22 @@ final class View {
             json.object("ramp").number("min", 0), (double) (now - rampFrom) / (double) rampTime);
   }
 
-  private static Rules rules(Json base, Json policy) {
+  private static Rules rules(Json base, Json policy, boolean standalone) {
+    Json further = standalone ? Json.EMPTY : policy; // A standalone client ignores these options.
     Json window = policy.object("window");
     long minCalls = policy.integer("minimum_calls", base.integer("min_calls", 20));
+    long failures = policy.integer("max_attempts", limit(base, "failures"));
+    long open = Clock.millis(base, "open_ms", NEVER);
+    open = policy.has("expiry") ? Clock.millis(policy.object("expiry"), "ms", NEVER) : open;
+    if (further.text("expiry_strategy", "").equals("progressive")) {
+      open = Clock.millis(further, "initial_expiry_ms", open);
+    }
     return new Rules(
-        policy.integer("max_attempts", limit(base, "failures")),
+        Math.min(failures, limit(further, "failure_count_threshold")),
         policy.number("failure_rate_threshold", base.number("rate", 0)),
         Math.min(minCalls, limit(window, "calls")),
         Math.max(Clock.millis(window, "ms", Clock.millis(base, "window_ms", 10 * SECOND)), MILLI),
-        policy.has("expiry")
-            ? Clock.millis(policy.object("expiry"), "ms", NEVER)
-            : Clock.millis(base, "open_ms", NEVER));
+        further.is("adaptive") ? Math.min(open, ADAPTIVE_PAUSE) : open);
   }
 
   /** Reads a count in which 0 means "no limit". */

@@ -14,7 +14,10 @@ import java.io.InterruptedIOException;
 import java.io.UncheckedIOException;
 import java.lang.ref.WeakReference;
 import java.net.ConnectException;
+import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
 import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.net.URL;
@@ -22,6 +25,7 @@ import java.net.URLClassLoader;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Collections;
@@ -142,13 +146,17 @@ final class CallsTest {
   }
 
   @Test
-  void aRuleMatchesByTypeAndThenByStatus(BramaClient client) {
+  void aRuleForTheTypeComesAfterAnIgnoredStatus(BramaClient client) {
     Policy policy = ONE_FAILURE.ignoreClass("404").ignoreClass("SocketTimeoutException");
     Circuit circuit = client.circuitBuilder("a").policy(policy).build();
     raise(circuit, new Missing());
     raise(circuit, new SocketTimeoutException());
     assertEquals(State.CLOSED, circuit.snapshot().state());
-    client.circuitBuilder("a").policy(policy.classAttempts("CallsTest$Missing", 1)).build();
+    Policy byType = Policy.empty().classAttempts("CallsTest$Missing", 1);
+    client.circuitBuilder("a").policy(byType.ignoreClass("404")).build();
+    raise(circuit, new Missing());
+    assertEquals(State.CLOSED, circuit.snapshot().state());
+    client.circuitBuilder("a").policy(byType.classAttempts("404", 9)).build();
     raise(circuit, new Missing());
     assertEquals("CallsTest$Missing: HTTP status 404", circuit.snapshot().reason());
   }
@@ -444,6 +452,51 @@ final class CallsTest {
           Results.failureOf(response));
     } finally {
       server.stop(0);
+    }
+  }
+
+  @Test
+  void aDateInRetryAfterCountsFromThatOfTheResponse() throws Exception {
+    String answer =
+        "HTTP/1.1 503 Busy\r\nDate: Mon, 01 Jan 2001 00:00:00 GMT\r\n"
+            + "Retry-After: Mon, 01 Jan 2001 00:00:07 GMT\r\nContent-Length: 0\r\n\r\n";
+    // The JDK's server always sends the date of its own clock.
+    try (var server = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+      var request = HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + server.getLocalPort()));
+      var response =
+          HttpClient.newHttpClient()
+              .sendAsync(request.build(), HttpResponse.BodyHandlers.discarding());
+      try (Socket socket = server.accept()) {
+        socket.getOutputStream().write(answer.getBytes(StandardCharsets.US_ASCII));
+        assertEquals(Duration.ofSeconds(7), Results.failureOf(response.get()).retryAfter());
+      }
+    }
+  }
+
+  @Test
+  void aPolicyThatNoClusterHasStaysUntilItsRelease() throws Exception {
+    try (var refusing = new Socket()) {
+      refusing.bind(new InetSocketAddress("127.0.0.1", 0));
+      ClientBuilder offline =
+          BramaClient.builder()
+              .variables(Map.of())
+              .endpoints("127.0.0.1:" + refusing.getLocalPort());
+      try (BramaClient client = offline.build()) {
+        client.circuitBuilder("kept").policy(ONE_FAILURE).build();
+        client.circuitBuilder("released").policy(ONE_FAILURE).build().release();
+        client.circuit("plain");
+        IntStream.range(0, 1001).forEach(name -> client.circuit("name " + name));
+        Gates gates = ((Client) client).context.gates;
+        Waiting.until(
+            () -> {
+              System.gc();
+              return Stream.of("released", "plain")
+                  .allMatch(name -> gates.get(new CircuitName("", name)) == null);
+            });
+        gates.forgetUnused();
+        raise(client.circuit("kept"), new IOException());
+        assertEquals(State.OPEN, client.circuit("kept").snapshot().state());
+      }
     }
   }
 

@@ -121,6 +121,7 @@ public final class Driver {
             case "initial_expiry_ms" -> policy.initialExpiry(time(options, field));
             case "max_expiry_ms" -> policy.maxExpiry(time(options, field));
             case "half_open_successes" -> policy.halfOpenSuccesses((int) options.integer(field, 0));
+            case "adaptive" -> policy.adaptive(options.is(field));
             default -> throw new IllegalStateException("there is no option " + field);
           };
     }
