@@ -109,6 +109,9 @@ impl FeatureLevel {
     /// - One log entry examines the outages of a limited number of circuits.
     /// - A [release that has lost](crate::deployment::Release::has_lost) waits before it applies
     ///   again.
+    /// - The classes `4xx` and `5xx` are [ranges of statuses](crate::policy::class_entry).
+    /// - The incident of an adaptive circuit's outage outlasts silence, and ends with a success.
+    /// - Single clients can be exempt from the share of a stop.
     pub const TENTH: Self = Self(10);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::TENTH;
@@ -219,6 +222,14 @@ features! {
     releases_outages_in_steps: TENTH,
     /// A release that has lost applies again only when one of its processes has settled.
     remembers_lost_releases: TENTH,
+    /// The rules for the classes `4xx` and `5xx` apply to all such HTTP statuses.
+    has_status_ranges: TENTH,
+    /// The incident of an outage outlasts its limit, until a call succeeds.
+    outages_await_success: TENTH,
+    /// The events of a circuit with a shedding have its condition.
+    records_conditions: TENTH,
+    /// An order of probes exempts clients from the share of a stop.
+    exempts_from_stops: TENTH,
 }
 
 impl Default for FeatureLevel {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod built_in;
 mod change;
+mod classes;
 mod effective;
 mod origin;
 mod setters;
@@ -20,6 +21,7 @@ mod warnings;
 
 pub(crate) use self::change::OptionSet;
 pub use self::change::PolicyChange;
+pub use self::classes::class_entry;
 pub use self::effective::EffectivePolicy;
 pub(crate) use self::origin::inherited_options;
 pub use self::origin::{InheritedOptions, Origin};
@@ -73,6 +75,7 @@ pub enum ClassRule {
 }
 
 /// The rules of error classes, by the name of the class: 1 to 64 bytes without control characters.
+/// `4xx` and `5xx` also name ranges of HTTP statuses: see [`class_entry`].
 pub type ClassRules = BTreeMap<Name, ClassRule>;
 
 /// The options that are set on a circuit or for the cluster. Options that are `None` are inherited.

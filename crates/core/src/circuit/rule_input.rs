@@ -9,7 +9,7 @@ use crate::feature_level::FeatureLevel;
 use crate::ids::Name;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::observation::{AdaptiveCalls, ReportedCalls};
-use crate::policy::{EffectivePolicy, Expiry};
+use crate::policy::{EffectivePolicy, Expiry, class_entry};
 use crate::relevance::has_rate_rules;
 use crate::report::{Load, Order, Sample, Summary};
 use crate::rules::classes::{FailuresCount, without_failures};
@@ -79,11 +79,12 @@ impl<'a> Calls<'a> {
         classes: &'a [(Name, u64)],
         sample: Option<Sample>,
         order: Option<&'a Order>,
-        policy: &EffectivePolicy,
+        policy: &'a EffectivePolicy,
+        level: FeatureLevel,
     ) -> Self {
         let mut calls = Self {
             summary: *summary,
-            failures_count: FailuresCount::of(summary, classes, &policy.classes),
+            failures_count: FailuresCount::of(summary, classes, &policy.classes, level.has_status_ranges()),
             classes,
             sample,
             order: order.filter(|order| !order.is_empty()).map(Cow::Borrowed),
@@ -138,7 +139,7 @@ impl<'a> RuleInput<'a> {
     pub(super) fn new(
         item: &'a ReportItem,
         reporter: Reporter,
-        policy: &EffectivePolicy,
+        policy: &'a EffectivePolicy,
         level: FeatureLevel,
     ) -> Self {
         let details = item.details.as_deref();
@@ -148,7 +149,7 @@ impl<'a> RuleInput<'a> {
         let order = with_results.map(|details| &details.order);
         let results = with_results.and_then(|details| details.results.as_deref());
         Self {
-            calls: Calls::new(&item.summary, classes, sample, order, policy),
+            calls: Calls::new(&item.summary, classes, sample, order, policy, level),
             results: results.map(|ended| {
                 Box::new(Calls::new(
                     &ended.summary,
@@ -156,6 +157,7 @@ impl<'a> RuleInput<'a> {
                     ended.sample,
                     Some(&ended.order),
                     policy,
+                    level,
                 ))
             }),
             consecutive: details
@@ -254,14 +256,12 @@ impl<'a> RuleInput<'a> {
             reason: item.reason.clone(),
             window: has_rate_rules(rules.policy).then_some(rules.policy.window),
             window_per_client: rules.policy.window_per_client,
-            adaptive: rules
-                .policy
-                .adaptive
-                .then(|| self.adaptive_calls(item, rules.policy)),
+            adaptive: rules.policy.adaptive.then(|| self.adaptive_calls(item, rules)),
         }
     }
 
-    fn adaptive_calls(&self, item: &ReportItem, policy: &EffectivePolicy) -> AdaptiveCalls {
+    fn adaptive_calls(&self, item: &ReportItem, rules: Rules<'_>) -> AdaptiveCalls {
+        let (policy, has_ranges) = (rules.policy, rules.level.has_status_ranges());
         let load = item.details.as_ref().and_then(|details| details.load);
         let failures = self.ended().summary.failures;
         let failures_of = |classes: &[&str]| {
@@ -272,7 +272,8 @@ impl<'a> RuleInput<'a> {
         let throttled = failures_of(&["429", "RESOURCE_EXHAUSTED"]).max(self.retry_after_ms.is_some().into());
         // A class with a rule of its own is ignored, or fails as that rule says.
         let counted_invalid = self.ended().classes.iter().filter(|(class, _)| {
-            INVALID_REQUESTS.contains(&class.as_str()) && !policy.classes.contains_key(class.as_str())
+            INVALID_REQUESTS.contains(&class.as_str())
+                && class_entry(&policy.classes, class, has_ranges).is_none()
         });
         AdaptiveCalls {
             load: load.filter(|_| self.reporter.decides).map(Load::bounded),

@@ -1,6 +1,7 @@
 //! Finds rules that can never be met. Such a policy is valid: its options can come from different
 //! places, and change one after the other.
 
+use super::classes::looks_like_pattern;
 use super::{AddedOption, EffectivePolicy, Window, built_in};
 use crate::relevance::{failure_matters, has_rate_rules};
 
@@ -42,6 +43,12 @@ impl EffectivePolicy {
                 warnings
                     .push("slow_as_failure needs slow_call_duration: without it, no call is slow".to_owned());
             }
+        }
+        for class in self.classes.keys().filter(|class| looks_like_pattern(class)) {
+            warnings.push(format!(
+                "the class {:?} matches only failures with exactly this name: the only ranges are 4xx and 5xx",
+                class.as_str()
+            ));
         }
         if !failure_matters(self) && !has_rates && !self.adaptive {
             warnings.push(

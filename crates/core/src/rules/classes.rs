@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::Name;
 use crate::limits::MAX_CLASSES;
-use crate::policy::{ClassRule, ClassRules};
+use crate::policy::{ClassRule, ClassRules, class_entry};
 use crate::report::Summary;
 use crate::rules::reporters::RunReporters;
 
@@ -17,7 +17,7 @@ use crate::rules::reporters::RunReporters;
 pub(crate) enum FailuresCount<'a> {
     /// For the general rules.
     Generally,
-    /// For the run of this class, which opens the circuit at this length.
+    /// For the run of this class or range, which opens the circuit at this length.
     ForClass(&'a Name, u32),
     /// They are ignored outcomes.
     NotAtAll,
@@ -26,21 +26,29 @@ pub(crate) enum FailuresCount<'a> {
 impl<'a> FailuresCount<'a> {
     /// The rule for all failures of an item. If they have different ones, the general rules apply
     /// to all of them: the order of the failures is not known, so no run would be exact.
-    pub(crate) fn of(summary: &Summary, classes: &'a [(Name, u64)], rules: &ClassRules) -> Self {
+    pub(crate) fn of(
+        summary: &Summary,
+        classes: &[(Name, u64)],
+        rules: &'a ClassRules,
+        has_ranges: bool,
+    ) -> Self {
         let named = classes.iter().map(|(_, failures)| *failures);
-        if rules.is_empty() || classes.is_empty() || named.fold(0, u64::saturating_add) < summary.failures {
+        if rules.is_empty() || named.fold(0, u64::saturating_add) < summary.failures {
             return Self::Generally;
         }
-        let is_ignored = |(class, _): &(Name, u64)| rules.get(class) == Some(&ClassRule::Ignored);
-        match classes {
-            [(class, _)] => match rules.get(class) {
-                Some(ClassRule::MaxAttempts(max)) => Self::ForClass(class, *max),
-                Some(ClassRule::Ignored) => Self::NotAtAll,
+        let mut counts = classes
+            .iter()
+            .map(|(class, _)| match class_entry(rules, class, has_ranges) {
+                Some((name, ClassRule::MaxAttempts(max))) => Self::ForClass(name, *max),
+                Some((_, ClassRule::Ignored)) => Self::NotAtAll,
                 None => Self::Generally,
-            },
-            _ if classes.iter().all(is_ignored) => Self::NotAtAll,
-            _ => Self::Generally,
-        }
+            });
+        // Below the level of ranges, a class that an item names twice has no run of its own.
+        let can_share = |first: &Self| has_ranges || classes.len() == 1 || *first == Self::NotAtAll;
+        let first = counts.next().filter(can_share);
+        first
+            .filter(|first| counts.all(|other| other == *first))
+            .unwrap_or(Self::Generally)
     }
 }
 
@@ -121,6 +129,8 @@ mod tests {
             (name("reset"), ClassRule::MaxAttempts(3)),
             (name("404"), ClassRule::Ignored),
             (name("409"), ClassRule::Ignored),
+            (name("5xx"), ClassRule::MaxAttempts(2)),
+            (name("504"), ClassRule::MaxAttempts(7)),
         ]
         .into();
         let summary = Summary {
@@ -129,7 +139,7 @@ mod tests {
         };
         let judged = |classes: &[(&str, u64)]| {
             let classes: Vec<_> = classes.iter().map(|(class, n)| (name(class), *n)).collect();
-            match FailuresCount::of(&summary, &classes, &rules) {
+            match FailuresCount::of(&summary, &classes, &rules, true) {
                 FailuresCount::Generally => "generally".to_owned(),
                 FailuresCount::ForClass(class, max) => format!("{class} {max}"),
                 FailuresCount::NotAtAll => "not at all".to_owned(),
@@ -138,8 +148,10 @@ mod tests {
         assert_eq!(judged(&[("timeout", 4)]), "timeout 3");
         assert_eq!(judged(&[("404", 4)]), "not at all");
         assert_eq!(judged(&[("404", 3), ("409", 1)]), "not at all");
+        assert_eq!(judged(&[("502", 3), ("503", 1)]), "5xx 2");
         for classes in [
             &[][..],
+            &[("503", 2), ("504", 2)],
             &[("timeout", 3)],
             &[("404", 3)],
             &[("unknown", 4)],

@@ -4,7 +4,7 @@
 //! or have another limit for slow calls.
 
 use brama_core::limits::MAX_EXPIRY_MS;
-use brama_core::policy::{ClassRule, EffectivePolicy};
+use brama_core::policy::{ClassRule, EffectivePolicy, class_entry};
 use brama_core::report::{Sample, Summary};
 use brama_core::{FeatureLevel, Name};
 
@@ -82,11 +82,11 @@ impl<'a> Step<'a> {
     /// `slow_limit_ms`: that of the recorded circuit at this time, if it is known.
     pub(super) fn new(
         calls: &Calls<'a>,
-        policy: &EffectivePolicy,
+        policy: &'a EffectivePolicy,
         level: FeatureLevel,
         slow_limit_ms: Option<u64>,
     ) -> Self {
-        let (mut slice, class) = (calls.slice, Class::of(calls, policy));
+        let (mut slice, class) = (calls.slice, Class::of(calls, policy, level));
         let has_own_sample = slice.ended_sample != slice.ended.sample() || slice.calls_sample != slice.calls;
         if class == Class::Ignored {
             slice.ended = Summary::of_calls(&without_failures(slice.ended.sample()));
@@ -209,7 +209,7 @@ impl<'a> Step<'a> {
 }
 
 impl<'a> Class<'a> {
-    fn of(calls: &Calls<'a>, policy: &EffectivePolicy) -> Self {
+    fn of(calls: &Calls<'a>, policy: &'a EffectivePolicy, level: FeatureLevel) -> Self {
         let Some(outcomes) = calls.outcomes.filter(|_| !policy.classes.is_empty()) else {
             return Self::General;
         };
@@ -217,10 +217,14 @@ impl<'a> Class<'a> {
         if outcomes.is_mixed || calls.slice.ended.failures != calls.slice.calls.failures {
             return Self::Unknown;
         }
-        let is_ignored = |(class, _): &(Name, u64)| policy.classes.get(class) == Some(&ClassRule::Ignored);
-        match named_classes(&outcomes.classes, outcomes.summary.failures) {
+        let entry = |(class, _): &(Name, u64)| class_entry(&policy.classes, class, level.has_status_ranges());
+        let classes = named_classes(&outcomes.classes, outcomes.summary.failures);
+        let is_ignored = |class| matches!(entry(class), Some((_, ClassRule::Ignored)));
+        match classes {
             Some(classes) if classes.iter().all(is_ignored) => Self::Ignored,
-            Some([(class, _)]) if policy.classes.contains_key(class) => Self::Own(class),
+            Some([first, others @ ..]) if others.iter().all(|other| entry(other) == entry(first)) => {
+                entry(first).map_or(Self::General, |(name, _)| Self::Own(name))
+            }
             _ => Self::General,
         }
     }

@@ -24,6 +24,8 @@ pub(crate) use self::fleet::{CLIENTS, adaptive_fleet, controlled_fleet, fleet, l
 
 pub(crate) const NAMES: [&str; 4] = ["a", "b", "s/a", "t/a"];
 const CLASSES: [&str; 3] = ["503", "404", "timeout"];
+/// The names of their rules.
+const RULES: [&str; 5] = ["503", "404", "timeout", "4xx", "5xx"];
 
 /// Options that are inherited again.
 pub(crate) type Cleared = (Vec<PolicyOption>, Vec<AddedOption>);
@@ -584,7 +586,7 @@ fn other_options() -> impl Strategy<Value = Policy> {
         1 => Just(ClassRule::MaxAttempts(u32::MAX)),
         3 => Just(ClassRule::Ignored),
     ];
-    let classes = vec((select(CLASSES.to_vec()), rule), 0..4);
+    let classes = vec((select(RULES.to_vec()), rule), 0..4);
     let classes = classes.prop_map(|rules| -> ClassRules {
         let named = rules.into_iter().map(|(class, rule)| (Name::from(class), rule));
         named.collect()

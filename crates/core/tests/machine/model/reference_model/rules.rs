@@ -87,9 +87,18 @@ impl Found {
     }
 }
 
-pub(crate) fn failures_of(call: &Call, policy: &EffectivePolicy) -> Failures {
-    let rules: Vec<_> = call
+pub(crate) fn failures_of(call: &Call, policy: &EffectivePolicy, has_ranges: bool) -> Failures {
+    let in_range = |class: &Name| match class.parse::<u16>() {
+        Ok(400..=499) if has_ranges && !policy.classes.contains_key(class) => Name::new("4xx"),
+        Ok(500..=599) if has_ranges && !policy.classes.contains_key(class) => Name::new("5xx"),
+        _ => class.clone(),
+    };
+    let classes: Vec<_> = call
         .classes
+        .iter()
+        .map(|class| class.as_ref().map(in_range))
+        .collect();
+    let rules: Vec<_> = classes
         .iter()
         .map(|class| class.as_ref().and_then(|class| policy.classes.get(class)))
         .collect();
@@ -99,10 +108,10 @@ pub(crate) fn failures_of(call: &Call, policy: &EffectivePolicy) -> Failures {
     if rules.iter().all(|rule| *rule == Some(&ClassRule::Ignored)) {
         return Failures::Ignored;
     }
-    let first = call.classes[0].clone();
+    let first = classes[0].clone();
     match (first, rules[0]) {
         (Some(class), Some(ClassRule::MaxAttempts(max)))
-            if call.classes.iter().all(|other| other.as_ref() == Some(&class)) =>
+            if classes.iter().all(|other| other.as_ref() == Some(&class)) =>
         {
             Failures::OfClass(class, *max)
         }
@@ -262,7 +271,7 @@ impl ReferenceModel {
         metadata: &SharedMetadata,
     ) {
         let (policy, call) = (self.adapted_policy(at), &self.without_quota(at, call));
-        let failures_count = failures_of(call, &policy);
+        let failures_count = failures_of(call, &policy, self.has_level_10);
         let ignored = failures_count == Failures::Ignored;
         let follows_probes = outcomes.len() < call.outcomes.len();
         let outcomes: Vec<_> = outcomes
